@@ -74,6 +74,7 @@ class Scribe(Agent):
     """Keeps in memory what it was told, and takes it along when it moves."""
 
     kind = "demo.Scribe"
+    mailbox_full = "wait"  # all hosts write without waiting for answers
 
     def __init__(self) -> None:
         self.lines: list[list[Any]] = []
