@@ -74,6 +74,8 @@ def short_histories() -> Generator[None]:
         patch("quorate.core.machine.events.EVENTS_LUMP_REVISIONS", KEPT),
         patch("quorate.hosts.agents.api.agents.PROXIES_KEPT", KEPT // 10),
         patch("quorate.hosts.agents.directory.directory.ENDED_RECORDS_MAX", KEPT // 10),
+        patch("quorate.hosts.agents.ownership.ownership.REASONS_KEPT", KEPT // 10),
+        patch("quorate.consistency.replica.key_states.POINTS_MAX", KEPT // 10),
     ):
         yield
 

@@ -33,6 +33,8 @@ from quorate.core.machine.effects import LeaseChange
 from quorate.core.machine.records import LeaseRecord
 
 PROPOSE_AGAIN_S = 1.0
+ENDED_DEADLINES_MAX = 64
+"""Of leases that were given back: they do not stay in the heap for their TTL, which may be days."""
 AWAY_RATIO = 1 / 3
 """Of its TTL: what a lease gets that ran out while the leader did not run. Its holder asks again
 within a twelfth."""
@@ -90,7 +92,11 @@ class LeaseClock:
         heappush(self._heap, self._start(lease, ttl_ms, generation, now))
 
     def on_gone(self, lease: int) -> None:
-        self._running.pop(lease, None)
+        running = self._running
+        running.pop(lease, None)
+        if len(self._heap) > 2 * len(running) + ENDED_DEADLINES_MAX:
+            self._heap = [(one.deadline, id_, one.generation) for id_, one in running.items()]
+            heapify(self._heap)
 
     def keepalive(self, lease: int, now: float) -> bool:
         """Start the lease's time again; False if it is unknown here or its expiry was proposed."""

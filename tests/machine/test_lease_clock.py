@@ -124,3 +124,13 @@ def test_who_ran_out_while_the_leader_did_not_run_is_heard_first_and_once() -> N
     assert clock.due(10.0, was_away=True) == [c.lease_expire(2, 7)]
     assert clock.due(13.0, was_away=True) == [c.lease_expire(2, 7)]
     assert c.lease_expire(1, 7) in clock.due(14.0)
+
+
+def test_leases_that_were_given_back_leave_nothing_for_their_ttl() -> None:
+    clock = LeaseClock()
+    clock.on_granted(1, 5000, 1, 0.0)
+    for lease in range(2, 5000):
+        clock.on_granted(lease, 86_400_000, lease, 0.0)
+        clock.on_gone(lease)
+    assert len(clock._heap) < 100
+    assert not clock.due(5.0) and len(clock.due(6.0)) == 1
