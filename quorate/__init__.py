@@ -94,11 +94,13 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.api.agent import Agent
     from quorate.hosts.agents.directory.directory import Location
     from quorate.hosts.agents.model.blocking import blocking
-    from quorate.hosts.agents.model.durable import durable, request_id
+    from quorate.hosts.agents.model.durable import TakenBack, durable, request_id
     from quorate.hosts.agents.model.hooks import options, shared
-    from quorate.hosts.agents.runs.run import Progress, Run
+    from quorate.hosts.agents.runs.following import Progress
+    from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
-    from quorate.hosts.agents.runs.steps import receive, sleep, step
+    from quorate.hosts.agents.runs.schedules import Schedule
+    from quorate.hosts.agents.runs.steps import emit, receive, sleep, step
     from quorate.hosts.backup.info import BackupInfo, Recovery
     from quorate.hosts.backup.recovering import recover
     from quorate.hosts.backup.restoring import restore
@@ -190,11 +192,13 @@ _HOMES = {
     "quorate.core.retry": ("Retry",),
     "quorate.hosts.agents.api.agent": ("Agent",),
     "quorate.hosts.agents.directory.directory": ("Location",),
-    "quorate.hosts.agents.model.durable": ("durable", "request_id"),
+    "quorate.hosts.agents.model.durable": ("TakenBack", "durable", "request_id"),
     "quorate.hosts.agents.model.hooks": ("options", "shared"),
-    "quorate.hosts.agents.runs.run": ("Progress", "Run"),
+    "quorate.hosts.agents.runs.run": ("Run",),
+    "quorate.hosts.agents.runs.following": ("Progress",),
+    "quorate.hosts.agents.runs.schedules": ("Schedule",),
     "quorate.hosts.agents.runs.runs": ("Runs",),
-    "quorate.hosts.agents.runs.steps": ("receive", "sleep", "step"),
+    "quorate.hosts.agents.runs.steps": ("emit", "receive", "sleep", "step"),
     "quorate.hosts.agents.model.blocking": ("blocking",),
     "quorate.hosts.backup.info": ("BackupInfo", "Recovery"),
     "quorate.hosts.backup.recovering": ("recover",),
@@ -268,6 +272,7 @@ __all__ = [
     "Run",
     "RunStarted",
     "Runs",
+    "Schedule",
     "Session",
     "SessionExpired",
     "Settings",
@@ -281,6 +286,7 @@ __all__ = [
     "StorageFull",
     "Store",
     "StoreReceipt",
+    "TakenBack",
     "Then",
     "Timeout",
     "TlsFiles",
@@ -301,6 +307,7 @@ __all__ = [
     "created",
     "delete",
     "durable",
+    "emit",
     "exists",
     "get",
     "options",
@@ -321,6 +328,8 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Any:
+    if name == "ai":  # not among all names: it comes with an extra
+        return import_module("quorate.ai")
     home = _HOME_OF.get(name)
     if home is None:
         raise AttributeError(f"module 'quorate' has no attribute {name!r}")

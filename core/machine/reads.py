@@ -6,6 +6,7 @@ Whether that state is fresh enough is not decided here (`core/group` waits for a
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Literal
 
 from quorate.core.machine.agent_reads import AgentReads
@@ -76,6 +77,12 @@ class MachineReads(AgentReads):
         if prefix is not None:
             return self._kv.range_prefix(ns, prefix, start, limit, reverse=reverse)
         return self._kv.range(ns, start, stop, limit, reverse=reverse)
+
+    def kv_rows(self, prefix: str, ns: str, *, start: str = "") -> Iterator[KvRecord]:
+        """All records that begin with `prefix`, in key order, read a few at a time."""
+        while page := self._kv.range_prefix(ns, prefix, start, 100, reverse=False):
+            yield from page
+            start = page[-1].key + "\0"
 
     def kv_count(self) -> int:
         """Keys in all namespaces."""

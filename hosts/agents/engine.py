@@ -98,6 +98,7 @@ class AgentEngine:
             parts.streams.sweep()
             parts.told.on_beat()
             parts.run_collector.on_beat()
+        parts.schedules.on_beat()
         parts.minority.look()
         parts.deadlocks.look(now)
         parts.placement.on_beat()
@@ -251,6 +252,7 @@ class AgentEngine:
                 parts.told,
                 parts.runs_here,
                 parts.run_collector,
+                parts.schedules,
                 parts.timers,
                 parts.ownership,
                 parts.restarts,
@@ -277,7 +279,7 @@ class AgentEngine:
                 parts.placement,
             ),
             *(parts.restarts, parts.ownership, parts.states, parts.told),
-            *(parts.runs_here, parts.run_collector),
+            *(parts.runs_here, parts.run_collector, parts.schedules),
         ):
             await part.wait_stopped()
 

@@ -41,6 +41,7 @@ from quorate.hosts.agents.reminders.told import ToldMessages
 from quorate.hosts.agents.runs.collecting import RunCollector
 from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.agents.runs.runs_here import RunsHere
+from quorate.hosts.agents.runs.schedules import Schedules
 from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.agents.supervision.backups import Backups
 from quorate.hosts.agents.supervision.restarts import Restarts
@@ -96,7 +97,13 @@ class Parts:
             statistics=statistics,
         )
         self.activations.services = AgentServices(
-            self.agents, self.reminders, self.timers, self.ownership, self.runs_here
+            self.agents,
+            self.reminders,
+            self.timers,
+            self.ownership,
+            self.runs_here,
+            self.runs,
+            self.calls.method_of,
         )
 
     def _add_activations(self, world: AgentWorld) -> None:
@@ -167,8 +174,8 @@ class Parts:
         self.reminders = Reminders(world, this_host)
         self.told = ToldMessages(world, this_host)
         self.runs_here = RunsHere(world, this_host, self.bindings)
-        self.runs = Runs(world, self.runs_here, self.directory)
-        self.calls.answer_of_run = self.runs.answer_of
+        self.schedules = Schedules(world)
+        self.calls.runs = self.runs = Runs(world, self.runs_here, self.schedules, self.directory)
         self.run_collector = RunCollector(world)
         self.ownership = Ownership(world, self.bindings, this_host)
         self.restarts = Restarts(

@@ -18,11 +18,13 @@ if TYPE_CHECKING:
     from quorate.core.retry import Retry
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.api.agents import Agents
+    from quorate.hosts.agents.model.classes import Method
     from quorate.hosts.agents.model.fence import Fence
     from quorate.hosts.agents.model.message import Sender
     from quorate.hosts.agents.ownership.ownership import Ownership
     from quorate.hosts.agents.reminders.reminders import Fired, Reminders, Waiting
     from quorate.hosts.agents.reminders.timers import Timers
+    from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.agents.runs.runs_here import RunsHere
     from quorate.hosts.agents.state.agent_state import AgentState
 
@@ -36,6 +38,9 @@ class AgentServices:
     timers: Timers
     ownership: Ownership
     runs: RunsHere
+    all_runs: Runs
+    method_of: Callable[[str, str], Method | None]
+    """(agent, name): as far as this host knows the class."""
 
 
 def _services(activation: Activation) -> AgentServices:

@@ -7,7 +7,7 @@ have arrived is never repeated.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core.errors import (
@@ -25,7 +25,7 @@ from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.giving_up import GivingUp, end_asks, nobody_heard
 from quorate.hosts.agents.messaging.guaranteed import Guaranteed
-from quorate.hosts.agents.messaging.known import KNOWN, MethodsHere, taken_out
+from quorate.hosts.agents.messaging.known import KNOWN, MethodsHere, StartedRuns, taken_out
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.reader import StreamAsk
 from quorate.hosts.agents.messaging.repeats import Asked, Repeats, is_repeated
@@ -68,7 +68,7 @@ class Calls:
         self._clock = world.group.clock.monotonic
         self._here = activations.here
         self._methods = MethodsHere(activations.here, directory, classes)
-        self.answers_once = self._methods.answers_once
+        self.method_of, self._said_s = self._methods.find, self._methods.timeout_s
         self._slow = classes.slow
         self._on_dead = dead_letters.add
         self._deadlines = world.group.deadlines
@@ -97,11 +97,10 @@ class Calls:
         self._repeats = Repeats(world, self.ask)
         self.named = self._repeats.named
         giving_up = self.giving_up = GivingUp(world, activations.here, self._pending, outbox)
-        self.put_off = giving_up.put_off
-        self.stop_turn = giving_up.stop_turn
+        self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
         self.tell_host_of = giving_up.tell_host_of
         self.guaranteed = Guaranteed(world, directory, self.ask, dead_letters)
-        self.answer_of_run: Callable[..., Coroutine[Any, Any, Any]]
+        self.runs: StartedRuns
         self.dispatch = self.finder.dispatch
         self.forget = self.finder.forget
 
@@ -131,7 +130,7 @@ class Calls:
         timeout_s = self._timeout_s
         if options or self._slow:
             said_s = options.get("timeout") if options else None
-            timeout_s = said_s or self._methods.timeout_s(target, method) or timeout_s
+            timeout_s = said_s or self._said_s(target, method, message.known) or timeout_s
         message.deadline = self._clock() + timeout_s
         message.bucket = self._deadlines.add(message.deadline, message)
         self._send(target, message)
@@ -162,7 +161,8 @@ class Calls:
         self.asks += 1
         message.future = self._own_loop.create_future()
         message.future.add_done_callback(nobody_heard)
-        message.wait_s = options.get("timeout", self._timeout_s)
+        said_s = options.get("timeout") or self._said_s(target, method, message.known)
+        message.wait_s = said_s or self._timeout_s
         self.put_off(message, message.wait_s)
         self.dispatch(target, message)
         return message

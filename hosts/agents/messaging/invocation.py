@@ -1,7 +1,8 @@
 """What `proxy.method(...)` gives: a call that has not left yet.
 
 The law of this file: `await` sends it and gives the answer; `async for` sends it and gives the
-pieces of a stream. To asyncio it is a coroutine: a task can run it, and it runs once.
+pieces of a stream. To asyncio it is a coroutine: a task can run it, and it runs once. The call of a
+durable method starts a run, whose pieces and whose answer can both be had.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ To = tuple["Calls", str, str, "dict[str, Any] | None"]
 class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
     """See the law above."""
 
-    __slots__ = ("__weakref__", "_args", "_kwargs", "_running", "_to")
+    __slots__ = ("__weakref__", "_args", "_kwargs", "_pieces", "_running", "_started", "_to")
 
     def __init__(self, to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         self._to = to
@@ -33,6 +34,9 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         """None once it was sent, or closed."""
         self._kwargs = kwargs
         self._running: Generator[Any, Any, Any] | Stream | None = None
+        self._started: RunStarted | None = None
+        self._pieces: Any = None
+        """Of the run that was started, once they are read."""
 
     def _begin(self) -> tuple[Any, ...]:
         args, self._args = self._args, None
@@ -48,16 +52,18 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     def __await__(self) -> Generator[Any, Any, Any]:
         calls, name, method, options = self._to
-        message = calls.ask(name, method, self._begin(), self._kwargs, options)
-        future = message.future
-        assert future is not None
-        try:
-            return (yield from future)
-        except RunStarted as started:
-            return (yield from calls.answer_of_run(started, options).__await__())
-        except asyncio.CancelledError:
-            yield from message.give_up().__await__()
-            raise
+        if self._started is None:
+            message = calls.ask(name, method, self._begin(), self._kwargs, options)
+            future = message.future
+            assert future is not None
+            try:
+                return (yield from future)
+            except RunStarted as started:
+                self._started = started.with_traceback(None)
+            except asyncio.CancelledError:
+                yield from message.give_up().__await__()
+                raise
+        return (yield from calls.runs.answer_of(self._started, options).__await__())
 
     def _steps(self) -> Generator[Any, Any, Any]:
         if self._running is None:
@@ -82,11 +88,26 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
     # --- many pieces ------------------------------------------------------------------------------
 
     async def __anext__(self) -> Any:
-        stream = self._running
-        if stream is None:
-            stream = self._running = self._open()
-        assert isinstance(stream, Stream)
-        return await stream.next()
+        if self._started is None:
+            stream = self._running
+            if stream is None:
+                stream = self._running = self._open()
+            assert isinstance(stream, Stream)
+            try:
+                return await stream.next()
+            except RunStarted as started:
+                self._started, self._running = started.with_traceback(None), None
+        calls, _, _, options = self._to
+        if self._pieces is None:
+            self._pieces = calls.runs.known(self._started.run, options).pieces(after=self.cursor)
+        limit = asyncio.timeout((options or {}).get("timeout"))
+        try:
+            async with limit:
+                return await anext(self._pieces)
+        except TimeoutError:
+            if limit.expired():
+                raise self._started from None
+            raise
 
     def _open(self) -> Stream:
         calls, name, method, given = self._to
@@ -108,12 +129,15 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
     def cursor(self) -> int:
         """How many pieces of the stream were read; `options(request_id=, after=cursor)` goes on
         there."""
+        if self._pieces is not None:
+            return self._pieces.cursor
         if isinstance(self._running, Stream):
             return self._running.cursor
         return (self._to[3] or {}).get("after", 0)
 
     async def aclose(self) -> None:
-        """Read no further: the generator is closed, and what its turn wrote is rolled back."""
+        """Read no further: the generator is closed, and what its turn wrote is rolled back. A run
+        goes on."""
         self._args = None
         if isinstance(self._running, Stream):
             await self._running.close()

@@ -7,12 +7,13 @@ taken out of them before they travel.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.hosts.agents.model.classes import Method
 from quorate.hosts.agents.model.signatures import Signature
 
 if TYPE_CHECKING:
+    from quorate.core.errors import RunStarted
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.model.classes import Classes
@@ -30,6 +31,8 @@ class Known(NamedTuple):
     """Of the method, if it names more than plain types."""
     starts: Starts | None
     """Called if no agent of the name lives."""
+    timeout_s: float | None = None
+    """What the method says of how long it takes."""
 
 
 class KnownClass(NamedTuple):
@@ -41,8 +44,17 @@ class KnownClass(NamedTuple):
     def options(self, method: str, options: dict[str, Any] | None) -> dict[str, Any] | None:
         """The options of calls of this method."""
         found = self.methods.get(method)
-        known = Known(None if found is None else found.signature, self.starts)
-        return options if known == (None, None) else {**(options or {}), KNOWN: known}
+        known = Known(None, self.starts)
+        if found is not None:
+            known = Known(found.signature, self.starts, found.timeout_s)
+        return {**(options or {}), KNOWN: known} if any(known) else options
+
+
+class StartedRuns(Protocol):
+    """Where a call of a durable method goes on: see `Runs`."""
+
+    def known(self, id_: str, options: dict[str, Any] | None) -> Any: ...
+    async def answer_of(self, started: RunStarted, options: dict[str, Any] | None) -> Any: ...
 
 
 class MethodsHere:
@@ -64,15 +76,12 @@ class MethodsHere:
             cls = None if record is None else self._classes.get(record.kind)
         return None if cls is None else cls.methods.get(method)
 
-    def timeout_s(self, target: str, method: str) -> float | None:
+    def timeout_s(self, target: str, method: str, known: Known | None) -> float | None:
         """What the method says of how long it takes, as far as it is known."""
+        if known is not None and known.timeout_s:  # also before the agent lives
+            return known.timeout_s
         found = self.find(target, method) if method in self._classes.slow else None
         return None if found is None else found.timeout_s
-
-    def answers_once(self, target: str, method: str) -> bool:
-        """Whether it is known to have one answer, and not to come in pieces."""
-        found = self.find(target, method)
-        return found is not None and found.answers_once
 
 
 def taken_out(

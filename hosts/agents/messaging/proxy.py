@@ -14,6 +14,7 @@ from quorate.core.errors import RunStarted
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.options import with_options
+from quorate.hosts.agents.model.durable import manner_of
 
 if TYPE_CHECKING:
     from quorate.core.retry import Retry
@@ -129,14 +130,20 @@ class AgentProxy(_Names):
             try:
                 return await future
             except RunStarted as started:
-                return await calls.answer_of_run(started, options)
+                return await calls.runs.answer_of(started, options)
             except asyncio.CancelledError:
                 await message.give_up()
                 raise
 
+        async def another(*args: Any, **kwargs: Any) -> AgentProxy:
+            cls = None if self._cls is None else self._cls._replace(starts=None)
+            return AgentProxy(calls, await call(*args, **kwargs), None, cls)
+
         known = None if self._cls is None else self._cls.methods.get(method)
-        once = calls.answers_once(name, method) if known is None else known.answers_once
-        return call if once else either
+        known = known or calls.method_of(name, method)
+        if known is not None and manner_of(known.function).gives_agent:
+            return another
+        return call if known is not None and known.answers_once else either
 
     @property
     def name(self) -> str:

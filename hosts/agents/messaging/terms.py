@@ -61,7 +61,7 @@ class Terms:
         if method is None:
             return True
         options = message.options or {}
-        if method.streams != (STREAM in options) or "after" in options:
+        if method.durable is None and (method.streams != (STREAM in options) or "after" in options):
             how = "answers in pieces: read it with `async for`"
             how = how if method.streams else "has one answer: `await` it"
             message.fail(UsageError(f"agent {activation.name!r}: {method.name!r} {how}"))

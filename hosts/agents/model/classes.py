@@ -17,7 +17,7 @@ from typing import Any, Final
 from quorate.core.errors import UnknownClass, UsageError
 from quorate.core.loading import load_class
 from quorate.hosts.agents.model.blocking import BLOCKING, PoolOptions
-from quorate.hosts.agents.model.durable import DURABLE, as_start
+from quorate.hosts.agents.model.durable import DURABLE, as_start, manner_of
 from quorate.hosts.agents.model.generators import in_pieces
 from quorate.hosts.agents.model.hooks import OPTIONS, SHARED, AgentHooks
 from quorate.hosts.agents.model.signatures import Signature, signature_of
@@ -239,6 +239,9 @@ def look_at(cls: object, base: Base) -> AgentClass:
         if durable is not None:
             function = as_start(value)
         said: dict[str, Any] = getattr(value, OPTIONS, {})
+        signature = signature_of(value, f"{kind}.{name}")
+        if (reader_of := manner_of(value).reader_of) is not None:
+            signature = (signature or Signature(name, (), {}, None))._replace(answer=reader_of(cls))
         method = found.methods[name] = Method(
             name,
             function,
@@ -246,7 +249,7 @@ def look_at(cls: object, base: Base) -> AgentClass:
             inspect.iscoroutinefunction(function),
             said.get("timeout"),
             said.get("on_cancel"),
-            signature_of(value, f"{kind}.{name}"),
+            signature,
             streams,
             durable,
         )

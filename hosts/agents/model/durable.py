@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from functools import wraps
 from hashlib import blake2b
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar, cast
 
 from quorate.core.errors import RunStarted, UsageError
 from quorate.hosts.agents.model.turn import current_turn
@@ -21,6 +21,49 @@ DURABLE: Final = "__quorate_durable__"
 request_id: ContextVar[str] = ContextVar("quorate_request_id", default="")
 """Of the step at hand: the same each time that it is tried. For services that take an idempotency
 key."""
+MANNER: Final = "__quorate_manner__"
+PLAIN_ID_BYTES_MAX: Final = 160
+
+
+class TakenBack(str):
+    """Among the pieces of a run: a step was tried again and says something else now, so the last
+    `pieces` pieces that stand do not count. As a text it is an empty line."""
+
+    pieces: int
+
+    def __new__(cls, pieces: int) -> Self:
+        made = super().__new__(cls, "\n\n")
+        made.pieces = pieces
+        return made
+
+    def __repr__(self) -> str:
+        return f"TakenBack({self.pieces})"
+
+
+class Manner(NamedTuple):
+    """What quorate's own classes say of a durable method, as a decorator."""
+
+    own_ids: bool = False
+    """A request id counts within one life of one agent, and not in the whole cluster."""
+    gives_agent: bool = False
+    """Its answer is the name of an agent of the same class: callers get a proxy."""
+    reader_of: Callable[[Any], Callable[[object], Any]] | None = None
+    """class -> what makes the answer of the plain value, where no annotation can say it."""
+
+    def __call__(self, method: F) -> F:
+        setattr(method, MANNER, self)
+        return method
+
+
+def manner_of(method: object) -> Manner:
+    return getattr(method, MANNER, None) or Manner()
+
+
+def fitting_id(text: str) -> str:
+    """The text if it can be the id of a run or a request, else one that stands for it."""
+    data = text.encode()
+    fits = len(data) <= PLAIN_ID_BYTES_MAX and "*" not in text and text.isprintable()
+    return text if fits else blake2b(data, digest_size=20).hexdigest()
 
 
 class Starts(Protocol):
@@ -56,6 +99,8 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
         asked = options.get("request_id", "")
         if message.kind == "call":  # it was told exactly once: a repetition is the same run
             asked = blake2b(message.method.encode(), digest_size=10).hexdigest()
+        if asked and manner_of(method).own_ids:
+            asked = fitting_id(f"{agent.name}/{agent.life}/{asked}")
         id_ = await runs.begin(agent.name, method.__name__, args, kwargs, asked)
         if message.kind == "ask":
             raise RunStarted(f"the answer is that of run {id_!r}", run=id_)

@@ -10,8 +10,8 @@ from __future__ import annotations
 import inspect
 import typing
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
-from functools import lru_cache
 from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
 
 from quorate.core import typed
 from quorate.core.errors import UsageError
@@ -88,9 +88,21 @@ def signature_of(function: Callable[..., Any], what: str) -> Signature | None:
     return Signature(what, tuple(arguments), places, answer)
 
 
-@lru_cache(maxsize=4096)
+_ANSWERS: WeakKeyDictionary[object, typed.Reader | None] = WeakKeyDictionary()
+
+
 def answer_reader(function: Callable[..., Any]) -> typed.Reader | None:
     """Makes what a function is annotated to give of the plain value; None where that is plain."""
+    inner: Any = getattr(function, "func", function)  # of a `partial`
+    inner = getattr(inner, "__func__", inner)
+    if not inspect.isfunction(inner):
+        return _answer_reader(inner)
+    if inner not in _ANSWERS:
+        _ANSWERS[inner] = _answer_reader(inner)
+    return _ANSWERS[inner]
+
+
+def _answer_reader(function: object) -> typed.Reader | None:
     try:
         hints = typing.get_type_hints(function, include_extras=True)
         return typed.reader(hints["return"]) if "return" in hints else None

@@ -17,6 +17,7 @@ from quorate.hosts.agents.model.envelope import error_parts
 from quorate.hosts.agents.runs.rows import (
     MAIL,
     OVER,
+    PIECES,
     RUNS,
     STEPS,
     agent_and_id,
@@ -100,7 +101,7 @@ class RunCollector:
 
     async def _forget(self, row: KvRecord) -> None:
         """The run itself goes last."""
-        for namespace in (STEPS, MAIL):
+        for namespace in (STEPS, MAIL, PIECES):
             while page := self._group.machine.kv_range(
                 prefix=f"{row.key}*", ns=namespace, limit=DELETES_AT_ONCE
             ):

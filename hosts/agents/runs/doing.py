@@ -20,8 +20,9 @@ from quorate.hosts.agents.model.durable import request_id
 from quorate.hosts.agents.model.envelope import error_parts
 from quorate.hosts.agents.model.failures import as_agent_error
 from quorate.hosts.agents.model.turn import current_turn
+from quorate.hosts.agents.runs.pieces import Pieces, Voice
 from quorate.hosts.agents.runs.rows import STEPS, StepRow, encoded, step_key
-from quorate.hosts.agents.runs.steps import current_run
+from quorate.hosts.agents.runs.steps import current_run, current_voice
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -39,6 +40,7 @@ class StepWork:
         self._journal = journal
         self._world = activation.host.world
         self._now = self._world.group.clock.monotonic
+        self.pieces = Pieces(self._world.group.machine, journal)
         self.busy = 0
         """How many there are."""
         self.moved_at = self._now()
@@ -82,16 +84,21 @@ class StepWork:
     ) -> Any:
         await self._until_sure()
         key, run = request_id.set(f"{self._journal.id}/{name}"), current_run.set(None)
-        limit = asyncio.timeout(timeout_s)
+        voice = Voice(self.pieces, name)
+        limit, speaks = asyncio.timeout(timeout_s), current_voice.set(voice.emit)
         try:
             async with limit:
                 value = fn(*args)
-                return await value if inspect.isawaitable(value) else value
+                value = await value if inspect.isawaitable(value) else value
+            await voice.finish()
+            return value
         except TimeoutError as error:
             if not limit.expired():
                 raise
             raise Timeout(f"step {name!r} took longer than {timeout_s:g} s") from error
         finally:
+            voice.over = True
+            current_voice.reset(speaks)
             current_run.reset(run)
             request_id.reset(key)
 
@@ -110,8 +117,8 @@ class StepWork:
         async def work(_: object) -> None:
             nonlocal began, returned
             await activation.state.settled()
-            if self._journal.look(name) is not None:
-                return  # an earlier turn, whose outcome was in doubt, did it
+            if ended.cancelled() or self._journal.look(name) is not None:
+                return  # it is not wanted any more, or a turn whose outcome was in doubt did it
             began = True
             value = await self._call(name, fn, args, timeout_s)
             row = self._journal.next(before, value=encoded(value, f"step {name!r}"))

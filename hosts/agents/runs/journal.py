@@ -10,12 +10,14 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import Fenced, LimitExceeded, QuorateError, Stopped, UsageError
+from quorate.core.machine.effects import OPEN_RUNS
 from quorate.hosts.agents.runs.rows import (
     OWN,
     RUNS,
     STEPS,
     RunRow,
     StepRow,
+    open_key,
     read_run,
     read_step,
     step_key,
@@ -25,7 +27,6 @@ if TYPE_CHECKING:
     from quorate.core.group.bindings import Bindings
     from quorate.hosts.agents.activation.activation import Activation
 
-PAGE_ROWS: Final = 100
 STEPS_MAX: Final = 10_000
 KEEP_TRY_S: Final = 5.0
 AGAIN_S: Final = 0.1
@@ -42,14 +43,11 @@ class Journal:
         self.id = id_
         self.steps: dict[str, StepRow] = {}
         self._number = 0
-        prefix, start = f"{id_}*", ""
-        while page := self._machine.kv_range(prefix=prefix, start=start, ns=STEPS, limit=PAGE_ROWS):
-            for row in page:
-                step = read_step(row.value)
-                if step is not None:
-                    self.steps[row.key[len(prefix) :]] = step
-                    self._number = max(self._number, step.number)
-            start = page[-1].key + "\0"
+        for row in self._machine.kv_rows(f"{id_}*", STEPS):
+            step = read_step(row.value)
+            if step is not None:
+                self.steps[row.key[len(id_) + 1 :]] = step
+                self._number = max(self._number, step.number)
 
     @property
     def run(self) -> RunRow:
@@ -57,6 +55,15 @@ class Journal:
         record = self._machine.kv_get(self.id, RUNS)
         assert record is not None, "a run is kept for longer than it is open"
         return read_run(record.value)
+
+    def is_of_earlier_life(self) -> bool:
+        """Whether an agent of this name that has died since, with its state, did steps of it."""
+        activation = self._activation
+        row = self._machine.kv_get(open_key(activation.name, self.id), OPEN_RUNS)
+        if row is None or row.create_revision > activation.life or activation.cls.cls.keep_state:
+            return False
+        steps = self._machine.kv_rows(f"{self.id}*", STEPS)
+        return any(step.mod_revision < activation.life for step in steps)
 
     def now_ms(self) -> int:
         return int(self._wall() * 1000)

@@ -13,12 +13,19 @@ from typing import Any, Final, Literal, NamedTuple
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.fitting import check_text
+from quorate.core.machine import commands
+from quorate.core.machine.effects import OPEN_RUNS
+from quorate.core.machine.records import KvRecord
 from quorate.core.machine.stamped import read_stamped
 
 RUNS: Final = "quorate.runs"
 STEPS: Final = "quorate.steps"
 MAIL: Final = "quorate.run.mail"
 """What was sent to runs: `id*number` -> [name, value]."""
+PIECES: Final = "quorate.run.pieces"
+"""What steps emitted: `id*number of the last piece` -> [step, pieces]."""
+Piece = bytes | int
+"""A value, or how many of those before it are taken back."""
 OWN: Final = "~"
 """With this begin the names of steps that programs do not name: of `receive`, `sleep`, undoing."""
 FOREVER_MS: Final = 1 << 52
@@ -46,6 +53,8 @@ class RunRow(NamedTuple):
     """As errors travel. With status "running": why it is being undone."""
     cancelled: bool = False
     """Somebody wants it to end."""
+    retried: str = ""
+    """The request id under which it was last tried again."""
 
     def encode(self) -> bytes:
         return codec.dumps(list(self))
@@ -105,15 +114,45 @@ def step_key(id_: str, name: str) -> str:
     return f"{id_}*{name}"
 
 
-def check_id(id_: object) -> str:
+def pieces_key(id_: str, last: int) -> str:
+    return f"{id_}*{last:016x}"
+
+
+def read_pieces(record: KvRecord) -> tuple[int, str, list[Piece]]:
+    """(number of the last one, step, pieces)"""
+    row: Any = read_stamped(record.value)[1]
+    step, pieces = codec.loads(row)[:2]
+    return int(record.key.rpartition("*")[2], 16), step, pieces
+
+
+def opening(id_: str, run: RunRow, at_ms: int) -> list[commands.Command]:
+    """The writes that make a run open, to go on at that time."""
+    return [commands.put(id_, stamped(run.encode()), ns=RUNS), waking(id_, run, at_ms)]
+
+
+def waking(id_: str, run: RunRow, at_ms: int = 0) -> commands.Command:
+    """The write that has its agent's host look at it."""
+    return commands.put(open_key(run.agent, id_), codec.dumps(at_ms), ns=OPEN_RUNS)
+
+
+def check_id(id_: object, what: str = "the id of a run", bytes_max: int = ID_BYTES_MAX) -> str:
     """Raises `UsageError`."""
-    text = check_text(id_, "the id of a run")
-    if not 0 < len(text.encode()) <= ID_BYTES_MAX or "*" in text or not text.isprintable():
+    text = check_text(id_, what)
+    if not 0 < len(text.encode()) <= bytes_max or "*" in text or not text.isprintable():
         raise UsageError(
-            f"the id of a run is a printable text of 1 to {ID_BYTES_MAX} bytes without a "
-            f"star, not {text!r:.60}"
+            f"{what} is a printable text of 1 to {bytes_max} bytes without a star, not {text!r:.60}"
         )
     return text
+
+
+def check_size(data: bytes, what: str, bytes_max: int = VALUE_BYTES_MAX) -> bytes:
+    """Raises `LimitExceeded`."""
+    if len(data) > bytes_max:
+        raise LimitExceeded(
+            f"{what} has {len(data)} bytes, {bytes_max} at most: keep it in a store, and its "
+            "key here"
+        )
+    return data
 
 
 def check_name(name: object) -> str:
@@ -133,9 +172,4 @@ def encoded(value: object, what: str) -> bytes:
         data = codec.encode_value(value)
     except UsageError as error:
         raise UsageError(f"{what} cannot be kept: {error}") from error
-    if len(data) > VALUE_BYTES_MAX:
-        raise LimitExceeded(
-            f"{what} has {len(data)} bytes, {VALUE_BYTES_MAX} at most: keep it in a store, and its "
-            "key here"
-        )
-    return data
+    return check_size(data, what)

@@ -7,16 +7,23 @@ changed meanwhile.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Generator
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, Unpack
 
 from quorate.core import codec
-from quorate.core.errors import NotFound, QuorateError, Refused, UsageError
-from quorate.core.group.once import check_request_id
+from quorate.core.errors import Refused, UsageError
+from quorate.core.group.once import Change
 from quorate.core.machine import commands, results
 from quorate.core.machine.effects import OPEN_RUNS
 from quorate.hosts.agents.model.envelope import error_of
+from quorate.hosts.agents.runs.following import (
+    RunPieces,
+    RunWatch,
+    catch_up,
+    find_run,
+    wait_caught_up,
+)
 from quorate.hosts.agents.runs.rows import (
     MAIL,
     OVER,
@@ -28,10 +35,10 @@ from quorate.hosts.agents.runs.rows import (
     check_name,
     encoded,
     open_key,
-    read_run,
+    opening,
     read_step,
-    stamped,
     step_key,
+    waking,
 )
 
 if TYPE_CHECKING:
@@ -43,21 +50,9 @@ R = TypeVar("R")
 TRIES: Final = 20
 MESSAGES_MAX: Final = 1000
 """Messages that wait for one run."""
-PAGE_ROWS: Final = 1000
 DELETES_AT_ONCE: Final = 100
-
-
-class Progress(NamedTuple):
-    """A step that ended."""
-
-    step: str
-    at: float
-    """Seconds since the epoch."""
-    value: Any
-    """Its result; None if it failed."""
-    error: QuorateError | None
-    cursor: int
-    """`watch(after=cursor)` goes on behind it."""
+Changes = tuple[list[Any], list[commands.Command]]
+"""What is compared, and what is written then."""
 
 
 class Run(Awaitable[R], Generic[R]):
@@ -75,10 +70,7 @@ class Run(Awaitable[R], Generic[R]):
     # --- how it is --------------------------------------------------------------------------------
 
     def _find(self) -> tuple[KvRecord, RunRow]:
-        record = self._group.machine.kv_get(self.id, RUNS)
-        if record is None:
-            raise NotFound(f"there is no run {self.id!r}: it was never started, or is too old")
-        return record, read_run(record.value)
+        return find_run(self._group, self.id)
 
     @property
     def status(self) -> str:
@@ -103,7 +95,7 @@ class Run(Awaitable[R], Generic[R]):
             "changed": run.changed_ms / 1000,
             "error": None if run.error is None else run.error[1],
             "steps": sum(
-                step.ended and name[0] != OWN for name, step, _ in steps_of(machine, self.id)
+                row.key[len(self.id) + 1] != OWN for row in machine.kv_rows(f"{self.id}*", STEPS)
             ),
         }
 
@@ -114,9 +106,7 @@ class Run(Awaitable[R], Generic[R]):
 
     async def _answer(self) -> R:
         group = self._group
-        group.own_loop.check()
-        if group.machine.kv_get(self.id, RUNS) is None:  # started elsewhere a moment ago
-            await group.read_point("linearizable", None)
+        await wait_caught_up(group, self.id)
         while True:
             with group.subscriptions.under("kv", self.id, RUNS) as news:
                 _, run = self._find()
@@ -132,81 +122,75 @@ class Run(Awaitable[R], Generic[R]):
 
     # --- changing it ------------------------------------------------------------------------------
 
-    async def send(
-        self,
-        name: str,
-        value: Any = None,
-        *,
-        timeout: float | None = None,
-        request_id: str | None = None,
-    ) -> None:
+    async def send(self, name: str, value: Any = None, **change: Unpack[Change]) -> None:
         """What `quorate.receive(name)` in the run gets; kept until then. With a `request_id`, once.
         Raises `NotFound`, `Refused` if the run has ended, `Unavailable`."""
         group = self._group
-        check_name(name)
-        number = f"{int(group.clock.wall() * 1000):013x}{group.rng.getrandbits(48):012x}"
-        if request_id is not None:
-            number = f"={check_request_id(request_id)}"
-        data = codec.dumps([name, encoded(value, f"{name!r} for run {self.id!r}")])
-        key = step_key(self.id, number)
-        waiting = group.machine.kv_range(prefix=f"{self.id}*", ns=MAIL, limit=MESSAGES_MAX)
-        if len(waiting) >= MESSAGES_MAX:
-            raise Refused(f"run {self.id!r} was sent {MESSAGES_MAX} messages already")
-        await self._change(
-            lambda _: [commands.put(key, data, ns=MAIL)], f"send {name!r}", timeout, len(data)
-        )
+        data = codec.dumps([check_name(name), encoded(value, f"{name!r} for run {self.id!r}")])
+        named = group.once.name(change.get("request_id"), change.get("retry"))
+        key = step_key(self.id, f"={named}" if named else f"{group.rng.getrandbits(80):020x}")
 
-    async def cancel(self, *, timeout: float | None = None) -> None:
+        def changes(run: RunRow) -> Changes | None:
+            if group.machine.kv_get(key, MAIL) is not None:
+                return None
+            if run.status in OVER:
+                raise Refused(f"run {self.id!r} is {run.status} already; {name!r} was not sent")
+            if sum(1 for _ in group.machine.kv_rows(f"{self.id}*", MAIL)) >= MESSAGES_MAX:
+                raise Refused(f"run {self.id!r} was sent {MESSAGES_MAX} messages already")
+            new = commands.compare(key, "exists", "=", False, ns=MAIL)
+            return [new], [commands.put(key, data, ns=MAIL), waking(self.id, run)]
+
+        change["request_id"] = named
+        await group.once.again(partial(self._change, changes, len(data)), **change)
+
+    async def cancel(self, **change: Unpack[Change]) -> None:
         """End it, and undo its steps. Nothing happens if it has ended. Raises `NotFound`,
         `Unavailable`."""
-        try:
-            await self._change(
-                lambda run: [
-                    commands.put(self.id, stamped(run._replace(cancelled=True).encode()), ns=RUNS)
-                ],
-                "cancel",
-                timeout,
-            )
-        except Refused:
-            if self._find()[1].status not in OVER:
-                raise
+
+        def changes(run: RunRow) -> Changes | None:
+            over = run.status in OVER
+            return None if over else ([], opening(self.id, run._replace(cancelled=True), 0))
+
+        await self._group.once.again(partial(self._change, changes, 0), **change)
 
     async def _change(
-        self,
-        changes: Callable[[RunRow], list[commands.Command]],
-        what: str,
-        timeout: float | None,
-        size_bytes: int = 0,
+        self, changes: Callable[[RunRow], Changes | None], size_bytes: int, left_s: float
     ) -> None:
-        """Do it while the run is open, and have its host look."""
+        """`changes(run)`: what is to be done to the run as it is; None: nothing."""
         group = self._group
-        until = group.clock.monotonic() + group.seconds(timeout)
-        if group.machine.kv_get(self.id, RUNS) is None:
-            await group.read_point("linearizable", group.seconds(timeout))
+        until = group.clock.monotonic() + left_s
+        await catch_up(group, self.id, left_s)
         for _ in range(TRIES):
             record, run = self._find()
-            if run.status in OVER:
-                raise Refused(f"run {self.id!r} is {run.status} already; {what} changed nothing")
-            command = commands.txn(
-                [commands.compare(self.id, "version", "=", record.version, ns=RUNS)],
-                [
-                    *changes(run),
-                    commands.put(open_key(run.agent, self.id), codec.dumps(0), ns=OPEN_RUNS),
-                ],
-            )
-            left_s = max(0.0, until - group.clock.monotonic())
-            size_bytes += len(record.value) + 3 * len(self.id)
-            _, _, answer = await group.propose(command, size_bytes, left_s)
-            if results.raise_for(answer, f"{what}: run {self.id!r}")[1]:
+            wanted = changes(run)
+            if wanted is None or await self._if_same(record, wanted, size_bytes, until):
                 return
-        raise Refused(f"run {self.id!r} changes all the time; {what} changed nothing")
+        raise Refused(f"run {self.id!r} changes all the time; nothing was done")
 
-    async def retry(self, step: str = "", *, timeout: float | None = None) -> None:
+    async def _if_same(self, record: KvRecord, to: Changes, size_bytes: int, until: float) -> bool:
+        same = commands.compare(self.id, "version", "=", record.version, ns=RUNS)
+        _, _, answer = await self._group.propose(
+            commands.txn([same, *to[0]], to[1]),
+            size_bytes + len(record.value) + 500 * len(to[1]),
+            max(0.0, until - self._group.clock.monotonic()),
+        )
+        return bool(results.raise_for(answer, f"run {self.id!r}")[1])
+
+    async def retry(self, step: str = "", **change: Unpack[Change]) -> None:
         """Have a run that failed or was cancelled go on, from this step on, or from the first that
         failed; what was done before stays done. Raises `NotFound`, `UsageError` for a step that it
         does not have, `Refused` if it is not over, or is done."""
+        once = self._group.once
+        named = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
+        await once.again(partial(self._retry, step, named or ""), **change)
+
+    async def _retry(self, step: str, request_id: str, left_s: float) -> None:
         group = self._group
+        until = group.clock.monotonic() + left_s
+        await group.read_point("linearizable", left_s)
         record, run = self._find()
+        if request_id and request_id == run.retried:
+            return
         if run.status not in ("failed", "cancelled"):
             raise Refused(f"run {self.id!r} is {run.status}: only one that failed is tried again")
         steps = steps_of(group.machine, self.id)
@@ -225,98 +209,40 @@ class Run(Awaitable[R], Generic[R]):
             or name.startswith(f"{OWN}undo ")
             or (first is not None and one.number >= first)
         ]
-        for at in range(0, len(again), DELETES_AT_ONCE):
-            deletes = [
-                commands.delete(step_key(self.id, name), STEPS)
-                for name in again[at : at + DELETES_AT_ONCE]
-            ]
-            await group.propose(commands.txn([], deletes), 300 * len(deletes), timeout)
-        anew = run._replace(status="running", error=None, cancelled=False)
-        command = commands.txn(
-            [commands.compare(self.id, "version", "=", record.version, ns=RUNS)],
-            [
-                commands.put(self.id, stamped(anew.encode()), ns=RUNS),
-                commands.put(open_key(run.agent, self.id), codec.dumps(0), ns=OPEN_RUNS),
-            ],
-        )
-        _, _, answer = await group.propose(command, len(record.value) + 500, timeout)
-        if not results.raise_for(answer, f"retry run {self.id!r}")[1]:
-            raise Refused(f"somebody else changed run {self.id!r} meanwhile")
+        anew = run._replace(status="running", error=None, cancelled=False, retried=request_id)
+        # Marks of undoing go behind their steps, and the named step last: cut off in the middle,
+        # this can be called again.
+        again.sort(key=lambda name: (name in (step, f"{OWN}undo {step}"), name[0] == OWN))
+        taken = {name: one.mail for name, one, _ in steps if one.mail}  # a yes to the first try
+        writes = [commands.delete(taken[name], MAIL) for name in again if name in taken]
+        writes += [commands.delete(step_key(self.id, name), STEPS) for name in again]
+        writes += opening(self.id, anew, 0)
+        while writes:
+            count = len(writes) % DELETES_AT_ONCE or DELETES_AT_ONCE
+            if not await self._if_same(record, ([], writes[:count]), 0, until):
+                raise Refused(f"somebody else changed run {self.id!r} meanwhile")
+            del writes[:count]
 
     def watch(self, *, after: int = 0) -> RunWatch:
         """Its steps as they end, from the first, or behind the cursor `after`; the iteration ends
         with the run."""
         return RunWatch(self._group, self.id, after)
 
+    def pieces(self, *, after: int = 0) -> RunPieces:
+        """What its steps emit, from the first, or behind `after` of them; the iteration ends with
+        the run, and raises what that raised."""
+        return RunPieces(self._group, self.id, after)
+
     def __repr__(self) -> str:
         return f"<Run {self.id!r}>"
-
-
-class RunWatch:
-    """`async for progress in run.watch()`. `cursor`: of the last one read."""
-
-    def __init__(self, group: Group, id_: str, after: int) -> None:
-        if type(after) is not int or after < 0:
-            raise UsageError(f"after= is the cursor of a run's progress, not {after!r:.60}")
-        self._group = group
-        self._run = Run[Any](group, id_)
-        self._page: list[Progress] = []
-        self.cursor = after
-
-    def __aiter__(self) -> RunWatch:
-        return self
-
-    async def __anext__(self) -> Progress:
-        while not self._page:
-            if not await self._fill():
-                raise StopAsyncIteration
-        found = self._page.pop(0)
-        self.cursor = found.cursor
-        return found
-
-    async def _fill(self) -> bool:
-        """What is new; waits for it. False: the run has ended, and all was read."""
-        group, run = self._group, self._run
-        if group.machine.kv_get(run.id, RUNS) is None:
-            await group.read_point("linearizable", None)
-        with (
-            group.subscriptions.under("kv", f"{run.id}*", STEPS) as steps,
-            group.subscriptions.under("kv", run.id, RUNS) as ends,
-        ):
-            over = run.status in OVER
-            self._page = [
-                _progress(name, step, revision)
-                for name, step, revision in steps_of(group.machine, run.id)
-                if revision > self.cursor and step.ended and name[0] != OWN
-            ]
-            if self._page or over:
-                return bool(self._page)
-            if group.broken is not None:
-                raise group.broken
-            waits = [asyncio.ensure_future(news.wait()) for news in (steps, ends)]
-            try:
-                await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-            finally:
-                for one in waits:
-                    one.cancel()
-        return True
 
 
 def steps_of(machine: Machine, id_: str) -> list[tuple[str, StepRow, int]]:
     """All steps that the group has of a run, in the order in which they came there: (name, step,
     revision)."""
     found: list[tuple[str, StepRow, int]] = []
-    prefix, start = f"{id_}*", ""
-    while page := machine.kv_range(prefix=prefix, start=start, ns=STEPS, limit=PAGE_ROWS):
-        for row in page:
-            step = read_step(row.value)
-            if step is not None:
-                found.append((row.key[len(prefix) :], step, row.mod_revision))
-        start = page[-1].key + "\0"
+    for row in machine.kv_rows(f"{id_}*", STEPS):
+        step = read_step(row.value)
+        if step is not None:
+            found.append((row.key[len(id_) + 1 :], step, row.mod_revision))
     return sorted(found, key=lambda one: one[2])
-
-
-def _progress(name: str, step: StepRow, revision: int) -> Progress:
-    error = None if step.error is None else error_of(step.error)
-    value = codec.decode_value(step.value) if step.value else None
-    return Progress(name, step.at_ms / 1000, value, error, revision)

@@ -11,12 +11,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from contextvars import ContextVar
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import contextmanager
+from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec, typed
 from quorate.core.errors import (
+    AgentNotFound,
     Cancelled,
     Fenced,
     QuorateError,
@@ -38,7 +40,7 @@ from quorate.hosts.agents.runs.rows import (
     check_name,
     encoded,
 )
-from quorate.hosts.agents.runs.steps import current_run
+from quorate.hosts.agents.runs.steps import current_run, current_voice, last_step
 from quorate.hosts.agents.runs.waiting import Waits
 
 if TYPE_CHECKING:
@@ -48,12 +50,6 @@ if TYPE_CHECKING:
 ASKED_WITHIN_S: Final = 5.0
 """So long may the program take to ask again for a step that it had asked for at this point."""
 UNDO: Final = Retry(8, delay=0.5, delay_max=30)
-LOOK_AT_CLOCK_S: Final = 1.0
-AGAIN_S: Final = 0.1
-MAIL_PAGE_ROWS: Final = 100
-
-last_step: ContextVar[str] = ContextVar("quorate_last_step", default="")
-"""The step whose result this task, or the one that made it, got last."""
 
 
 class Running:
@@ -68,13 +64,13 @@ class Running:
         self._world = activation.host.world
         self._now = self._world.group.clock.monotonic
         self._on_over = on_over
-        run = journal.run
-        self._method = activation.cls.method(run.method)
         self._expected = journal.expected(activation.cls.cls.version)
         self._asked: set[str] = set()
-        self._counts: Counter[str] = Counter()
+        self._sections: Counter[str] = Counter()
+        self._inside: dict[asyncio.Task[Any], None] = {}
+        """Tasks of the body that do a step, or wait."""
         self._undos: list[tuple[int, str, Callable[[Any], Awaitable[object]], Any]] = []
-        self._ends = run.cancelled or run.error is not None
+        self._ends = False
         """Nothing new is begun any more: what was done is undone."""
         self._left = self._in_body = False
         self._waits = Waits(self._world, journal)
@@ -88,17 +84,26 @@ class Running:
     # --- the body ---------------------------------------------------------------------------------
 
     async def _live(self) -> None:
+        last_step.set("")  # this task has the context of whatever woke it
+        current_voice.set(None)
         try:
             await self._to_its_end()
         except (Fenced, Stopped):
             pass  # another host goes on with it
         except Exception as error:
             self._world.on_problem(f"run {self.id!r} stands still on this host: {said(error)}")
+        finally:
+            self._work.pieces.stop()
         if not self._left:
             self._on_over(self)
 
     async def _to_its_end(self) -> None:
-        failure, answer = self.journal.run.error, b""
+        run, answer, changed = self.journal.run, b"", False
+        if self.journal.is_of_earlier_life():
+            died = AgentNotFound(f"agent {run.agent!r} died while run {self.id!r} was open")
+            await self._end("failed", b"", error_parts(died))
+            return
+        failure, self._ends = run.error, run.cancelled or run.error is not None
         self._in_body, token = True, current_run.set(self)
         try:
             answer = encoded(await self._body(), f"the answer of run {self.id!r}")
@@ -107,12 +112,16 @@ class Running:
                 raise
             if failure is None:
                 failure = error_parts(self._why(error))
-            if isinstance(error, StepsChanged):  # a mistake in the program undoes nothing
-                await self._end("failed", b"", failure)
-                return
+            changed = isinstance(error, StepsChanged)
         finally:
-            self._in_body = False
+            self._in_body, self._ends = False, True
             current_run.reset(token)
+            for task in self._inside:  # `gather` leaves the others running when one fails
+                task.cancel()
+        await self._work.pieces.wait_kept()
+        if changed:  # a mistake in the program undoes nothing
+            await self._end("failed", b"", failure)
+            return
         if failure is None:
             await self._end("done", answer, None)
             return
@@ -129,7 +138,8 @@ class Running:
         return Cancelled(f"run {self.id!r} {by}")
 
     async def _body(self) -> Any:
-        row, method = self.journal.run, self._method
+        row = self.journal.run
+        method = self.activation.cls.method(row.method)
         if method.durable is None:
             raise UsageError(f"{self.activation.cls.kind}.{row.method} is not marked @durable")
         args, kwargs = decode_call(row.body)
@@ -174,11 +184,34 @@ class Running:
         """See `quorate.step`."""
         kept, before = await self._ask(check_name(name))
         if kept is None:
-            kept = await self._work.do(name, before, fn, args, retry, timeout_s)
+            kept = await self._within(self._work.do(name, before, fn, args, retry, timeout_s))
         value = self._result(name, kept, answer_reader(fn))
         if undo is not None:
             self._undos.append((kept.number, name, undo, value))
         return value
+
+    async def _within(self, work: Awaitable[StepRow]) -> StepRow:
+        """It ends with the body."""
+        task = asyncio.current_task()
+        assert task is not None
+        self._inside[task] = None
+        try:
+            return await work
+        finally:
+            del self._inside[task]
+
+    @contextmanager
+    def section(self, label: str) -> Generator[str, None, None]:
+        """A name for a part of the body that names its steps by itself: the same on every host, and
+        another for each such part."""
+        before = last_step.get()
+        name = f"{label}-{blake2b(before.encode(), digest_size=4).hexdigest()}" if before else label
+        self._sections[name] += 1
+        name += f".{self._sections[name]}" if self._sections[name] > 1 else ""
+        try:
+            yield name
+        finally:
+            last_step.set(name)
 
     def _result(self, name: str, kept: StepRow, reader: typed.Reader | None) -> Any:
         """The same on every host, also on the one that did the step."""
@@ -225,23 +258,24 @@ class Running:
 
     # --- waiting ----------------------------------------------------------------------------------
 
+    def _wait_name(self, kind: str, of: str) -> str:
+        return self._waits.name(kind, of, last_step.get(), self.activation.cls.cls.version)
+
     async def receive(self, name: str, kind: Any, timeout_s: float | None) -> Any:
         """See `quorate.receive`."""
-        self._counts[name] += 1
-        own = f"{OWN}receive {self._counts[name]} {check_name(name)}"
+        own = self._wait_name("receive", check_name(name))
         kept, before = await self._ask(own)
         if kept is None:
-            kept = await self._waits.receive(own, before, name, timeout_s)
+            kept = await self._within(self._waits.receive(own, before, name, timeout_s))
         value = self._result(own, kept, None)
         return value if kind is object else typed.read(value, kind, f"what was sent as {name!r}")
 
     async def sleep(self, seconds: float) -> None:
         """See `quorate.sleep`."""
-        self._counts[OWN] += 1
-        own = f"{OWN}sleep {self._counts[OWN]}"
+        own = self._wait_name("sleep", "")
         kept, before = await self._ask(own)
         if kept is None:
-            kept = await self._waits.sleep(own, before, seconds)
+            kept = await self._within(self._waits.sleep(own, before, seconds))
         self._result(own, kept, None)
 
     # --- from outside -----------------------------------------------------------------------------
@@ -258,6 +292,11 @@ class Running:
         at = max(self._waits.moved_at, self._work.moved_at)
         idle = not self._work.busy and self._now() - at >= parked_s
         return self._waits.until_ms() if idle else None
+
+    @property
+    def works(self) -> bool:
+        """Whether a step is being done."""
+        return bool(self._work.busy)
 
     def leave(self) -> None:
         """Stop here, without a trace: another host, or a later time, goes on with it."""

@@ -8,15 +8,26 @@ from __future__ import annotations
 
 import asyncio
 import fnmatch
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, Unpack, cast
 
 from quorate.core.errors import RunStarted, UsageError
-from quorate.core.retry import Retry, retry_of
+from quorate.core.group.once import Change
+from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation
-from quorate.hosts.agents.messaging.known import KNOWN, taken_out
-from quorate.hosts.agents.runs.rows import RUNS, check_id
+from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.runs.rows import RUNS, check_id, check_size
 from quorate.hosts.agents.runs.run import Run
+from quorate.hosts.agents.runs.schedules import (
+    BODY_BYTES_MAX,
+    Schedule,
+    ScheduleRow,
+    Schedules,
+    check_schedule_name,
+)
+from quorate.hosts.agents.runs.steps import check_seconds
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
@@ -25,13 +36,46 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 STATUSES = ("", "waiting", "running", "done", "failed", "cancelled")
-LOOK_ROWS = 1000
+PAGE_ROWS_MAX = 100_000
+
+
+class _Call(NamedTuple):
+    """Of a durable method, taken from the proxy that would have sent it."""
+
+    agent: str
+    method: str
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+    options: dict[str, Any]
+    known: Known
+
+
+def _taken(call: object, what: str) -> _Call:
+    """Raises `UsageError`."""
+    if not isinstance(call, Invocation):
+        if hasattr(call, "close"):
+            cast(Any, call).close()
+        raise UsageError(
+            f"{what} takes the call of a method that is marked @quorate.durable, as in "
+            f"host.runs.start(writer.report('tea')), not {call!r:.60}"
+        )
+    (_, name, method, options), args, kwargs = call.taken()
+    options, known = taken_out({KNOWN: Known(None, None), **(options or {})}, args, kwargs)
+    return _Call(name, method, args, kwargs, options, known)
+
+
+def _check_limit(limit: object) -> None:
+    if type(limit) is not int or not 0 < limit <= PAGE_ROWS_MAX:
+        raise UsageError(f"limit= is a number from 1 to {PAGE_ROWS_MAX}, not {limit!r:.60}")
 
 
 class Runs:
     """See the law above."""
 
-    def __init__(self, world: AgentWorld, here: RunsHere, directory: Directory) -> None:
+    def __init__(
+        self, world: AgentWorld, here: RunsHere, schedules: Schedules, directory: Directory
+    ) -> None:
+        self._schedules = schedules
         self._group = world.group
         self._here = here
         self._directory = directory
@@ -51,39 +95,74 @@ class Runs:
         `delay`: seconds until it begins. `request_id`: its id; the same one is the same run. An
         agent that does not live is started, if the proxy knows its class. Raises `UsageError`,
         `Refused` for the id of another run, `Unavailable`."""
-        if not isinstance(call, Invocation):
-            if isinstance(call, Generator) or hasattr(call, "close"):
-                cast(Any, call).close()
-            raise UsageError(
-                "runs.start() takes the call of a method that is marked @quorate.durable, as in "
-                f"host.runs.start(writer.report('tea')), not {call!r:.60}"
-            )
-        (_, name, method, options), args, kwargs = call.taken()
-        group = self._group
-        until = group.clock.monotonic() + group.seconds(timeout)
-        made: Callable[[Any], Any] | None = None
-        if options is not None and KNOWN in options:
-            options, known = taken_out(options, args, kwargs)
-            made = None if known.signature is None else known.signature.made
-            if known.starts is not None and self._directory.look(name) is None:
-                await known.starts(until)
-        id_ = request_id or (options or {}).get("request_id") or f"{group.rng.getrandbits(80):020x}"
-        check_id(id_)
+        taken, group = _taken(call, "runs.start()"), self._group
+        delay_s = check_seconds("delay=", delay) or 0.0
+        named = request_id or taken.options.get("request_id")
+        id_ = check_id(named or f"{group.rng.getrandbits(80):020x}")
 
-        async def attempt(left_s: float) -> str:
-            return await self._here.begin(name, method, args, kwargs, id_, delay, left_s)
+        async def attempt(left_s: float) -> None:
+            left_s = await self._bring_up(taken, left_s)
+            await self._here.begin(*taken[:4], id_, delay_s, left_s)
 
-        again = retry_of(retry)
-        left_s = max(0.0, until - group.clock.monotonic())
-        if again is None:
-            await attempt(left_s)
-        else:
-            await again.request(attempt, request_id=id_, timeout_s=left_s, chance=group.rng.random)
-        return Run(group, id_, made)
+        await group.once.again(attempt, timeout=timeout, request_id=id_, retry=retry)
+        return self.known(id_, {KNOWN: taken.known})
+
+    async def _bring_up(self, call: _Call, left_s: float) -> float:
+        """Start the agent if it does not live and the proxy knows how; the seconds left then."""
+        now = self._group.clock.monotonic
+        until = now() + left_s
+        if call.known.starts is not None and self._directory.look(call.agent) is None:
+            await call.known.starts(until)
+        return max(0.0, until - now())
+
+    async def schedule(
+        self,
+        name: str,
+        call: Awaitable[Any],
+        *,
+        every: float | str,
+        tz: str = "UTC",
+        overlap: bool = True,
+        **change: Unpack[Change],
+    ) -> None:
+        """Start a run of this call `every` so many seconds, or at the times of a cron line in the
+        time zone `tz`. The cluster keeps it under `name`; said again it changes nothing, so every
+        process may say it when it starts. `overlap=False`: a time is left out while the run before
+        is open. Raises `UsageError`, `Unavailable`."""
+        taken = _taken(call, "runs.schedule()")
+        check_schedule_name(name)
+        body = encode_call(taken.args, taken.kwargs, taken.method)
+        check_size(body, f"the call of schedule {name!r}", BODY_BYTES_MAX)
+        row = ScheduleRow(taken.agent, taken.method, body, every, tz, bool(overlap))
+        row = self._schedules.planned(row)
+
+        async def attempt(left_s: float) -> None:
+            await self._schedules.set(name, row, await self._bring_up(taken, left_s))
+
+        await self._group.once.again(attempt, **change)
+
+    async def forget(self, name: str, **change: Unpack[Change]) -> None:
+        """End a schedule, if there is one; its runs go on. Raises `Unavailable`."""
+        attempt = partial(self._schedules.set, check_schedule_name(name), None)
+        await self._group.once.again(attempt, **change)
+
+    async def schedules(
+        self, *, after: str = "", limit: int = 1000, timeout: float | None = None
+    ) -> Sequence[Schedule]:
+        """The schedules whose names come `after` this one. Raises `Unavailable`."""
+        _check_limit(limit)
+        await self._group.read_point("linearizable", timeout)
+        return self._schedules.read(after, limit)
 
     def get(self, id: str) -> Run[Any]:
         """A handle of a run; nothing is asked."""
         return Run(self._group, check_id(id))
+
+    def known(self, id_: str, options: dict[str, Any] | None) -> Run[Any]:
+        """The run that a call with these options has started: its answer has the method's type."""
+        known: Known | None = (options or {}).get(KNOWN)
+        signature = None if known is None else known.signature
+        return Run(self._group, id_, None if signature is None else signature.made)
 
     async def answer_of(self, started: RunStarted, options: dict[str, Any] | None) -> Any:
         """What a call gives that has started a run. Raises `RunStarted` when the caller does not
@@ -91,7 +170,7 @@ class Runs:
         limit = asyncio.timeout((options or {}).get("timeout"))
         try:
             async with limit:
-                return await Run[Any](self._group, started.run)
+                return await self.known(started.run, options)
         except TimeoutError:
             if limit.expired():
                 raise started from None
@@ -104,6 +183,7 @@ class Runs:
         `async for`: all of them. `pattern`: with stars. Raises `UsageError`."""
         if status not in STATUSES:
             raise UsageError(f"status={status!r}: use one of {', '.join(STATUSES[1:])}")
+        _check_limit(limit)
         return RunPages(self._read, self._catch_up, (pattern, status, after, limit))
 
     async def _catch_up(self) -> None:
@@ -113,15 +193,12 @@ class Runs:
         found: list[Run[Any]] = []
         prefix = pattern.partition("*")[0] if "[" not in pattern and "?" not in pattern else ""
         start = after + "\0" if after else ""
-        machine = self._group.machine
-        while page := machine.kv_range(prefix=prefix, start=start, ns=RUNS, limit=LOOK_ROWS):
-            for row in page:
-                run = Run[Any](self._group, row.key)
-                if fnmatch.fnmatchcase(row.key, pattern) and (not status or run.status == status):
-                    found.append(run)
-                    if len(found) == limit:
-                        return found
-            start = page[-1].key + "\0"
+        for row in self._group.machine.kv_rows(prefix, RUNS, start=start):
+            run = Run[Any](self._group, row.key)
+            if fnmatch.fnmatchcase(row.key, pattern) and (not status or run.status == status):
+                found.append(run)
+                if len(found) == limit:
+                    break
         return found
 
 

@@ -27,9 +27,10 @@ from quorate.hosts.agents.runs.rows import (
     RunRow,
     agent_and_id,
     check_id,
+    check_size,
     open_key,
+    opening,
     read_run,
-    stamped,
 )
 from quorate.hosts.agents.runs.running import Running
 
@@ -45,7 +46,6 @@ if TYPE_CHECKING:
 
 IN_MEMORY_S: Final = 30.0
 """A run that only waits leaves the memory after so long."""
-PAGE_ROWS: Final = 100
 CALL_S: Final = 5.0
 LATER_MS: Final = 3_600_000
 AGAIN_S: Final = 1.0
@@ -60,6 +60,7 @@ class RunsHere(Deliveries):
         super().__init__(world, this_host)
         self._bindings = bindings
         self._live: dict[str, Running] = {}
+        self._of: dict[Activation, dict[str, Running]] = {}
         self._resting: Timer | None = None
 
     # --- starting ---------------------------------------------------------------------------------
@@ -79,17 +80,14 @@ class RunsHere(Deliveries):
         group = self._group
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
         now_ms = self.now_ms()
-        row = RunRow(name, method, encode_call(args, kwargs, method), now_ms, now_ms)
-        data, at_ms = stamped(row.encode()), now_ms + int(delay_s * 1000)
+        body = check_size(encode_call(args, kwargs, method), f"the call of {method!r}")
+        at_ms = now_ms + int(delay_s * 1000) if delay_s else 0  # at once, whatever clocks say
         command = commands.txn(
             [commands.compare(id_, "exists", "=", False, ns=RUNS)],
-            [
-                commands.put(id_, data, ns=RUNS),
-                commands.put(open_key(name, id_), codec.dumps(at_ms), ns=OPEN_RUNS),
-            ],
+            opening(id_, RunRow(name, method, body, now_ms, now_ms), at_ms),
             [commands.get(id_, ns=RUNS)],
         )
-        _, _, answer = await group.propose(command, len(data) + 3 * len(id_) + len(name), timeout)
+        _, _, answer = await group.propose(command, len(body) + 4 * len(id_ + name), timeout)
         _, new, found = results.raise_for(answer, f"start run {id_!r}")
         if not new:
             present = read_run(found[0][0])
@@ -122,11 +120,25 @@ class RunsHere(Deliveries):
                 continue
             self._look_up(name, id_)
 
+    def on_snapshot_installed(self) -> None:
+        super().on_snapshot_installed()
+        for running in self._live.values():
+            running.on_news()
+
+    def _drop(self, running: Running) -> bool:
+        """Take it out of the memory; False if it is not there."""
+        if self._live.get(running.id) is not running:
+            return False
+        del self._live[running.id], self._of[running.activation][running.id]
+        if not self._of[running.activation]:
+            del self._of[running.activation]
+        return True
+
     def on_gone(self, activation: Activation) -> None:
         """The agent left this host, or its memory."""
-        mine = [running for running in self._live.values() if running.activation is activation]
+        mine = list(self._of.get(activation, {}).values())
         for running in mine:
-            del self._live[running.id]
+            self._drop(running)
             running.leave()
         if mine and not self._stopped:
             self.schedule.drop(activation.name)
@@ -134,19 +146,13 @@ class RunsHere(Deliveries):
 
     def has(self, activation: Activation) -> bool:
         """Whether the agent is needed in memory."""
-        return any(running.activation is activation for running in self._live.values())
+        return activation in self._of
 
     # --- what stands in the group -----------------------------------------------------------------
 
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
-        found: dict[Key, int] = {}
-        mine, start = f"{record.name}*", ""
-        while page := self._group.machine.kv_range(
-            prefix=mine, start=start, ns=OPEN_RUNS, limit=PAGE_ROWS
-        ):
-            found.update((agent_and_id(row.key)[1], codec.loads(row.value)) for row in page)
-            start = page[-1].key + "\0"
-        return found
+        rows = self._group.machine.kv_rows(f"{record.name}*", OPEN_RUNS)
+        return {agent_and_id(row.key)[1]: codec.loads(row.value) for row in rows}
 
     def _due(self, name: str, key: Key) -> int | None:
         record = self._group.machine.kv_get(open_key(name, str(key)), OPEN_RUNS)
@@ -165,6 +171,7 @@ class RunsHere(Deliveries):
             await self._close(delivery.name, id_)
         elif id_ not in self._live:
             self._live[id_] = Running(activation, journal, self._on_over)
+            self._of.setdefault(activation, {})[id_] = self._live[id_]
             self._plan_rest()
 
     def _put_off(self, delivery: Delivery) -> None:
@@ -175,8 +182,7 @@ class RunsHere(Deliveries):
 
     def _on_over(self, running: Running) -> None:
         """It has ended, or could not go on here."""
-        if self._live.get(running.id) is running:
-            del self._live[running.id]
+        self._drop(running)
         name = running.activation.name
         self.schedule.remove(name, running.id)
         if self._stopped:
@@ -199,7 +205,8 @@ class RunsHere(Deliveries):
         """It is open no more. Where that fails the leader's host does it."""
         key = open_key(name, id_)
         record = self._group.machine.kv_get(key, OPEN_RUNS)
-        if record is not None:
+        run = self._group.machine.kv_get(id_, RUNS)
+        if record is not None and (run is None or read_run(run.value).status in OVER):
             command = commands.delete(key, OPEN_RUNS, version=record.version)
             with suppress(QuorateError):
                 await self._group.propose(command, len(key), CALL_S)
@@ -222,7 +229,7 @@ class RunsHere(Deliveries):
         """Have the group say when it goes on, unless there is news; then it leaves the memory."""
         key = open_key(running.activation.name, running.id)
         record = self._group.machine.kv_get(key, OPEN_RUNS)
-        if record is None:
+        if record is None or running.rests_until(IN_MEMORY_S) != until_ms:
             return
         command = commands.txn(
             [commands.compare(key, "version", "=", record.version, ns=OPEN_RUNS)],
@@ -230,8 +237,7 @@ class RunsHere(Deliveries):
         )
         with suppress(QuorateError):
             _, _, answer = await self._group.propose(command, len(key), CALL_S)
-            if answer[1] and self._live.get(running.id) is running:
-                del self._live[running.id]
+            if answer[1] and not running.works and self._drop(running):
                 running.leave()
                 self._look_up(running.activation.name, running.id)  # news may have come meanwhile
 

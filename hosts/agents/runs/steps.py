@@ -1,4 +1,4 @@
-"""What the body of a durable method may ask for: `quorate.step`, `receive` and `sleep`.
+"""What the body of a durable method may ask for: `quorate.step`, `receive`, `sleep`, `emit`.
 
 The law of this file: the face only. Whatever is asked belongs to the run whose body asks, also from
 tasks that it made.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
@@ -22,6 +23,9 @@ Ts = TypeVarTuple("Ts")
 class Steps(Protocol):
     """The run whose body asks."""
 
+    id: str
+
+    def section(self, label: str, /) -> AbstractContextManager[str]: ...
     async def step(
         self,
         name: str,
@@ -38,6 +42,12 @@ class Steps(Protocol):
 
 current_run: ContextVar[Steps | None] = ContextVar("quorate_run", default=None)
 """Set while a body runs, outside of its steps."""
+current_voice: ContextVar[Callable[[object], Awaitable[None]] | None] = ContextVar(
+    "quorate_voice", default=None
+)
+"""Set while a step runs: takes what it emits."""
+last_step: ContextVar[str] = ContextVar("quorate_last_step", default="")
+"""The step whose result this task, or the one that made it, got last."""
 
 
 def _run_of(what: str) -> Steps:
@@ -50,8 +60,11 @@ def _run_of(what: str) -> Steps:
     return run
 
 
-def _seconds(what: str, given: float | None) -> float | None:
-    if given is not None and (isinstance(given, bool) or not 0 <= given < math.inf):
+def check_seconds(what: str, given: object) -> float | None:
+    """Raises `UsageError`."""
+    if given is None:
+        return None
+    if isinstance(given, bool) or not isinstance(given, int | float) or not 0 <= given < math.inf:
         raise UsageError(f"{what}: seconds from 0 on, not {given!r:.60}")
     return given
 
@@ -77,7 +90,7 @@ async def step(
     run = _run_of("quorate.step()")
     if not callable(fn):
         raise UsageError(f"step {name!r:.60}: give it a function and its arguments, not {fn!r:.60}")
-    limit_s = _seconds(f"step {name!r:.60}, timeout=", timeout)
+    limit_s = check_seconds(f"step {name!r:.60}, timeout=", timeout)
     return await run.step(name, fn, args, retry_of(retry), limit_s, undo)
 
 
@@ -85,13 +98,22 @@ async def receive(name: str, *, type: type[T] = object, timeout: float | None = 
     """The next value that `run.send(name, value)` brings to this run, however long that takes; a
     run that only waits is not in memory. Raises `Timeout` after so many seconds, `WrongType`."""
     run = _run_of("quorate.receive()")
-    return await run.receive(name, type, _seconds("receive(timeout=)", timeout))
+    return await run.receive(name, type, check_seconds("receive(timeout=)", timeout))
 
 
 async def sleep(seconds: float) -> None:
     """Go on so many seconds after this was first asked for, on whatever host."""
     run = _run_of("quorate.sleep()")
-    wait_s = _seconds("sleep()", seconds)
+    wait_s = check_seconds("sleep()", seconds)
     if wait_s is None:
         raise UsageError("sleep(): how many seconds?")
     await run.sleep(wait_s)
+
+
+async def emit(piece: object) -> None:
+    """In a step: hand a piece to all who read the run with `async for`, now or later, on any host.
+    Raises `UsageError`, `LimitExceeded`."""
+    voice = current_voice.get()
+    if voice is None:
+        raise UsageError("quorate.emit() is for what runs as a quorate.step()")
+    await voice(piece)

@@ -7,22 +7,21 @@ waits for the rest only. What was taken of the messages is kept with the step th
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Generator
+from bisect import insort
+from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
 from quorate.core.errors import Timeout
 from quorate.hosts.agents.model.envelope import error_parts
-from quorate.hosts.agents.runs.rows import FOREVER_MS, MAIL, StepRow
+from quorate.hosts.agents.runs.rows import FOREVER_MS, MAIL, OWN, StepRow
 
 if TYPE_CHECKING:
-    from quorate.core.machine.records import KvRecord
     from quorate.hosts.agents.model.environment import AgentWorld
     from quorate.hosts.agents.runs.journal import Journal
 
 LOOK_AT_CLOCK_S: Final = 1.0
-MAIL_PAGE_ROWS: Final = 100
 
 
 class Waits:
@@ -39,6 +38,26 @@ class Waits:
         """Who waits, and until when (ms)."""
         self.moved_at = self._now()
         """When there was news last."""
+        self._counts: Counter[tuple[str, str]] = Counter()
+        self._unclaimed: dict[tuple[str, str], list[tuple[int, str]]] = {}
+        """Kept waits that the program has not asked for again, in their order."""
+        for name in journal.steps:
+            if name.startswith((f"{OWN}sleep ", f"{OWN}receive ")):
+                kind, number, of, *_ = *name[1:].split(" ", 2), ""
+                insort(self._unclaimed.setdefault((kind, of), []), (int(number), name))
+                self._counts[kind, of] = max(self._counts[kind, of], int(number))
+
+    def name(self, kind: str, of: str, before: str, version: int) -> str:
+        """The step of a wait, which programs do not name. It is found again by what came `before`
+        it, since tasks that run side by side ask in another order each time; waits of an older
+        `version` of the program by their order."""
+        kept = self._unclaimed.get((kind, of), [])
+        for at, (_, name) in enumerate(kept):
+            step = self._journal.steps[name]
+            if step.before == before or step.version < version:
+                return kept.pop(at)[1]
+        self._counts[kind, of] += 1
+        return f"{OWN}{kind} {self._counts[kind, of]}" + (f" {of}" if of else "")
 
     async def receive(self, own: str, before: str, name: str, timeout_s: float | None) -> StepRow:
         """The step that took a message, or took none in time."""
@@ -75,20 +94,16 @@ class Waits:
 
     def _mail(self, name: str) -> tuple[str, bytes] | None:
         """The first message of that name that nobody has taken; taken now."""
-        for row in self._letters():
-            to, value = codec.loads(row.value)
-            if to == name and row.key not in self._taken:
-                self._taken.add(row.key)
-                return row.key, value
-        return None
-
-    def _letters(self) -> Generator[KvRecord, None, None]:
-        prefix, start = f"{self._journal.id}*", ""
-        while page := self._machine.kv_range(
-            prefix=prefix, start=start, ns=MAIL, limit=MAIL_PAGE_ROWS
-        ):
-            yield from page
-            start = page[-1].key + "\0"
+        first: tuple[int, str, bytes] | None = None
+        for row in self._machine.kv_rows(f"{self._journal.id}*", MAIL):
+            if row.key not in self._taken and (first is None or row.create_revision < first[0]):
+                to, value = codec.loads(row.value)
+                if to == name:
+                    first = row.create_revision, row.key, value
+        if first is None:
+            return None
+        self._taken.add(first[1])
+        return first[1:]
 
     # --- news -------------------------------------------------------------------------------------
 

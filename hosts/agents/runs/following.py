@@ -1,0 +1,191 @@
+"""Following a run from any host: its steps as they end, and the pieces that they emit.
+
+The law of this file: all is read from this host's copy of the group, so a reader costs the run's
+host nothing, and a slow one no memory. An iteration ends with the run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
+
+from quorate.core import codec
+from quorate.core.errors import NotFound, QuorateError, Unavailable, UsageError
+from quorate.hosts.agents.model.durable import TakenBack
+from quorate.hosts.agents.model.envelope import error_of
+from quorate.hosts.agents.runs.rows import (
+    OVER,
+    OWN,
+    PIECES,
+    RUNS,
+    STEPS,
+    Piece,
+    RunRow,
+    pieces_key,
+    read_pieces,
+    read_run,
+    read_step,
+)
+
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+    from quorate.core.group.subscriptions import Subscription
+    from quorate.core.machine.records import KvRecord
+
+AGAIN_S = 0.1
+
+
+class Progress(NamedTuple):
+    """A step that ended."""
+
+    step: str
+    at: float
+    """Seconds since the epoch."""
+    value: Any
+    """Its result; None if it failed."""
+    error: QuorateError | None
+    cursor: int
+    """`watch(after=cursor)` goes on behind it."""
+
+    @property
+    def status(self) -> str:
+        """done or failed."""
+        return "done" if self.error is None else "failed"
+
+    @property
+    def result(self) -> Any:
+        """The same as `value`."""
+        return self.value
+
+
+def find_run(group: Group, id_: str) -> tuple[KvRecord, RunRow]:
+    """As this host knows it. Raises `NotFound`."""
+    record = group.machine.kv_get(id_, RUNS)
+    if record is None:
+        raise NotFound(f"there is no run {id_!r}: it was never started, or is too old")
+    return record, read_run(record.value)
+
+
+async def catch_up(group: Group, id_: str, timeout: float | None = None) -> None:
+    """Ask the group where this host's copy may mislead: the run was started, or tried again,
+    elsewhere a moment ago."""
+    group.own_loop.check()
+    record = group.machine.kv_get(id_, RUNS)
+    if record is None or read_run(record.value).status in ("failed", "cancelled"):
+        await group.read_point("linearizable", timeout)
+
+
+async def wait_caught_up(group: Group, id_: str) -> None:
+    """As `catch_up`, for who waits without an end: an election is no reason to give up."""
+    while True:
+        try:
+            return await catch_up(group, id_)
+        except Unavailable:
+            if group.broken is not None:
+                raise
+            if group.machine.kv_get(id_, RUNS) is not None:
+                return None
+        await asyncio.sleep(AGAIN_S)
+
+
+class _Follower:
+    def __init__(self, group: Group, id_: str, after: int) -> None:
+        if type(after) is not int or after < 0:
+            raise UsageError(f"after= is the cursor of what was read last, not {after!r:.60}")
+        self._group = group
+        self._id = id_
+        self._began = False
+        self.cursor: int = after
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def _run(self) -> RunRow:
+        if not self._began:
+            await wait_caught_up(self._group, self._id)
+            self._began = True
+        return find_run(self._group, self._id)[1]
+
+    async def _wait(self, namespace: str) -> Subscription:
+        """For the next row of the run there, or its end."""
+        group = self._group
+        if group.broken is not None:
+            raise group.broken
+        with (
+            group.subscriptions.under("kv", f"{self._id}*", namespace) as rows,
+            group.subscriptions.under("kv", self._id, RUNS) as ends,
+        ):
+            ended = asyncio.ensure_future(ends.wait())
+            ended.add_done_callback(lambda _: rows.wake())
+            try:
+                await rows.wait()
+            finally:
+                ended.cancel()
+        return rows
+
+
+class RunWatch(_Follower):
+    """`async for progress in run.watch()`. `cursor`: of the last one read."""
+
+    def __init__(self, group: Group, id_: str, after: int) -> None:
+        super().__init__(group, id_, after)
+        self._keys: deque[tuple[int, str]] = deque()
+        """(revision, key) of steps that are still to be read."""
+        self._seen = -1
+        """The revision up to which all of them are known: who keeps up reads each row once."""
+
+    async def __anext__(self) -> Progress:
+        while True:
+            while self._keys:
+                found = self._read(*self._keys.popleft())
+                if found is not None:
+                    self.cursor = found.cursor
+                    return found
+            run, machine = await self._run(), self._group.machine
+            if self._seen != machine.revision:
+                rows = machine.kv_rows(f"{self._id}*", STEPS)
+                since = max(self.cursor, self._seen)
+                new = [(row.mod_revision, row.key) for row in rows if row.mod_revision > since]
+                self._keys, self._seen = deque(sorted(new)), machine.revision
+            elif run.status in OVER:
+                raise StopAsyncIteration
+            else:
+                news = await self._wait(STEPS)
+                self._keys.extend((event.revision, event.key) for event in news.events)
+                self._seen = news.following - 1
+
+    def _read(self, revision: int, key: str) -> Progress | None:
+        record, name = self._group.machine.kv_get(key, STEPS), key[len(self._id) + 1 :]
+        if record is None or record.mod_revision != revision or revision <= self.cursor:
+            return None
+        step = read_step(record.value)
+        if step is None or not step.ended or name[0] == OWN:
+            return None
+        error = None if step.error is None else error_of(step.error)
+        value = codec.decode_value(step.value) if step.value else None
+        return Progress(name, step.at_ms / 1000, value, error, revision)
+
+
+class RunPieces(_Follower):
+    """`async for piece in run.pieces()`. `cursor`: how many were read. Behind the last one it
+    raises what the run raised."""
+
+    def __init__(self, group: Group, id_: str, after: int) -> None:
+        super().__init__(group, id_, after)
+        self._row: deque[Piece] = deque()
+
+    async def __anext__(self) -> Any:
+        while not self._row:
+            run, start = await self._run(), pieces_key(self._id, self.cursor + 1)
+            machine = self._group.machine
+            if found := machine.kv_range(prefix=f"{self._id}*", start=start, ns=PIECES, limit=1):
+                last, _, pieces = read_pieces(found[0])
+                self._row.extend(pieces[self.cursor - last :])
+            elif run.status in OVER:
+                raise StopAsyncIteration if run.error is None else error_of(run.error)
+            else:
+                await self._wait(PIECES)
+        piece = self._row.popleft()
+        self.cursor += 1
+        return TakenBack(piece) if isinstance(piece, int) else codec.decode_value(piece)
