@@ -19,7 +19,7 @@ CLOCK := $(addprefix tests/,admin hosts wire)
 WHOLE := $(addprefix tests/,live/test_chaos_runs.py live/test_kill.py live/test_store_kill.py live/test_command.py \
 	report/test_browser.py bench live cli demo lab readme toxiproxy)
 BY_ONE := --dist load --maxschedchunk 1
-CODE := $(LAYERS) examples tests README.md quorate/__init__.py quorate/__main__.py
+CODE := $(LAYERS) examples tests README.md quorate/__init__.py quorate/__main__.py quorate/ai.py
 
 .PHONY: help setup demo test test-live test-computed check check-types check-rules soak bench bench-guard lock clean
 .DEFAULT_GOAL := help

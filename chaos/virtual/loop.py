@@ -87,6 +87,9 @@ class LifeLoop(asyncio.AbstractEventLoop):
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
         return
 
+    def get_task_factory(self) -> None:
+        """Libraries that stand on AnyIO ask."""
+
     def create_future(self) -> asyncio.Future[Any]:
         return asyncio.Future(loop=self)
 

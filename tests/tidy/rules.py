@@ -234,8 +234,9 @@ HOMES: dict[str, tuple[str, ...]] = {
     "msgspec": ("core/typed.py",),
     "aiohttp": (
         *("hosts/admin/", "hosts/cli/", "chaos/toxiproxy/", "chaos/report/", "bench/peers/"),
-        *("tests/admin/", "tests/cli/", "tests/live/", "tests/report/"),
+        *("tests/admin/", "tests/cli/", "tests/live/", "tests/report/", "hosts/ai/stand_in.py"),
     ),
+    "pydantic_ai": ("hosts/ai/", "tests/"),
     "matplotlib": ("bench/plots/",),
     "prometheus_client": ("hosts/admin/",),
     "psutil": ("hosts/agents/placement/", "bench/", "tests/"),

@@ -1,0 +1,1 @@
+"""`quorate.ai`: chats and Pydantic AI on top of runs. Begin with `chat.py`."""

@@ -1,0 +1,336 @@
+"""A conversation with a model, as an agent.
+
+The law of this file: an answer is a run. It lines up, waits for the answers before it, asks the
+model with the conversation as the log has it then, and ends by appending one event: so the log has
+whole exchanges in the order of their questions, and nothing of an answer that failed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Hashable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
+
+import pydantic_ai
+from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolDenied
+from pydantic_ai.models import Model
+from pydantic_ai.usage import RunUsage, UsageLimits
+
+from quorate.core import typed
+from quorate.core.errors import (
+    LimitExceeded,
+    NotFound,
+    Overloaded,
+    QuorateError,
+    Refused,
+    Timeout,
+    Unavailable,
+    UsageError,
+)
+from quorate.core.retry import Retry
+from quorate.hosts.agents.api.agent import Agent, AgentServices
+from quorate.hosts.agents.model.durable import Manner, durable, fitting_id, request_id
+from quorate.hosts.agents.model.hooks import options, shared
+from quorate.hosts.agents.runs.rows import OVER
+from quorate.hosts.agents.runs.steps import current_run, emit, receive, step
+from quorate.hosts.ai import durability
+from quorate.hosts.ai.conversation import Conversation, Event, entry_of, exchange
+from quorate.hosts.ai.settings import Settings, agent_of, model_of, settings_of
+from quorate.hosts.ai.tools import AGAIN, CALL_S
+from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
+
+LOG: Final = "conversation"
+LINE: Final = "chat.questions"
+ASKING: Final = "chat.approvals"
+ASKED: Final = "chat.approvals.step"
+QUESTIONS_MAX: Final = 100
+SHOWN_CHARS: Final = 1000
+PAGE_EVENTS: Final = 20
+PAGE_CHARS: Final = 200_000
+PATIENT: Final = Retry(1000, delay_max=1, on=Unavailable)
+"""An election fails no answer."""
+SUMMARISE: Final = (
+    "Summarise this conversation for the assistant who goes on with it. Keep names, figures, "
+    "decisions and open questions. Use at most {} characters."
+)
+
+
+def _reply_reader(cls: type[Chat]) -> Callable[[Any], Reply]:
+    read = typed.reader(cls.output) if isinstance(cls.output, Hashable) else None
+    return lambda plain: Reply(plain[0] if read is None else read(plain[0]), Usage(*plain[1]))
+
+
+def _this_run() -> str:
+    run = current_run.get()
+    if run is None:
+        raise UsageError("a chat is asked through its proxy, or from a durable method of its own")
+    return run.id
+
+
+def _number(name: str, value: object) -> int:
+    if type(value) is not int or not 0 <= value < 1 << 60:
+        raise UsageError(f"{name} is a number from 0 on, not {value!r:.60}")
+    return value
+
+
+class Chat(Agent):
+    """Set these on a class of your own, or in `args`: see `docs/chat.md`."""
+
+    model: ClassVar[str | Model] = ""
+    instructions: ClassVar[str] = ""
+    tools: ClassVar[Sequence[Any]] = ()
+    """Functions, tools, toolsets and capabilities of Pydantic AI, `tools_of`, "agent.method"."""
+    output: ClassVar[Any] = str
+    """A type, or a JSON schema."""
+    model_settings: ClassVar[Mapping[str, Any] | None] = None
+    ask_first: ClassVar[Sequence[str]] = ()
+    """The names of tools that wait for `approve`."""
+    approve_within_s: ClassVar[float] = 86_400.0
+    context_chars_max: ClassVar[int] = 300_000
+    when_long: ClassVar[str] = "summarise"
+    requests_max: ClassVar[int] = 50
+    """To the model, for one answer."""
+
+    kind = "quorate.ai:Chat"
+    consistency = "strong"
+    _known: Conversation | None = None
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        cls.kind = vars(cls).get("kind", "")
+
+    async def on_start(self) -> None:
+        settings_of(self)
+
+    @property
+    def _services(self) -> AgentServices:
+        return self._activation.host.services
+
+    # --- an answer --------------------------------------------------------------------------------
+
+    if TYPE_CHECKING:  # as callers have them
+
+        def say(self, text: str) -> Answer: ...
+        async def fork(self, name: str) -> Self: ...
+
+    else:
+
+        @Manner(own_ids=True, reader_of=_reply_reader)
+        @options(timeout=CALL_S)
+        @durable
+        async def say(self, text: str) -> Reply:
+            """`async for`: the tokens of the answer; `await`: the reply."""
+            return await self._answer(text)
+
+        @Manner(own_ids=True, gives_agent=True)
+        @durable
+        async def fork(self, name: str) -> str:
+            """Another chat with the same settings, owners and conversation."""
+            return await self._fork(name)
+
+    async def _answer(self, text: object) -> Reply:
+        settings, usage = settings_of(self), RunUsage()
+        if not isinstance(text, str) or not text.strip():
+            raise UsageError(f"say() takes a text that is not empty, not {text!r:.60}")
+        if len(text) > settings.context_chars_max:
+            raise LimitExceeded(
+                f"the question has {len(text)} characters, {settings.context_chars_max} at most "
+                "(context_chars_max)"
+            )
+        ahead, version = await step("line up", self._line_up, _this_run(), text[:SHOWN_CHARS])
+        if ahead:
+            version = await step("wait", lambda: self._version_behind(ahead), retry=AGAIN)
+        agent = await agent_of(self, self._services, settings, self._approved)
+        conversation = await self._read(version)
+        if covers := conversation.too_many(len(text), settings.context_chars_max):
+            note = await self._shorten(conversation, covers, settings, usage)
+            conversation = await self._read(await step("shorten", self._append, note))
+        result = await durability.durable(agent, stream=True).run(
+            text,
+            message_history=conversation.context(),
+            deps=self,
+            usage=usage,
+            usage_limits=UsageLimits(request_limit=settings.requests_max + usage.requests),
+        )
+        await step("keep", self._keep, _this_run(), exchange(result.new_messages()))
+        return Reply(result.output, Usage(usage.input_tokens, usage.output_tokens))
+
+    async def _line_up(self, run: str, text: str) -> tuple[list[str], int]:
+        line = await self.pending()
+        if len(line) >= QUESTIONS_MAX:
+            raise Overloaded(f"chat {self.name!r}: {QUESTIONS_MAX} questions wait already")
+        await self.state.put(LINE, [*line, Question(run, text)], consistency="strong")
+        return [one.run for one in line if one.run != run], (await self._read()).version
+
+    async def _version_behind(self, runs: list[str]) -> int:
+        for run in runs:
+            try:
+                await self._services.all_runs.get(run)
+            except QuorateError:
+                if self._is_open(run):
+                    raise
+        return (await self._read()).version
+
+    async def _shorten(
+        self, conversation: Conversation, covers: int, settings: Settings, usage: RunUsage
+    ) -> Event:
+        if settings.when_long == "refuse":
+            raise LimitExceeded(
+                f"chat {self.name!r} would be longer than {settings.context_chars_max} characters "
+                "(context_chars_max): cut it, or set when_long to 'summarise' or 'cut'"
+            )
+        if settings.when_long == "cut":
+            return conversation.note(covers, "")
+        writer = pydantic_ai.Agent(
+            await model_of(settings, self.agents),
+            name="summary",
+            instructions=SUMMARISE.format(settings.context_chars_max // 20),
+        )
+        told = await durability.durable(writer).run(conversation.text_before(covers), usage=usage)
+        return conversation.note(covers, told.output)
+
+    async def _keep(self, run: str, event: Event) -> None:
+        line = [one for one in await self.pending() if one.run != run]
+        await self.state.put(LINE, line, consistency="strong")
+        await self._append(event)
+
+    def _is_open(self, run: str) -> bool:
+        with suppress(NotFound):
+            return self._services.all_runs.get(run).status not in OVER
+        return False
+
+    @shared
+    async def pending(self) -> list[Question]:
+        """The question that is being answered, and those behind it."""
+        line = [Question(*one) for one in await self.state.get(LINE, default=[])]
+        return [one for one in line if self._is_open(one.run)]
+
+    @shared
+    async def interrupt(self) -> None:
+        """Cancel the answers to all pending questions."""
+        for one in reversed(await self.pending()):
+            await self._services.all_runs.get(one.run).cancel()
+
+    # --- tools that ask first ---------------------------------------------------------------------
+
+    async def _approved(
+        self, ctx: pydantic_ai.RunContext[Any], requests: DeferredToolRequests
+    ) -> DeferredToolResults:
+        run, within_s = _this_run(), settings_of(self).approve_within_s
+        asks = [
+            Approval(c.tool_call_id, c.tool_name, c.args_as_dict(), run) for c in requests.approvals
+        ]
+
+        async def decision(ask: Approval) -> tuple[str, bool | ToolDenied]:
+            try:
+                return ask.call_id, await receive(_letter(ask), type=bool, timeout=within_s)
+            except Timeout:
+                return ask.call_id, ToolDenied("Nobody approved this call in time.")
+
+        name = fitting_id(f"ask/{ctx.run_step}/{','.join(ask.call_id for ask in asks)}")
+        await step(name, self._set_asking, asks)
+        await step(f"{name}/told", emit, "")
+        decided = dict(await asyncio.gather(*map(decision, asks)))
+        await step(f"{name}/over", self._set_asking, ())
+        return requests.build_results(approvals=decided)
+
+    async def _set_asking(self, asks: Sequence[Approval]) -> None:
+        await self.state.put(ASKING, asks, consistency="strong")
+        await self.state.put(ASKED, request_id.get(), consistency="strong")
+
+    @shared
+    async def approvals(self) -> list[Approval]:
+        """The calls of tools that wait. An empty token of an answer says that there are some."""
+        asks = [Approval(*one) for one in await self.state.get(ASKING, default=[])]
+        return [ask for ask in asks if self._is_open(ask.run)]
+
+    async def approve(self, call_id: str, ok: bool = True) -> None:
+        """Let a call go on, or tell the model that it may not. Raises `NotFound`."""
+        if type(ok) is not bool:
+            raise UsageError(f"ok is True or False, not {ok!r:.60}")
+        asks = await self.approvals()
+        ask = next((one for one in asks if one.call_id == call_id), None)
+        if ask is None:
+            raise NotFound(f"chat {self.name!r}: no call {call_id!r:.60} waits; see approvals()")
+        # One id for each time of asking: a second yes must not wait for a later call of that name.
+        asked = fitting_id(f"{await self.state.get(ASKED)}/{call_id}")
+        await self._services.all_runs.get(ask.run).send(_letter(ask), ok, request_id=asked)
+        await self.state.put(ASKING, [one for one in asks if one != ask], consistency="strong")
+
+    # --- the conversation -------------------------------------------------------------------------
+
+    async def _append(self, event: Event) -> int:
+        return (await self.state.events(LOG, consistency="strong").append(event)).event.number
+
+    async def _read(self, version: int | None = None) -> Conversation:
+        """At this version of the log; None: as it is. Not behind an append in the same turn."""
+        known = self._known = self._known or Conversation()
+        log = self.state.events(LOG, consistency="strong")
+        read = partial(log.read, level="linearizable", limit=PAGE_EVENTS)
+        while version is None or known.version != version:
+            if version is not None and known.version > version:
+                known = Conversation()
+                continue
+            events = await PATIENT.call(read, known.version + 1, version)
+            for event in events:
+                if event.number == known.version + 1:
+                    known.apply(event.value)
+            if len(events) < PAGE_EVENTS:
+                break
+            await asyncio.sleep(0)
+        return known.copy()
+
+    @shared
+    async def history(self, *, after: int = 0, limit: int = 1000) -> list[ChatMessage]:
+        """The messages behind the one with this number."""
+        stop = _number("after", after) + _number("limit", limit)
+        return list(islice((await self._read()).history(), after, stop))
+
+    async def cut(self, after: int) -> None:
+        """Forget what came behind this message; 0: all. Raises `Refused` during an answer."""
+        await self._check_quiet()
+        await self._append({"cut": _number("after", after)})
+
+    @shared
+    async def export(self) -> AsyncIterator[dict[str, Any]]:
+        """The conversation, entry by entry, as values of JSON that `load` takes."""
+        for entry in (await self._read()).entries:
+            yield entry.event
+
+    async def load(self, entries: list[dict[str, Any]]) -> None:
+        """Append what `export` gave. Raises `UsageError`, `Refused` during an answer."""
+        await self._check_quiet()
+        for place, one in enumerate(entries, len((await self._read()).entries)):
+            await self._append(entry_of(one, place).event)
+
+    async def _check_quiet(self) -> None:
+        if await self.pending():
+            raise Refused(f"chat {self.name!r} is answering: wait for it, or interrupt() it")
+
+    async def _fork(self, name: str) -> str:
+        def once() -> dict[str, Any]:
+            return {"request_id": fitting_id(request_id.get()), "retry": AGAIN, "timeout": CALL_S}
+
+        async def start() -> int:
+            record = self._activation.host.world.group.machine.agent(self.name)
+            kin = [one.partition(":") for one in (record.owners if record else ())]
+            owners = [int(who) if kind == "lease" else who for kind, _, who in kin]
+            await self.agents.start(
+                type(self), name, args=self.args, owner=owners or None, **once()
+            )
+            return (await self._read()).version
+
+        async def copy(page: list[Event]) -> None:
+            await self.agents.get(name).options(**once()).load(page)
+
+        version = await step("start", start, undo=lambda _: self.agents.stop(name))
+        for number, page in enumerate((await self._read(version)).pages(PAGE_EVENTS, PAGE_CHARS)):
+            await step(f"copy/{number}", copy, page)
+        return name
+
+
+def _letter(ask: Approval) -> str:
+    return fitting_id(f"approve/{ask.call_id}")

@@ -1,0 +1,177 @@
+"""A conversation, as its events leave it. Pure.
+
+The law of this file: the log only grows. An event is an exchange (a question with all that answered
+it, as Pydantic AI writes messages), a note that the model gets the first so many entries no more,
+or a cut. Whatever is cut or left out, the model never gets a call of a tool without its result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from pydantic_ai.messages import (
+    ModelMessage,
+    ModelMessagesTypeAdapter,
+    ModelRequest,
+    ModelResponse,
+    TextPart,
+    ToolCallPart,
+    ToolReturnPart,
+    UserPromptPart,
+)
+
+from quorate.core.errors import UsageError
+from quorate.hosts.ai.values import ChatMessage, Role
+
+Event = dict[str, Any]
+"""{"exchange": JSON} | {"note": text, "covers": entries, "summary": text} | {"cut": number}"""
+Line = tuple[Role, str]
+
+
+class Entry(NamedTuple):
+    """An exchange or a note."""
+
+    event: Event
+    lines: list[Line]
+    chars: int
+    """What the model reads of it."""
+
+
+def exchange(messages: Sequence[ModelMessage]) -> Event:
+    """The event of a question and its answer. Instructions are settings, and are not kept."""
+    bare = [replace(m, instructions=None) if isinstance(m, ModelRequest) else m for m in messages]
+    return {"exchange": ModelMessagesTypeAdapter.dump_json(bare).decode()}
+
+
+def _messages(event: Event) -> list[ModelMessage]:
+    return ModelMessagesTypeAdapter.validate_json(event.get("exchange", "[]"))
+
+
+def _lines(messages: Sequence[ModelMessage]) -> Iterator[Line]:
+    asked: dict[str, str] = {}
+    for message in messages:
+        if isinstance(message, ModelResponse) and message.text:
+            yield "assistant", message.text
+        for part in message.parts:
+            if isinstance(part, UserPromptPart):
+                yield "user", str(part.content)
+            elif isinstance(part, ToolCallPart):
+                asked[part.tool_call_id] = part.args_as_json_str()
+            elif isinstance(part, ToolReturnPart):
+                args = asked.get(part.tool_call_id, "")
+                if part.tool_name.startswith("final_result"):  # how structured output comes
+                    yield "assistant", args
+                else:
+                    yield "tool", f"{part.tool_name}({args}) -> {part.model_response_str()}"
+
+
+def entry_of(event: Any, place: int) -> Entry:
+    """What an event would be behind so many entries. Raises `UsageError`."""
+    match event:
+        case {"exchange": str(text)}:
+            try:
+                lines = list(_lines(_messages(event)))
+            except ValueError as error:
+                raise UsageError(f"an exchange cannot be read: {error!s:.300}") from error
+            return Entry({"exchange": text}, lines, sum(len(said) for _, said in lines))
+        case {"note": str(note), "covers": int(covers), "summary": str(summary)} if (
+            0 <= covers <= place
+        ):
+            return Entry({"note": note, "covers": covers, "summary": summary}, [("note", note)], 0)
+        case _:
+            raise UsageError(f"{event!r:.100} is nothing that export() of a chat gives here")
+
+
+class Conversation:
+    """`version`: how many events it has taken."""
+
+    def __init__(self) -> None:
+        self.version = 0
+        self.entries: list[Entry] = []
+
+    def copy(self) -> Conversation:
+        other = Conversation()
+        other.version, other.entries = self.version, list(self.entries)
+        return other
+
+    def apply(self, event: Event) -> None:
+        """The one door."""
+        if "cut" in event:
+            self._cut(event["cut"])
+        else:
+            self.entries.append(entry_of(event, len(self.entries)))
+        self.version += 1
+
+    def _cut(self, left: int) -> None:
+        """Of an exchange that is cut in the middle, what user and assistant said is kept."""
+        for place, entry in enumerate(self.entries):
+            if left < len(entry.lines):
+                del self.entries[place:]
+                said = [_plain(*line) for line in entry.lines[:left] if line[0] != "tool"]
+                if said:
+                    self.entries.append(entry_of(exchange(said), place))
+                return
+            left -= len(entry.lines)
+
+    def history(self) -> Iterator[ChatMessage]:
+        lines = (line for entry in self.entries for line in entry.lines)
+        return (ChatMessage(number, *line) for number, line in enumerate(lines, 1))
+
+    def pages(self, events_max: int, chars_max: int) -> Iterator[list[Event]]:
+        """Its entries, as many at a time as one turn can write."""
+        page: list[Event] = []
+        chars = 0
+        for event, _, _ in self.entries:
+            more = sum(len(str(value)) for value in event.values())
+            if page and (len(page) == events_max or chars + more > chars_max):
+                yield page
+                page, chars = [], 0
+            page.append(event)
+            chars += more
+        if page:
+            yield page
+
+    # --- what the model gets ----------------------------------------------------------------------
+
+    def _window(self) -> tuple[int, str]:
+        """(the first entry that it gets, the summary of those before)"""
+        note = next((one.event for one in reversed(self.entries) if "note" in one.event), None)
+        return (0, "") if note is None else (note["covers"], note["summary"])
+
+    def context(self) -> list[ModelMessage]:
+        first, summary = self._window()
+        told = [_plain("user", f"Our conversation so far, in short: {summary}")] if summary else []
+        return told + [one for entry in self.entries[first:] for one in _messages(entry.event)]
+
+    def too_many(self, more_chars: int, chars_max: int) -> int:
+        """How many entries, from the first, must be left out; 0 while all fit. Then half of the
+        room is made, so that this is seldom."""
+        first, summary = self._window()
+        chars = more_chars + sum(entry.chars for entry in self.entries[first:])
+        if chars + len(summary) <= chars_max:
+            return 0
+        while first < len(self.entries) and chars > chars_max // 2:
+            chars -= self.entries[first].chars
+            first += 1
+        return first
+
+    def text_before(self, covers: int) -> str:
+        """What a summary of so many entries is made of."""
+        first, summary = self._window()
+        lines = [line for entry in self.entries[first:covers] for line in entry.lines]
+        said = [f"{role}: {text}" for role, text in lines if role != "note"]
+        return "\n".join([f"earlier: {summary}", *said] if summary else said)
+
+    def note(self, covers: int, summary: str) -> Event:
+        count = sum(len(entry.lines) for entry in self.entries[:covers])
+        how = f"as this summary: {summary}" if summary else "no more."
+        text = f"The model gets messages 1 to {count} {how}"
+        return {"note": text, "covers": covers, "summary": summary}
+
+
+def _plain(role: Role, text: str) -> ModelMessage:
+    if role == "user":
+        return ModelRequest([UserPromptPart(text)])
+    return ModelResponse([TextPart(text)])

@@ -1,0 +1,215 @@
+"""Runs as a durable back end of Pydantic AI, through `pydantic_ai.durable_exec`.
+
+The law of this file: each request to a model and each call of a tool is a step. Steps are named
+after where they stand (which run of the agent, which call of a tool), never after when they began,
+so tools may run side by side. Outside of a durable method nothing changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Generator
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from hashlib import blake2b
+from typing import Any, Final, TypeVar
+
+from pydantic_ai import RunContext
+from pydantic_ai import durable_exec as engine
+from pydantic_ai.agent import AbstractAgent, WrapperAgent
+from pydantic_ai.exceptions import ModelHTTPError
+from pydantic_ai.messages import (
+    AgentStreamEvent,
+    PartDeltaEvent,
+    PartStartEvent,
+    TextPart,
+    TextPartDelta,
+    ToolCallPart,
+)
+from pydantic_ai.models import ModelRequestContext
+
+from quorate.core.errors import StepsChanged, UsageError
+from quorate.core.retry import Retry, retry_of
+from quorate.hosts.agents.model.durable import fitting_id
+from quorate.hosts.agents.runs.steps import current_run, emit, last_step, sleep, step
+
+D = TypeVar("D")
+R = TypeVar("R")
+TRIES: Final = Retry(4, delay=0.5)
+PASSING_STATUSES: Final = (408, 409, 429)
+"""Beside those from 500 on."""
+RETRY_AFTER_MAX_S: Final = 60.0
+
+
+@dataclass
+class _Place:
+    """One run of an agent, or one call of a tool in it."""
+
+    name: str
+    counts: Counter[str] = field(default_factory=Counter[str])
+
+    def next(self, what: str) -> str:
+        self.counts[what] += 1
+        return fitting_id(f"{self.name}/{what}/{self.counts[what]}")
+
+
+_place: ContextVar[_Place] = ContextVar("quorate_ai_place")
+
+
+@contextmanager
+def _at(name: str) -> Generator[None, None, None]:
+    token = _place.set(_Place(name))
+    try:
+        yield
+    finally:
+        _place.reset(token)
+
+
+class _Again(Exception):
+    """The try failed, and another is worth it."""
+
+
+def _may_pass(error: Exception) -> bool:
+    if isinstance(error, ModelHTTPError) and 400 <= error.status_code < 500:
+        return error.status_code in PASSING_STATUSES
+    return not engine.is_non_retryable(error) and not isinstance(error, UsageError)
+
+
+class _Backend(engine.JournalCallableOperationBackend[Retry]):
+    async def execute(
+        self,
+        *,
+        operation_id: engine.DurableOperationId,
+        name: str,
+        body: Callable[[], Awaitable[object]],
+        cache_key: tuple[object, ...],
+        config: Retry,
+    ) -> object:
+        if isinstance(operation_id, engine.EventStreamHandlerId):
+            return await body()  # the handler is ours, and only cares for tokens
+        what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
+        own = _place.get().next(
+            "model" if isinstance(operation_id, engine.ModelRequestId) else what
+        )
+        left = config.tries
+
+        async def attempt() -> object:
+            nonlocal left
+            left -= 1
+            try:
+                return await body()
+            except Exception as error:
+                if not (left and isinstance(error, config.on) and _may_pass(error)):
+                    raise
+                asked_s = engine.model_error_retry_after(error, maximum=RETRY_AFTER_MAX_S)
+                await asyncio.sleep(asked_s or 0)
+                raise _Again from error
+
+        last_step.set(f"{own}?")  # which of the library's tasks asks says nothing of the program
+        again = Retry(config.tries, delay=config.delay, delay_max=config.delay_max, on=_Again)
+        return await step(own, attempt, retry=again)
+
+
+async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEvent]) -> None:
+    """Texts of one answer, with calls of tools between them, are paragraphs."""
+    apart = any(m.kind == "response" and m.run_id == ctx.run_id and m.text for m in ctx.messages)
+    async for event in events:
+        match event:
+            case (
+                PartStartEvent(part=TextPart(content=text))
+                | PartDeltaEvent(delta=TextPartDelta(content_delta=text))
+            ) if text:
+                await emit(f"\n\n{text}" if apart else text)
+                apart = False
+            case _:
+                pass
+
+
+class _Durability(engine.BaseDurabilityCapability[Any]):
+    engine_spec = engine.DurabilityEngineSpec(
+        engine_name="quorate",
+        durable_unit_noun="step",
+        durable_container_noun="run",
+        codec=engine.JSON_CODEC,
+        serialization_failure=lambda error: UsageError(f"a result cannot be kept: {error}"),
+        toolset_lifecycles={
+            "function": "enter-always",
+            "mcp": "enter-in-durable-unit",
+            "dynamic": "enter-never",
+        },
+        unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}),
+        nondeterminism_error_types=(StepsChanged,),
+    )
+
+    def __init__(self, key: str, retry: Retry, *, stream: bool) -> None:
+        super().__init__(name="agent", event_stream_handler=_emit_tokens if stream else None)
+        self._key = key
+        self._tries = retry
+
+    @property
+    def in_durable_context(self) -> bool:
+        return True  # it is given to runs in durable methods only
+
+    def get_durable_operation_backend(self) -> _Backend:
+        once = Retry(1)
+        config = engine.RoleBasedOperationConfig(
+            model=self._tries, event=once, capability=once, tool=once
+        )
+        return _Backend(agent_name="", default_model_id=self.default_model_id, config=config)
+
+    def get_default_conversation_id(self, run_id: str) -> str:
+        return engine.conversation_id_from_run_id(run_id)
+
+    async def durable_sleep(self, seconds: float) -> None:
+        await sleep(max(0.0, seconds))
+
+    async def wrap_tool_execute(
+        self, ctx: RunContext[Any], *, call: ToolCallPart, **more: Any
+    ) -> Any:
+        with _at(_place.get().next(f"{call.tool_name}/{call.tool_call_id}").removesuffix("/1")):
+            return await super().wrap_tool_execute(ctx, call=call, **more)
+
+    async def before_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        settings: Any = {**(request_context.model_settings or {})}
+        key = {"Idempotency-Key": f"{self._key}-{ctx.run_step}"}
+        settings["extra_headers"] = {**key, **settings.get("extra_headers", {})}
+        request_context.model_settings = settings
+        return await super().before_model_request(ctx, request_context)
+
+
+class _DurableAgent(WrapperAgent[D, R]):
+    def __init__(self, wrapped: AbstractAgent[D, R], retry: Retry, *, stream: bool) -> None:
+        super().__init__(wrapped)
+        self._label = fitting_id(wrapped.name or "agent")  # now: later it is guessed by who calls
+        self._tries = retry
+        self._stream = stream
+
+    @asynccontextmanager
+    async def iter(self, *args: Any, **given: Any) -> AsyncGenerator[Any, None]:
+        """Every way to run an agent comes through here."""
+        run = current_run.get()
+        if run is None:
+            async with self.wrapped.iter(*args, **given) as plain:
+                yield plain
+            return
+        with run.section(self._label) as name, _at(name):
+            key = blake2b(f"{run.id}*{name}".encode(), digest_size=16).hexdigest()
+            ours = _Durability(key, self._tries, stream=self._stream)
+            given["capabilities"] = [*(given.get("capabilities") or ()), ours]
+            given["run_id"] = given.get("run_id") or key
+            async with self.wrapped.iter(*args, **given) as kept:
+                yield kept
+
+
+def durable(
+    agent: AbstractAgent[D, R], *, stream: bool = False, retry: Retry | int = TRIES
+) -> AbstractAgent[D, R]:
+    """The agent, with each request to its model and each call of a tool as a step, when it runs in
+    a method that is marked `@quorate.durable`.
+
+    `stream`: its tokens are the pieces of the run. `retry`: of a request whose failure may pass."""
+    return _DurableAgent(agent, retry_of(retry) or Retry(1), stream=stream)

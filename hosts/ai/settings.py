@@ -1,0 +1,144 @@
+"""What a chat is set to, and the agent of Pydantic AI that is made of it.
+
+The law of this file: `args` go before the class. A mistake is told when the chat starts. A
+provider's client takes seconds to load, and is loaded beside the loop, once for all chats.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import difflib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, fields
+from typing import Any, Final, cast
+from weakref import WeakKeyDictionary
+
+import pydantic_ai
+from pydantic_ai.capabilities import AbstractCapability, HandleDeferredToolCalls
+from pydantic_ai.models import Model, infer_model
+from pydantic_ai.toolsets import AbstractToolset, FunctionToolset
+
+from quorate.core.errors import UsageError
+from quorate.hosts.agents.api.agent import Agent, AgentServices
+from quorate.hosts.ai.tools import AgentTools, as_tool
+
+WHEN_LONG: Final = ("summarise", "cut", "refuse")
+_MODELS: WeakKeyDictionary[object, dict[str, Model]] = WeakKeyDictionary()
+"""host -> name -> model: its connections belong to one loop."""
+
+
+@dataclass(frozen=True)
+class Settings:
+    """See `Chat`, which has each of them."""
+
+    model: str | Model
+    instructions: str
+    tools: Sequence[Any]
+    output: Any
+    model_settings: Mapping[str, Any] | None
+    ask_first: Sequence[str]
+    approve_within_s: float
+    context_chars_max: int
+    when_long: str
+    requests_max: int
+
+
+def settings_of(chat: Agent) -> Settings:
+    """Raises `UsageError`."""
+    names = [one.name for one in fields(Settings)]
+    for key in chat.args:
+        if key not in names and (near := difflib.get_close_matches(key, names, 1, 0.85)):
+            raise UsageError(f"chat {chat.name!r}: args has {key!r}; did you mean {near[0]!r}?")
+    given: dict[str, Any] = {name: chat.args.get(name, getattr(chat, name)) for name in names}
+
+    def need(name: str, kinds: Any, what: str, fits: Callable[[Any], object] | None = None) -> None:
+        value = given[name]
+        if not isinstance(value, kinds) or (fits is not None and not fits(value)):
+            raise UsageError(f"chat {chat.name!r}: {name} is {what}, not {value!r:.60}")
+
+    need("model", (str, Model), "a name as 'anthropic:claude-sonnet-4-5', or 'test'", bool)
+    need("instructions", str, "a text")
+    need("tools", (list, tuple), "a list")
+    need("ask_first", (list, tuple), "a list of the names of tools")
+    need("model_settings", (Mapping, type(None)), "a dictionary")
+    need("when_long", str, f"one of {', '.join(WHEN_LONG)}", WHEN_LONG.__contains__)
+    need("approve_within_s", (int, float), "seconds above 0", lambda value: 0 < value < 1e9)
+    for name in ("context_chars_max", "requests_max"):
+        need(name, int, "a number above 0", lambda value: value > 0)
+    return Settings(**given)
+
+
+async def model_of(settings: Settings, host: object) -> Model:
+    """Raises `UsageError`."""
+    name = settings.model
+    if not isinstance(name, str):
+        return name
+    if name == "test":
+        return infer_model(name)
+    known = _MODELS.setdefault(host, {})
+    if name not in known:
+        try:
+            known.setdefault(name, await asyncio.to_thread(_load, name))
+        except (pydantic_ai.UserError, ImportError, ValueError) as error:
+            raise UsageError(f"the model {name!r:.100} cannot be used: {error}") from error
+    return known[name]
+
+
+def _load(name: str) -> Model:
+    model = infer_model(name)
+    _ = model.profile, model.context_window  # they load tables when they are first read
+    return model
+
+
+async def agent_of(
+    chat: Agent, services: AgentServices, settings: Settings, approve: Callable[..., Any]
+) -> pydantic_ai.Agent[Any, Any]:
+    """`approve(ctx, requests)`: asked for tools that ask first. Raises `UsageError`."""
+    functions: list[Any] = []
+    sets: list[AbstractToolset[Any]] = []
+    capabilities: list[AbstractCapability[Any]] = [HandleDeferredToolCalls(handler=approve)]
+    for tool in settings.tools:
+        if isinstance(tool, AgentTools):
+            functions += tool.bound(chat.agents, {**chat.args, "chat": chat.name})
+        elif isinstance(tool, str):
+            functions.append(_named(tool, services))
+        elif isinstance(tool, AbstractToolset):
+            sets.append(cast("AbstractToolset[Any]", tool))
+        elif isinstance(tool, AbstractCapability):
+            capabilities.append(cast("AbstractCapability[Any]", tool))
+        else:
+            functions.append(tool)
+    own = FunctionToolset[Any](functions, id="tools")
+    unknown = [name for name in settings.ask_first if name not in own.tools]
+    if unknown and not sets:
+        raise UsageError(
+            f"chat {chat.name!r}: ask_first names {unknown[0]!r}, and its tools are "
+            f"{', '.join(own.tools) or 'none'}"
+        )
+    output: Any = settings.output
+    if isinstance(output, dict):
+        output = pydantic_ai.StructuredDict(cast("dict[str, Any]", output))
+    return pydantic_ai.Agent(
+        await model_of(settings, chat.agents),
+        name="answer",
+        instructions=settings.instructions or None,
+        output_type=output,
+        deps_type=type(chat),
+        model_settings=cast(Any, settings.model_settings),
+        toolsets=[
+            one.approval_required(lambda _ctx, tool, _args: tool.name in settings.ask_first)
+            for one in (own, *sets)
+        ],
+        capabilities=capabilities,
+    )
+
+
+def _named(text: str, services: AgentServices) -> pydantic_ai.Tool[Any]:
+    name, _, method = text.rpartition(".")
+    found = services.method_of(name, method) if name else None
+    if found is None:
+        raise UsageError(
+            f"the tool {text!r:.100} is not 'name.method' of a living agent whose class this host "
+            "knows"
+        )
+    return as_tool(services.agents.get(name), method, found.function)

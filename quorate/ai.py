@@ -1,0 +1,30 @@
+"""Chats that live in the cluster, and agents of Pydantic AI whose requests are steps.
+
+It comes with `quorate-cluster[ai]`: see `docs/chat.md`.
+"""
+
+try:
+    from quorate.hosts.ai.chat import Chat
+    from quorate.hosts.ai.durability import durable
+    from quorate.hosts.ai.stand_in import StandIn
+    from quorate.hosts.ai.tools import tools_of
+    from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
+except ModuleNotFoundError as error:
+    if not (error.name or "").startswith("pydantic"):
+        raise
+    raise ModuleNotFoundError(
+        'quorate.ai stands on Pydantic AI: pip install "quorate-cluster[ai]"', name=error.name
+    ) from error
+
+__all__ = [
+    "Answer",
+    "Approval",
+    "Chat",
+    "ChatMessage",
+    "Question",
+    "Reply",
+    "StandIn",
+    "Usage",
+    "durable",
+    "tools_of",
+]

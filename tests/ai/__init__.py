@@ -1,0 +1,1 @@
+"""Chats and agents of Pydantic AI, in virtual time."""

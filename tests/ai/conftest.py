@@ -1,0 +1,10 @@
+"""No test sees what another one asked."""
+
+import pytest
+
+from tests.ai.models import ASKED
+
+
+@pytest.fixture(autouse=True)
+def nothing_asked():
+    ASKED.clear()

@@ -1,0 +1,1 @@
+"""The patterns of the two documents behind quorate, each as a test."""
