@@ -18,7 +18,7 @@ from quorate.hosts.admin import asked
 from quorate.hosts.admin.agents_port import AgentCall
 from quorate.hosts.admin.answers import ok
 from quorate.hosts.admin.asked import only, port_of, timeout_s
-from quorate.hosts.admin.events import event_text, send_events
+from quorate.hosts.admin.events import event_text, last_number, piece_text, send_events
 from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
 from quorate.hosts.admin.values import from_json, to_json
 
@@ -54,10 +54,7 @@ async def call(request: web.Request) -> web.StreamResponse:
 
 
 async def _call_for_events(request: web.Request, order: AgentCall) -> web.StreamResponse:
-    last_id = request.headers.get("Last-Event-ID", "0")
-    if not last_id.isascii() or not last_id.isdigit() or len(last_id) > 18:
-        raise UsageError(f"Last-Event-ID {last_id!r:.60}: want the id of an event of this stream")
-    after = int(last_id)
+    after = last_number(request)
     named = "timeout" in request.query or "Request-Timeout" in request.headers
     pieces = port_of(request).agent_stream(
         request.match_info["name"],
@@ -74,7 +71,7 @@ async def _piece_texts(
     async with aclosing(pieces):
         while piece is not END:
             after += 1
-            yield event_text("piece", to_json(piece), str(after))
+            yield piece_text(piece, after)
             piece = await anext(pieces, END)
         yield event_text("end", {"pieces": after})
 

@@ -16,10 +16,14 @@ from quorate.core.group.leases import TTL_MIN_S
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.hosts.admin.agents_port import AgentCall, AgentFilter, AgentStart
+from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.runs.following import find_run
 
 if TYPE_CHECKING:
     from quorate.hosts.admin.served_host import ServedHost
     from quorate.hosts.agents.api.agents import AgentInfo
+    from quorate.hosts.agents.runs.run import Run
+    from quorate.hosts.agents.runs.runs import Runs
 
 PAGE_AGENTS = 1000
 UP_TO_DATE_S = 1.0
@@ -78,8 +82,22 @@ class AgentsOfHost:
             async for piece in stream:
                 yield piece
 
+    @property
+    def runs(self) -> Runs:
+        return self._host.runs
+
+    async def run(self, id_: str, timeout_s: float) -> Run[Any]:
+        run = self.runs.get(id_)
+        await self._host.group.read_point("linearizable", timeout_s)
+        find_run(self._host.group, id_)
+        return run
+
+    def unsent_call(self, name: str, method: str, args: Any, kwargs: Any) -> Any:
+        proxy = self._proxy(name, AgentCall(method, args, kwargs, None, False, None), None)
+        return getattr(proxy, method)(*args, **kwargs)
+
     def _proxy(self, name: str, call: AgentCall, timeout_s: float | None) -> Any:
-        if call.method.startswith("_"):
+        if call.method.startswith("_") or hasattr(AgentProxy, call.method):
             raise UsageError(f"{call.method!r} is no method of agents that can be called")
         return self._host.agents.get(name).options(
             timeout=timeout_s, consistency=call.consistency, request_id=call.request_id

@@ -8,7 +8,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.runs.run import Run
+    from quorate.hosts.agents.runs.runs import Runs
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +71,16 @@ class AgentsPort(Protocol):
         self, name: str, call: AgentCall, timeout_s: float | None
     ) -> AsyncGenerator[Any, None]:
         """The pieces of the answer. `timeout_s`: for each of them, if not as the method says."""
+        ...
+
+    @property
+    def runs(self) -> Runs: ...
+    async def run(self, id_: str, timeout_s: float) -> Run[Any]:
+        """As the cluster has it now. Raises `NotFound`."""
+        ...
+
+    def unsent_call(self, name: str, method: str, args: Any, kwargs: Any) -> Any:
+        """For `runs.start` and `runs.schedule`."""
         ...
 
     async def agent_move(

@@ -14,9 +14,11 @@ from typing import Any, cast
 
 from aiohttp import web
 
-from quorate.core.errors import Overloaded, QuorateError
+from quorate.core.errors import Overloaded, QuorateError, UsageError
 from quorate.hosts.admin.gate import GUESTS
 from quorate.hosts.admin.problems import problem
+from quorate.hosts.admin.values import to_json
+from quorate.hosts.agents.model.durable import TakenBack
 
 CONTENT_TYPE = "text/event-stream"
 KEEPALIVE_S = 15.0
@@ -74,3 +76,18 @@ def event_text(kind: str, data: Any, id_: str = "") -> str:
     """One event; `data` as JSON."""
     head = f"id: {id_}\n" if id_ else ""
     return f"{head}event: {kind}\ndata: {json.dumps(data, ensure_ascii=False)}\n\n"
+
+
+def piece_text(piece: Any, number: int) -> str:
+    """One piece of a stream or a run."""
+    if isinstance(piece, TakenBack):
+        return event_text("taken-back", {"pieces": piece.pieces}, str(number))
+    return event_text("piece", to_json(piece), str(number))
+
+
+def last_number(request: web.Request) -> int:
+    """`Last-Event-ID`, where ids are numbers; 0 without it. Raises `UsageError`."""
+    last_id = request.headers.get("Last-Event-ID", "0")
+    if not last_id.isascii() or not last_id.isdigit() or len(last_id) > 18:
+        raise UsageError(f"Last-Event-ID {last_id!r:.60}: want the id of an event of this stream")
+    return int(last_id)

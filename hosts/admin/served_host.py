@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from quorate.core.raft.replicated import MachineState
     from quorate.core.wire.links import Links
     from quorate.hosts.agents.api.agents import Agents
+    from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.members import Members
     from quorate.hosts.partition import Partition
     from quorate.hosts.runtime import Runtime
@@ -53,6 +54,8 @@ class ServedHost(Protocol):
     def stores(self) -> Stores: ...
     @property
     def agents(self) -> Agents: ...
+    @property
+    def runs(self) -> Runs: ...
     @property
     def store(self) -> Callable[[str], Store]: ...
 

@@ -16,7 +16,7 @@ from quorate.hosts.cli.paths import path
 Answer = tuple[Any, str]
 
 
-def _json(text: str, what: str) -> Any:
+def read_json(text: str, what: str) -> Any:
     try:
         return parse(text)
     except UsageError as error:
@@ -34,7 +34,7 @@ async def _start(args: argparse.Namespace, client: AdminClient) -> Answer:
     order: dict[str, Any] = {"class": args.class_, "name": args.name}
     for name in ("args", "meta"):
         if getattr(args, name):
-            order[name] = _json(getattr(args, name), f"--{name}")
+            order[name] = read_json(getattr(args, name), f"--{name}")
     if args.on_conflict:
         order["on_conflict"] = args.on_conflict
     hints = {name: getattr(args, name) for name in ("near", "host") if getattr(args, name)}
@@ -45,7 +45,7 @@ async def _start(args: argparse.Namespace, client: AdminClient) -> Answer:
 
 
 async def _call(args: argparse.Namespace, client: AdminClient) -> Answer:
-    given = args.args if args.text else [_json(text, "argument") for text in args.args]
+    given = args.args if args.text else [read_json(text, "argument") for text in args.args]
     order: dict[str, Any] = {"method": args.method, "args": given, "tell": args.verb == "tell"}
     if args.consistency:
         order["consistency"] = args.consistency

@@ -8,7 +8,7 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.hosts.cli import agents, backup, kv, stores, tables
+from quorate.hosts.cli import agents, backup, chat, kv, runs, stores, tables
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT
 from quorate.hosts.cli.paths import path
@@ -93,6 +93,7 @@ COMMANDS: dict[str, Command] = {
     "reachability": reachability,
     "store": stores.run,
     "agent": agents.run,
+    "run": runs.run,
     "hosts": agents.hosts,
     "partition": stores.partition,
 }
@@ -106,6 +107,10 @@ async def run(args: argparse.Namespace) -> int:
     async with AdminClient(address, token, args.timeout, ca) as client:
         if args.command == "kv" and args.verb == "watch":
             return await kv.watch(args, client)
+        if args.command == "run" and args.verb == "watch":
+            return await runs.watch(args, client)
+        if args.command == "chat":
+            return await chat.talk(args, client)
         body, text = await COMMANDS[args.command](args, client)
     say(json.dumps(body, ensure_ascii=False) if args.json else text)
     return 0

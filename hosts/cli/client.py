@@ -8,6 +8,7 @@ token.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
@@ -24,6 +25,10 @@ from quorate.hosts.cli.paths import query as query_text
 
 SLACK_S = 1.0
 """How much longer than the host's own deadline the command waits for its answer."""
+EVENT_BYTES_MAX = 8 << 20
+"""The largest value, as JSON."""
+FOLLOW_TRIES = 120
+FOLLOW_AGAIN_S = 0.5
 
 
 class Problem(Exception):
@@ -181,19 +186,50 @@ class AdminClient:
         except (aiohttp.ClientError, TimeoutError) as error:
             raise unreachable(self._base, error, sent=False) from error
 
-    async def events(
+    def events(
         self, prefix: str, from_revision: int | None, last_id: str | None
     ) -> AsyncIterator[tuple[str, str, dict[str, Any]]]:
         """(id, kind, data) of each change, until the stream breaks. Raises `Problem` when it cannot
         be opened or goes on."""
+        asked = {"prefix": prefix, "from_revision": from_revision}
+        return self._stream("/v1/watch", asked, last_id)
+
+    async def follow(self, path: str) -> AsyncIterator[tuple[str, Any]]:
+        """(kind, data) of each event up to the one named `end`; a stream that breaks is taken up
+        again, for a minute. Raises `Problem`."""
+        last_id, tries = "", 1
+        while True:
+            broke = unreachable(self._base, "the stream broke", sent=False)
+            try:
+                async for id_, kind, data in self._stream(
+                    path, {"timeout": self.timeout_s}, last_id
+                ):
+                    last_id, tries = id_, FOLLOW_TRIES
+                    yield kind, data
+                    if kind == "end":
+                        return
+            except Problem as problem:
+                if "status" in problem.body:  # the host said it
+                    raise
+                broke = problem
+            if not (tries := tries - 1):
+                raise broke
+            await asyncio.sleep(FOLLOW_AGAIN_S)
+
+    async def _stream(
+        self, path: str, asked: Mapping[str, object], last_id: str | None
+    ) -> AsyncIterator[tuple[str, str, Any]]:
         assert self._http is not None
         headers = {"Last-Event-ID": last_id} if last_id else {}
         waits = aiohttp.ClientTimeout(total=None, sock_connect=self.timeout_s, sock_read=60)
-        asked = {"prefix": prefix, "from_revision": from_revision}
-        url = _url(self._base, "/v1/watch", asked)
+        url = _url(self._base, path, asked)
         try:
             async with self._http.get(
-                url, headers=headers, timeout=waits, allow_redirects=False
+                url,
+                headers=headers,
+                timeout=waits,
+                allow_redirects=False,
+                read_bufsize=EVENT_BYTES_MAX,
             ) as answer:
                 if answer.status != 200:
                     _read(self._base, answer.status, await answer.text())

@@ -62,6 +62,10 @@ async def _command(args: argparse.Namespace) -> int:
         from quorate.hosts.cli import backup
 
         return backup.restore(args) if args.command == "restore" else backup.recover(args)
+    if args.command == "chat" and args.data:
+        from quorate.hosts.cli import chat
+
+        return await chat.alone(args)
     if args.command == "demo":
         from quorate.hosts.demo import show
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from quorate import Agent, Cluster, Host
+from quorate import Agent, Cancelled, Cluster, Host, durable, receive
 from quorate.hosts.cli.main import main
 
 ONCE = {"Idempotency-Key": '"order-7"'}
@@ -23,6 +23,10 @@ class Till(Agent):
         total = await self.state.get("total", default=0) + cents
         await self.state.put("total", total)
         return total
+
+    @durable
+    async def wait(self) -> None:
+        await receive("never")
 
 
 async def twice(http: aiohttp.ClientSession, method: str, url: str, body: object) -> list[object]:
@@ -67,6 +71,7 @@ def test_a_request_that_comes_again_is_done_once(
     asyncio.run(story())
 
 
+WAIT = {"agent": "till", "method": "wait"}
 CHANGES: dict[str, tuple[str, object]] = {
     "put_v1_kv_key": ("kv/k", 1),
     "delete_v1_kv_key": ("kv/k", None),
@@ -78,6 +83,12 @@ CHANGES: dict[str, tuple[str, object]] = {
     "delete_v1_leases_lease": ("leases/{lease}", None),
     "post_v1_agents": ("agents", {"class": "Till", "name": "till"}),
     "post_v1_agents_name_call": ("agents/till/call", {"method": "pay", "args": [250]}),
+    "post_v1_runs": ("runs", WAIT),
+    "post_v1_runs_id_send": ("runs/post_v1_runs/send", {"name": "note"}),
+    "post_v1_runs_id_cancel": ("runs/post_v1_runs/cancel", None),
+    "post_v1_runs_id_retry": ("runs/post_v1_runs/retry", None),
+    "put_v1_schedules_name": ("schedules/daily", {**WAIT, "every": 86_400}),
+    "delete_v1_schedules_name": ("schedules/daily", None),
     "put_v1_hosts_id_labels": ("hosts/b/labels", {"disk": "fast"}),
     "put_v1_hosts_id_capacity": ("hosts/b/capacity", {"slots": 100}),
     "post_v1_agents_name_move": ("agents/till/move", {"to": "b"}),
@@ -125,6 +136,9 @@ def test_whatever_changes_something_may_be_sent_again_to_another_host() -> None:
                             assert answer.status < 300, f"{name}: {told}"
                             if name == "post_v1_leases":
                                 lease = (await answer.json())["lease"]
+                    if name.endswith("cancel"):
+                        with pytest.raises(Cancelled):
+                            await cluster.hosts["a"].runs.get("post_v1_runs")
                     of_the_host = any(part in name for part in TELLS_OF_THE_HOST)
                     assert told[0] == told[1] or of_the_host, name
 

@@ -1,16 +1,9 @@
-"""The page in a real browser, headless: laid out, its script run, photographed.
-
-Where there is no Chromium the set-up tries to install Debian's; where that cannot be done the test
-is skipped with the reason, except in CI, where it fails.
-"""
+"""The page in a real browser, headless: laid out, its script run, photographed."""
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 import struct
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -19,10 +12,10 @@ from quorate.chaos.report import png
 from quorate.chaos.report.page import page
 from quorate.chaos.report.recorded import read_folder
 from quorate.core.errors import ConfigError, Unavailable
+from tests.browser import chromium
 from tests.report.tell import parse
 from tests.report.world import Cut, Scene, make
 
-INSTALL_S = 300
 PHONE_PIXELS = 390
 POINT = """<script>
 var chart = document.querySelector("#pace svg.narrow"), box = chart.getBoundingClientRect();
@@ -39,39 +32,7 @@ document.getElementById("scheme").click();
 
 @pytest.fixture(scope="session")
 def browser() -> str:
-    reason = ""
-    if png.find_browser() is None:
-        reason = install()
-    found = png.find_browser()
-    if found is None:
-        message = f"no Chromium here: {reason}"
-        if os.environ.get("CI"):
-            pytest.fail(message)
-        pytest.skip(message)
-    return found
-
-
-def install() -> str:
-    """Debian's, when this is Debian and we may. Why not, when not."""
-    if shutil.which("apt-get") is None:
-        return "no apt-get to install one with"
-    if os.geteuid() != 0:
-        return "only root may install one"
-    environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
-    for command in (
-        ["apt-get", "update", "-q"],
-        ["apt-get", "install", "-y", "-q", "--no-install-recommends", "chromium"],
-    ):
-        try:
-            done = subprocess.run(
-                command, capture_output=True, timeout=INSTALL_S, env=environment, check=False
-            )
-        except subprocess.TimeoutExpired:
-            return f"{' '.join(command)} took over {INSTALL_S} s"
-        if done.returncode:
-            last = done.stderr.decode(errors="replace").strip().splitlines()[-1:]
-            return f"{' '.join(command)}: {' '.join(last)}"
-    return "chromium was installed and is not on the path"
+    return chromium()
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,111 @@
+"""One process of the chat example: a host, and the page in front of it. `run.py` starts three."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+import quorate
+import quorate.ai
+
+HOST = web.AppKey("host", quorate.Host)
+MODEL = web.AppKey("model", str)
+routes = web.RouteTableDef()
+
+
+def chat_of(request: web.Request) -> quorate.ai.Chat:
+    """Started by its first message: on another host, so that a kill leaves this page its server."""
+    host = request.app[HOST]
+    return host.agents.get(
+        quorate.ai.Chat,
+        f"chat:{request.match_info['chat']}",
+        args={"model": request.app[MODEL], "instructions": "You help."},
+        hints={"host": "c" if host.id == "b" else "b"},
+    )
+
+
+@routes.get("/")
+async def page(request: web.Request) -> web.FileResponse:
+    return web.FileResponse(Path(__file__).with_name("page.html"))
+
+
+@routes.get("/chats/{chat}")
+async def show(request: web.Request) -> web.Response:
+    host, chat = request.app[HOST], chat_of(request)
+    pending, history = await chat.pending(), await chat.history()
+    while pending != (now := await chat.pending()):  # an answer ended between the two
+        pending, history = now, await chat.history()
+    place = await host.agents.whereis(chat.name)
+    pid = await host.kv.get(f"pid/{place.host}")
+    return web.json_response({"history": history, "pending": pending, "at": [place.host, pid]})
+
+
+@routes.put("/chats/{chat}/questions/{id}")
+async def ask(request: web.Request) -> web.Response:
+    """The page sends it until it is heard: the same id is the same question."""
+    answer = chat_of(request).say(await request.text())
+    run = await request.app[HOST].runs.start(answer, request_id=request.match_info["id"])
+    return web.json_response(run.id)
+
+
+@routes.get("/answers/{id}")
+async def tokens(request: web.Request) -> web.StreamResponse:
+    """Server-sent events: a browser that lost them asks again, and says what it saw last."""
+    run = request.app[HOST].runs.get(request.match_info["id"])
+    answer = run.pieces(after=int(request.headers.get("Last-Event-ID", 0)))
+    response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
+    await response.prepare(request)
+
+    async def send(**data: object) -> None:
+        text = f"retry: 500\nid: {answer.cursor}\ndata: {json.dumps(data)}\n\n"
+        await response.write(text.encode())
+
+    with suppress(ConnectionError):
+        try:
+            async for token in answer:
+                back = token.pieces if isinstance(token, quorate.TakenBack) else 0
+                await send(token=token, back=back)
+            await send(end="")
+        except quorate.QuorateError as error:
+            await send(end=str(error))
+    return response
+
+
+@web.middleware
+async def problems(request: web.Request, handler: Handler) -> web.StreamResponse:
+    try:
+        return await handler(request)
+    except quorate.QuorateError as error:
+        status = 400 if isinstance(error, quorate.UsageError) else 503
+        return web.Response(status=status, text=str(error))
+
+
+async def main(args: argparse.Namespace) -> None:
+    peers = dict(peer.split("=") for peer in args.peers.split(","))
+    async with quorate.Host(args.id, data=f"data/{args.id}", peers=peers) as host:
+        host.agents.register(quorate.ai.Chat)
+        await host.kv.put(f"pid/{host.id}", os.getpid(), retry=100, timeout=300)
+        await host.agents.ready(300)
+        app = web.Application(middlewares=[problems])
+        app[HOST], app[MODEL] = host, args.model
+        app.add_routes(routes)
+        runner = web.AppRunner(app)
+        await runner.setup()
+        await web.TCPSite(runner, "127.0.0.1", args.port).start()
+        print(f"host {host.id}: http://127.0.0.1:{args.port}/", flush=True)
+        await asyncio.Event().wait()
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name in ("id", "peers", "model"):
+        parser.add_argument(name)
+    parser.add_argument("port", type=int)
+    quorate.run(main(parser.parse_args()))

@@ -1,0 +1,51 @@
+"""Chats on three processes, whose answers go on when their host is killed.
+
+    python examples/chat/run.py                                       # no key, no network
+    python examples/chat/run.py --model anthropic:claude-sonnet-4-5
+
+Open one of the addresses that it prints, ask something, and give the `kill -9` that the page shows.
+A process that dies is started again. Conversations are kept in `data/`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import quorate
+import quorate.ai
+
+APP = Path(__file__).with_name("app.py")
+
+
+async def keep_running(words: list[str], environment: dict[str, str]) -> None:
+    while True:
+        process = await asyncio.create_subprocess_exec(sys.executable, APP, *words, env=environment)
+        try:
+            if await process.wait() >= 0:  # it was not killed
+                return
+        finally:
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
+        await asyncio.sleep(10)
+
+
+async def main(args: argparse.Namespace) -> None:
+    async with quorate.ai.StandIn(pause_s=0.25) as stand_in, asyncio.TaskGroup() as processes:
+        environment = {**os.environ, **({} if args.model else stand_in.environment)}
+        for host, port in zip("abc", args.ports, strict=True):
+            words = [host, args.peers, args.model or "anthropic:stand-in", port]
+            processes.create_task(keep_running(words, environment))
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description="Chats on three processes.")
+    parser.add_argument("--model", help="left out: a stand-in on this machine")
+    parser.add_argument("--ports", nargs=3, default=["8081", "8082", "8083"])
+    parser.add_argument("--peers", default="a=127.0.0.1:7401,b=127.0.0.1:7402,c=127.0.0.1:7403")
+    quorate.run(main(parser.parse_args()))

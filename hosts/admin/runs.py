@@ -1,0 +1,174 @@
+"""/v1/runs and /v1/schedules: runs of durable methods.
+
+The law of this file: the same words as `host.runs`. What is read is what the cluster has now; the
+id of an event is its cursor, on every host.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from typing import TYPE_CHECKING, Any
+
+from aiohttp import web
+
+from quorate.core.errors import UsageError
+from quorate.hosts.admin import asked
+from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.asked import only, port_of, timeout_s
+from quorate.hosts.admin.events import event_text, last_number, piece_text, send_events
+from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.values import from_json, to_json
+
+if TYPE_CHECKING:
+    from quorate.core.group.once import Change
+    from quorate.hosts.agents.runs.run import Run
+
+CALL: dict[str, Any] = {"agent": str, "method": str, "args": list, "kwargs": dict}
+
+
+def _change(request: web.Request) -> Change:
+    only(request)
+    return {"timeout": timeout_s(request), "request_id": asked.request_id(request)}
+
+
+def _call(request: web.Request, given: dict[str, Any]) -> Any:
+    if not given["agent"] or not given["method"]:
+        raise UsageError("the body needs 'agent' and 'method'")
+    args, kwargs = from_json(given["args"] or []), from_json(given["kwargs"] or {})
+    return port_of(request).unsent_call(given["agent"], given["method"], args, kwargs)
+
+
+async def _found(request: web.Request) -> Run[Any]:
+    only(request)
+    return await port_of(request).run(request.match_info["id"], timeout_s(request))
+
+
+async def _shown(run: Run[Any]) -> dict[str, Any]:
+    return {**run.describe(), "answer": to_json(await run) if run.status == "done" else None}
+
+
+async def list_runs(request: web.Request) -> web.Response:
+    only(request, "pattern", "status", "after", "limit")
+    query = request.query
+    page = await port_of(request).runs.list(
+        query.get("pattern", "*"),
+        status=query.get("status", ""),
+        after=query.get("after", ""),
+        limit=asked.limit(request),
+    )
+    return ok({"runs": [run.describe() for run in page], "after": page.after})
+
+
+async def start(request: web.Request) -> web.Response:
+    change, given = _change(request), await asked.fields(request, **CALL, delay=object)
+    call, delay_s = _call(request, given), given["delay"] or 0
+    run: Run[Any] = await port_of(request).runs.start(call, delay=delay_s, **change)
+    return ok({"id": run.id}, status=202)
+
+
+async def get(request: web.Request) -> web.Response:
+    return ok(await _shown(await _found(request)))
+
+
+async def watch(request: web.Request) -> web.StreamResponse:
+    after, run = last_number(request), await _found(request)
+
+    async def events() -> AsyncGenerator[str, None]:
+        async for one in run.watch(after=after):
+            error = None if one.error is None else str(one.error)
+            step = {"step": one.step, "at": one.at, "value": to_json(one.value), "error": error}
+            yield event_text("step", step, str(one.cursor))
+        yield event_text("end", await _shown(run))
+
+    return await send_events(request, events(), "watching")
+
+
+async def pieces(request: web.Request) -> web.StreamResponse:
+    after, run = last_number(request), await _found(request)
+
+    async def events() -> AsyncGenerator[str, None]:
+        said = run.pieces(after=after)
+        async for piece in said:
+            yield piece_text(piece, said.cursor)
+        yield event_text("end", await _shown(run))
+
+    return await send_events(request, events(), "reading")
+
+
+async def send(request: web.Request) -> web.Response:
+    given, run = await asked.fields(request, name=str, value=object), await _found(request)
+    await run.send(given["name"], from_json(given["value"]), **_change(request))
+    return ok({"id": run.id})
+
+
+async def cancel(request: web.Request) -> web.Response:
+    run = await _found(request)
+    await run.cancel(**_change(request))
+    return ok({"id": run.id})
+
+
+async def retry(request: web.Request) -> web.Response:
+    given, run = await asked.fields(request, step=str), await _found(request)
+    await run.retry(given["step"] or "", **_change(request))
+    return ok({"id": run.id})
+
+
+async def list_schedules(request: web.Request) -> web.Response:
+    only(request, "after", "limit")
+    after, limit = request.query.get("after", ""), asked.limit(request)
+    found = await port_of(request).runs.schedules(after=after, limit=limit)
+    last = found[-1].name if len(found) == limit else None
+    return ok({"schedules": [one._asdict() for one in found], "after": last})
+
+
+async def schedule(request: web.Request) -> web.Response:
+    change, name = _change(request), request.match_info["name"]
+    given = await asked.fields(request, **CALL, every=object, tz=str, overlap=bool)
+    await port_of(request).runs.schedule(
+        name,
+        _call(request, given),
+        every=given["every"],
+        tz=given["tz"] or "UTC",
+        overlap=given["overlap"] is not False,
+        **change,
+    )
+    return ok({"name": name})
+
+
+async def forget(request: web.Request) -> web.Response:
+    await port_of(request).runs.forget(request.match_info["name"], **_change(request))
+    return ok({"name": request.match_info["name"]})
+
+
+ONE = (Parameter("id", "The run's id; its slashes as %2F", where="path"), TIMEOUT)
+NAMED = (Parameter("name", "The schedule's name; its slashes as %2F", where="path"), TIMEOUT)
+PAGE = (
+    Parameter("after", "The `after` of the page before"),
+    Parameter("limit", "At most so many", type="integer"),
+    TIMEOUT,
+)
+FILTERS = (Parameter("pattern", "Of ids, with stars"), Parameter("status", "Only with this one"))
+GO_ON = (*ONE, Parameter("Last-Event-ID", "Go on behind this event", where="header"))
+EVENTS: dict[str, Any] = {"answer": "text/event-stream", "stream": True}
+CALLED = '"agent", "method", "args": [...], "kwargs": {...}'
+
+OPERATIONS = (
+    Operation("GET", "/v1/runs", list_runs, "Runs, by their ids", (*FILTERS, *PAGE)),
+    Operation("POST", "/v1/runs", start, "Start a run", (TIMEOUT,), f'{{{CALLED}, "delay"}}'),
+    Operation("GET", "/v1/runs/{id}", get, "How a run is, and its answer", ONE),
+    Operation("GET", "/v1/runs/{id}/watch", watch, "Its steps as they end", GO_ON, **EVENTS),
+    Operation("GET", "/v1/runs/{id}/pieces", pieces, "What its steps emit", GO_ON, **EVENTS),
+    Operation("POST", "/v1/runs/{id}/send", send, "Send it a value", ONE, '{"name", "value"}'),
+    Operation("POST", "/v1/runs/{id}/cancel", cancel, "End it, and undo its steps", ONE),
+    Operation("POST", "/v1/runs/{id}/retry", retry, "Try it again", ONE, '{"step"}'),
+    Operation("GET", "/v1/schedules", list_schedules, "Schedules, by their names", PAGE),
+    Operation(
+        "PUT",
+        "/v1/schedules/{name}",
+        schedule,
+        "Make or change a schedule",
+        NAMED,
+        f'{{{CALLED}, "every", "tz", "overlap"}}',
+    ),
+    Operation("DELETE", "/v1/schedules/{name}", forget, "End a schedule", NAMED),
+)

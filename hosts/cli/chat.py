@@ -1,0 +1,116 @@
+"""`quorate chat NAME`: a line in, the tokens of its answer out.
+
+The law of this file: answers go to the standard output, all else to the standard error. The
+conversation is the cluster's: leaving ends nothing.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import secrets
+import sys
+import threading
+from concurrent.futures import Future
+from importlib import import_module
+from typing import Any, Final
+
+from quorate.core.errors import UsageError
+from quorate.hosts.cli.client import AdminClient, Problem
+from quorate.hosts.cli.paths import path
+from quorate.hosts.cli.terminal import line, say
+
+KIND: Final = "quorate.ai:Chat"
+READY_S: Final = 60.0
+
+
+async def alone(args: argparse.Namespace) -> int:
+    """With a host of its own."""
+    from quorate.hosts.host import Host
+
+    try:
+        import_module("quorate.ai")  # for seconds: before the host has a lease to keep
+    except ImportError as error:
+        raise UsageError(str(error)) from error
+    token = secrets.token_hex(16)
+    async with Host.open(args.data, admin="127.0.0.1:0", admin_token=token) as host:
+        host.agents.register(KIND)
+        await host.agents.ready(READY_S)
+        async with AdminClient(str(host.admin_address), token, READY_S) as client:
+            return await talk(args, client)
+
+
+async def talk(args: argparse.Namespace, client: AdminClient) -> int:
+    """Until the input ends; 1 if an answer failed. Raises `Problem`, `UsageError`."""
+    await _start(args, client)
+    failed = False
+    while text := await _typed("> "):
+        try:
+            if text.strip():
+                await _answer(args, client, text.strip())
+        except Problem as problem:
+            failed = True
+            say(f"\nno answer: {line(str(problem))}", error=True)
+    return int(failed)
+
+
+async def _start(args: argparse.Namespace, client: AdminClient) -> None:
+    given = {name: getattr(args, name) for name in ("model", "instructions") if getattr(args, name)}
+    try:
+        await client.ask("GET", path("agents", args.name))
+    except Problem as problem:
+        if problem.body.get("status") != 404:
+            raise
+        if not args.model:
+            raise UsageError(f"no chat {args.name!r} lives: --model starts one") from problem
+        order = {"class": KIND, "name": args.name, "args": given, "on_conflict": "use_existing"}
+        await client.ask("POST", "/v1/agents", body=order)
+    else:
+        if given:
+            say(f"{args.name} lives already, and keeps its model and instructions", error=True)
+
+
+async def _answer(args: argparse.Namespace, client: AdminClient, text: str) -> None:
+    order = {"agent": args.name, "method": "say", "args": [text]}
+    run, spoke = (await client.ask("POST", "/v1/runs", body=order))["id"], False
+    async for kind, data in client.follow(path("runs", run, "pieces")):
+        if kind == "end":
+            output, usage = data["answer"]
+            shown = {"output": output, "usage": usage} if args.json else output
+            say("" if spoke and isinstance(shown, str) else json.dumps(shown, ensure_ascii=False))
+        elif kind == "taken-back":
+            say("\n(cut off: the model begins again)", error=True)
+        elif not data:
+            await _approve(args.name, client)
+        elif not args.json:
+            spoke = True
+            say(data.replace("\t", "    "), end="")
+
+
+async def _approve(name: str, client: AdminClient) -> None:
+    async def call(method: str, *given: Any) -> Any:
+        order = {"method": method, "args": given}
+        return (await client.ask("POST", path("agents", name, "call"), body=order))["answer"]
+
+    for call_id, tool, given, _ in await call("approvals"):
+        say("\n" + line(f"call {tool} with {json.dumps(given, ensure_ascii=False)}?"), error=True)
+        await call("approve", call_id, (await _typed("[y/N] ")).strip().lower() in ("y", "yes"))
+
+
+async def _typed(prompt: str) -> str:
+    """A line; "" at the end. The thread that reads holds no lock, so Ctrl-C ends the program."""
+    if sys.stdin.isatty():
+        say(prompt, error=True, end="")
+    typed: Future[bytes] = Future()
+    typed.set_running_or_notify_cancel()
+
+    def read() -> None:
+        try:
+            with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as raw:
+                typed.set_result(raw.readline())
+        except OSError:
+            typed.set_result(b"")
+
+    threading.Thread(target=read, daemon=True).start()
+    return (await asyncio.wrap_future(typed)).decode(sys.stdin.encoding, "replace")

@@ -1,0 +1,212 @@
+"""Chats with a provider's real client, against the stand-in: in programs, terminal, browser."""
+
+import asyncio
+import os
+import re
+import signal
+import sys
+from contextlib import ExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from subprocess import PIPE
+
+import pytest
+
+import quorate
+from quorate.core.wire.ports import free_addresses
+from quorate.hosts.demo.workers import child_environment
+from tests.agents_runs.hosts import standing
+from tests.browser import chromium, window
+from tests.live.test_examples import EXAMPLES, PATIENCE_S, running, wait_for
+from tests.tidy.source import ROOT
+
+MODEL = "anthropic:stand-in"
+PATIENT = {"agent_lease_s": 120, "timeout_s": 60}
+"""These tests count requests, and a host that loses its lease on a busy machine repeats one."""
+pytestmark = pytest.mark.xdist_group("chat")  # one worker loads the libraries
+
+
+@asynccontextmanager
+async def host_and_provider(folder, monkeypatch):
+    async with asyncio.timeout(PATIENCE_S), quorate.ai.StandIn() as provider:
+        for name, value in provider.environment.items():
+            monkeypatch.setenv(name, value)
+        async with quorate.Host.open(folder / "a", admin="127.0.0.1:0", **PATIENT) as host:
+            yield host, provider
+
+
+async def in_terminal(typed, *words, **environment):
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "quorate", "chat", "--timeout", "60", *map(str, words)),
+        stdin=PIPE,
+        stdout=PIPE,
+        stderr=PIPE,
+        env={**child_environment(ROOT), **environment},
+    )
+    out, errors = await process.communicate(typed.encode())
+    return process.returncode, out.decode(), errors.decode()
+
+
+def test_slow_broken_off_and_refused_answers(tmp_path, monkeypatch):
+    async def story():
+        async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
+            args = {"model": MODEL, "instructions": "You help."}
+            chat = host.agents.get(quorate.ai.Chat, "chat", args=args)
+            provider.then("one two three", hold_after=1)
+            answer = chat.say("slow")
+            assert await anext(answer) == "one "
+            provider.release()
+            assert (await answer).usage.output_tokens == 3
+            slow = provider.requests.pop()
+            assert "You help." in str(slow.body["system"])
+
+            provider.then("green tea is good", break_after=2).then("green leaves")
+            tokens = [token async for token in chat.say("broken")]
+            assert tokens[:2] == ["green ", "tea "] and standing(tokens) == ["green ", "leaves"]
+            first, again = provider.requests
+            assert first == again and first.key not in ("", slow.key)
+
+            for status in (429, 529, 500, 529):  # more than the client tries by itself
+                provider.then(status=status)
+            provider.then("at last").then(status=401)
+            assert (await chat.say("busy")).output == "at last"
+            provider.requests.clear()
+            with pytest.raises(quorate.AgentError, match=r"401.*authentication_error"):
+                await chat.say("refused")
+            assert len(provider.requests) == 1
+            assert [one.text for one in await chat.history()][::2] == ["slow", "broken", "busy"]
+
+            lost = host.agents.get(quorate.ai.Chat, "lost", args={"model": "nobody:nothing"})
+            with pytest.raises(quorate.UsageError, match="'nobody:nothing' cannot be used"):
+                await lost.say("x")
+
+    asyncio.run(story())
+
+
+def test_a_tool_of_an_mcp_server_is_approved_in_the_terminal(tmp_path, monkeypatch):
+    from fastmcp.client.transports import StdioTransport
+    from pydantic_ai.mcp import MCPToolset
+
+    ledger = tmp_path / "ledger"
+    words = [str(Path(__file__).with_name("mcp_server.py")), str(ledger)]
+    server = StdioTransport(sys.executable, words, keep_alive=False, log_file=tmp_path / "log")
+
+    class Clerk(quorate.ai.Chat):
+        model = MODEL
+        tools = (MCPToolset(server, id="ledger", init_timeout=PATIENCE_S),)
+        ask_first = ("book",)
+
+    async def story():
+        async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
+            await host.agents.start(Clerk, "clerk")
+            provider.then("Let me.", tool=("book", {"text": "gold"}))
+            provider.then(tool=("book", {"text": "tea"})).then("Done \x1b[2J")
+            code, out, errors = await in_terminal(
+                "go\nn\ny\n", "clerk", "--admin", host.admin_address
+            )
+            assert (code, out) == (0, "Let me.\n\nDone \\u001b[2J\n"), errors
+            assert 'call book with {"text": "gold"}?' in errors
+            (run,) = host.runs.list()
+            assert sum(["/book/" in one.step async for one in run.watch()]) == 1
+
+    asyncio.run(story())
+    assert ledger.read_text() == "tea\n"
+
+
+def test_the_command_is_a_host_of_its_own(tmp_path):
+    words = ("mine", "--data", tmp_path / "a", "--model", "test")
+    code, out, errors = asyncio.run(in_terminal("Hello\n\nAgain\n", *words))
+    assert (code, out) == (0, "success (no tool calls)\n" * 2), errors
+
+
+class Cable:
+    """Between a tab and its server."""
+
+    def __init__(self, port):
+        self.port, self.ends, self.plugged = port, [], True
+
+    async def carry(self, reader, writer):
+        async def pump(source, sink):
+            self.ends.append(sink)
+            with suppress(OSError):
+                while self.plugged and (data := await source.read(65536)):
+                    sink.write(data)
+            sink.close()
+
+        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self.port)
+        await asyncio.gather(pump(reader, far_writer), pump(far_reader, writer))
+
+    def pull(self):
+        self.plugged = False
+        for end in self.ends:
+            end.transport.abort()
+
+
+def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_host(tmp_path):
+    from playwright.async_api import expect
+
+    program, addresses = chromium(), free_addresses(6)
+    peers = ",".join(map("{}={}".format, "abc", addresses))
+    ports = {host: one.rpartition(":")[2] for host, one in zip("abc", addresses[3:], strict=True)}
+    start = "Green tea wants water at <b>80 degrees</b>,"
+    whole = f"{start} and two minutes. Black tea takes it boiling."
+
+    def listening():
+        return sum("http://" in log.read_text() for log in tmp_path.glob("log-*")) == 3
+
+    async def story(stack):
+        async with quorate.ai.StandIn() as provider, window(program) as tabs:
+            pids = {}
+            for host, port in ports.items():
+                words = (EXAMPLES / "chat" / "app.py", host, peers, MODEL, port)
+                pids[host] = stack.enter_context(
+                    running(tmp_path, *words, **provider.environment)
+                ).pid
+            await asyncio.to_thread(wait_for, listening, "three servers")
+            for _ in range(50):  # however often a busy machine makes it ask
+                provider.then(whole, hold_after=len(start.split()))
+            one, two = await tabs.new_page(), await tabs.new_page()
+            await one.goto(f"http://127.0.0.1:{ports['a']}/")
+            await one.fill("input", "How hot?")
+            await one.press("input", "Enter")
+            await expect(one.locator("#pending .assistant")).to_have_text(start)
+            place = await one.wait_for_function("/host \\w\\..*/.exec(place.textContent)?.[0]")
+            victim, pid = re.fullmatch(r"host (\w).* (\d+)", await place.json_value()).groups()
+            assert int(pid) == pids[victim]
+            near, far = (ports[host] for host in "abc" if host != victim)
+            cable = Cable(far)
+            socket = await asyncio.start_server(cable.carry, "127.0.0.1", 0)
+            stack.callback(socket.close)
+            await one.goto(f"http://127.0.0.1:{near}/")
+            await two.goto(f"http://127.0.0.1:{socket.sockets[0].getsockname()[1]}/")
+            await two.set_viewport_size({"width": 390, "height": 620})
+            for tab in (one, two):
+                await expect(tab.locator("#pending p")).to_have_text(["How hot?", start])
+            await one.screenshot(path=tmp_path / "1-answering.png")
+            streamed = [await tab.query_selector("#pending .assistant") for tab in (one, two)]
+
+            cable.pull()
+            await expect(two.locator("#problem")).to_contain_text("connection is lost")
+            await two.screenshot(path=tmp_path / "2-no-cable.png")
+            os.kill(pids[victim], signal.SIGKILL)
+            async with asyncio.timeout(PATIENCE_S):
+                while not await one.locator("#said p").count():
+                    await asyncio.sleep(0.2)
+                    provider.release()
+            cable.plugged = True
+            for tab, bubble in zip((one, two), streamed, strict=True):
+                await expect(tab.locator("main p")).to_have_text(["How hot?", whole])
+                await tab.wait_for_function("([p, t]) => p.textContent == t", arg=[bubble, whole])
+                await expect(tab.locator("#place")).to_have_text(re.compile(f"host [^{victim}]\\."))
+            await one.screenshot(path=tmp_path / "3-other-host.png")
+            assert len(provider.requests) > 1 and len({r.key for r in provider.requests}) == 1
+            await one.click("text=Travel")
+            await one.wait_for_url("**travel")
+            await expect(one.locator("#place")).to_contain_text("lives on host")
+            assert await one.locator("main p").count() == 0
+            cable.pull()
+
+    async def main():
+        with ExitStack() as stack:
+            await story(stack)
+
+    asyncio.run(main())
