@@ -90,6 +90,7 @@ if TYPE_CHECKING:
         version,
     )
     from quorate.core.group.watch import Event, Watch
+    from quorate.core.pages import Page, Pages
     from quorate.core.retry import Retry
     from quorate.hosts.agents.api.agent import Agent
     from quorate.hosts.agents.directory.directory import Location
@@ -189,6 +190,7 @@ _HOMES = {
         "version",
     ),
     "quorate.core.group.watch": ("Event", "Watch"),
+    "quorate.core.pages": ("Page", "Pages"),
     "quorate.core.retry": ("Retry",),
     "quorate.hosts.agents.api.agent": ("Agent",),
     "quorate.hosts.agents.directory.directory": ("Location",),
@@ -259,6 +261,8 @@ __all__ = [
     "OutcomeUnknown",
     "Overloaded",
     "OwnerDead",
+    "Page",
+    "Pages",
     "Partitioned",
     "Progress",
     "QuorateError",

@@ -8,80 +8,28 @@ read; every answer of a write says where it was applied. Keys live in a namespac
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Literal, NamedTuple, TypeVar, overload
+from typing import Any, Literal, TypeVar, overload
 
 from quorate.core import codec, typed
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
 from quorate.core.fitting import check_text
 from quorate.core.group import txn as dsl
 from quorate.core.group.group import Group
+from quorate.core.group.kv_answers import Deleted, Receipt, Record, TxnResult, record_of
 from quorate.core.group.submitter import Applied
 from quorate.core.group.updates import change
-from quorate.core.group.watch import Watch
+from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.records import KvRecord
+from quorate.core.pages import Page, Pages
 from quorate.core.retry import Retry
+
+__all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
 
 T = TypeVar("T")
 Level = Literal["linearizable", "local"]
 RANGE_KEYS_MAX = 10_000
-
-
-class Receipt(NamedTuple):
-    """Where a write was applied. `revision` grows by one with every change of the whole store."""
-
-    term: int
-    index: int  # type: ignore[assignment]  # pyright: ignore[reportIncompatibleMethodOverride]
-    revision: int
-    level: str = "strong"
-
-
-class Record(NamedTuple):
-    """A key with its decoded value."""
-
-    key: str
-    value: Any
-    """`Unreadable` where this host cannot read it."""
-    version: int
-    """1 when created, one more with every write."""
-    revision: int
-    """Of the last write."""
-    created_revision: int
-    lease: int
-
-
-class Deleted(NamedTuple):
-    """The receipt of a delete; `deleted` counts the keys that existed."""
-
-    term: int
-    index: int  # type: ignore[assignment]  # pyright: ignore[reportIncompatibleMethodOverride]
-    revision: int
-    deleted: int
-    level: str = "strong"
-
-
-class TxnResult(NamedTuple):
-    """The outcome of a transaction."""
-
-    succeeded: bool
-    """Whether `Then` was done (else `Else` was)."""
-    results: list[Any]
-    """One per operation: put -> its version, delete -> whether the key existed, get -> `Record` or
-    None."""
-    receipt: Receipt
-
-
-def record_of(row: KvRecord) -> Record:
-    """One that this host cannot read shows `Unreadable` as its value."""
-    return Record(
-        row.key,
-        codec.show_value(row.value, "key", row.key),
-        row.version,
-        row.mod_revision,
-        row.create_revision,
-        row.lease,
-    )
 
 
 def _row(key: str, row: list[Any]) -> KvRecord:
@@ -372,25 +320,37 @@ class KV:
         row = machine.kv_get(check_text(key), self._ns)
         return None if row is None else record_of(row)
 
-    async def range(
+    def range(
         self,
         prefix: str = "",
         *,
+        after: str = "",
         limit: int = 1000,
         level: Level = "linearizable",
         timeout: float | None = None,
-    ) -> list[Record]:
-        """The first `limit` keys that begin with `prefix`, in key order, all at one revision."""
-        if not 0 < limit <= RANGE_KEYS_MAX:
-            raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}, not {limit!r}")
-        check_text(prefix, "a prefix")
-        machine = await self._group.read_point(level, timeout)
-        return [record_of(row) for row in machine.kv_range(prefix=prefix, ns=self._ns, limit=limit)]
+    ) -> Pages[Record]:
+        """The keys that begin with `prefix` and come behind `after`, in key order. Awaited: the
+        first `limit`, all at one revision. `async for`: all of them, `limit` at a time, each page
+        at its own revision and with its own `timeout`."""
 
-    def watch(self, prefix: str = "", *, from_revision: int | None = None) -> Watch:
-        """Every change of keys that begin with `prefix`, in order, from a revision on (None: from
-        now on).
+        async def read(after: str) -> Page[Record]:
+            if not 0 < limit <= RANGE_KEYS_MAX:
+                raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}, not {limit!r}")
+            check_text(prefix, "a prefix")
+            check_text(after)
+            machine = await self._group.read_point(level, timeout)
+            rows, more, revision = machine.kv_page(prefix, after, self._ns, limit)
+            return Page(map(record_of, rows), rows[-1].key if more else None, revision + 1)
+
+        return Pages(read, after)
+
+    def watch(
+        self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
+    ) -> Watch:
+        """Every change of keys that begin with `prefix`, in order: `after` the cursor of a page or
+        of another watch, from a revision on, or from now on.
 
         An async iterator of `Event`; see `Watch`.
         """
-        return Watch(self._group, prefix, namespace=self._ns, from_revision=from_revision)
+        first = first_revision(after, from_revision)
+        return Watch(self._group, prefix, namespace=self._ns, from_revision=first)

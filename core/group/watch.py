@@ -41,6 +41,13 @@ class Event(NamedTuple):
     meta: Any
 
 
+def first_revision(after: int | None, from_revision: int | None) -> int | None:
+    """Where a watch begins: a cursor is the revision to go on from. Raises `UsageError`."""
+    if after is not None and from_revision is not None:
+        raise UsageError("after= and from_revision= both say where a watch begins: give one")
+    return from_revision if after is None else after
+
+
 class Watch:
     """An async iterator of `Event`. Stop by leaving the loop; there is nothing to close.
 

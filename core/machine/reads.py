@@ -84,6 +84,14 @@ class MachineReads(AgentReads):
             yield from page
             start = page[-1].key + "\0"
 
+    def kv_page(
+        self, prefix: str, after: str, ns: str, limit: int
+    ) -> tuple[list[KvRecord], bool, int]:
+        """(the first records behind the key `after`, whether there are more, the revision)"""
+        start = after + "\0" if after else ""
+        rows = self.kv_range(prefix=prefix, start=start, ns=ns, limit=limit + 1)
+        return rows[:limit], len(rows) > limit, self.revision
+
     def kv_count(self) -> int:
         """Keys in all namespaces."""
         return self._kv.count

@@ -27,6 +27,7 @@ RANKS = {
     "core/clock": 0,
     "core/codec": 0,
     "core/fitting": 0,
+    "core/pages": 0,
     "core/prefixes": 0,
     "core/retry": 1,
     "core/sorted_names": 0,
