@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import asyncio
 from types import TracebackType
-from typing import Literal
 
-from quorate.core.errors import LeaseExpired, LockLost, QuorateError, Refused, Stopped, Timeout
-from quorate.core.group.group import Group
+from quorate.core.errors import LeaseExpired, LockLost, QuorateError, Refused, Timeout
 from quorate.core.group.leases import Lease, Leases
+from quorate.core.group.lines import Kind, Place
 from quorate.core.group.scope import CancelScope
+from quorate.core.group.way import Way
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 
@@ -23,13 +23,13 @@ RELEASE_WAIT_S = 2.0
 """How long the end of a block waits for the release; it goes on in the background."""
 OWNER_BYTES = 12
 
-Kind = Literal["lock", "election"]
-
 
 class Claims:
     """What the claims of one host share."""
 
-    def __init__(self, group: Group, leases: Leases) -> None:
+    def __init__(self, group: Way, leases: Leases, ttl_s: float | None = None) -> None:
+        """`ttl_s`: of claims that name none; None: they stand on the session lease."""
+        self.ttl_s = ttl_s
         self.group = group
         self.leases = leases
         self.held = 0
@@ -78,7 +78,7 @@ class Claim:
         self._claims = claims
         self._group = claims.group
         self.name = name
-        self._ttl = ttl
+        self._ttl = claims.ttl_s if ttl is None else ttl
         self._timeout = timeout
         self._value = value
         self._wait = wait
@@ -133,37 +133,12 @@ class Claim:
         self._token = token or await self._wait_in_line()
 
     async def _wait_in_line(self) -> int:
-        """Look at the local state whenever something happens to this claim, until it holds or is
-        gone."""
         assert self._lease is not None
-        while True:
-            if self._group.broken is not None:
-                raise self._group.broken
-            if self._group.stopped:
-                raise Stopped("the host is stopped or stopping")
-            token = self._group.machine.claim_token(
-                self.kind, self.name, self._lease.id, self._owner
-            )
-            if token:
-                return token
-            if self._lease.lost or token is None:
-                raise LeaseExpired(
-                    f"{self.kind} {self.name!r}: the lease ended while waiting in line"
-                )
-            await self._news(self._lease)
-
-    async def _news(self, lease: Lease) -> None:
-        """Return when something happened to this claim, or to what it stands on."""
-        with self._group.subscriptions.of_owner(self._owner) as news:
-
-            def on_lost(why: str) -> None:
-                news.wake()
-
-            lease.when_lost(on_lost)
-            try:
-                await news.wait()
-            finally:
-                lease.no_longer(on_lost)
+        place = Place(self.kind, self.name, self._lease.id, self._owner)
+        token = await self._group.wait_granted(place, self._lease)
+        if token is None:
+            raise LeaseExpired(f"{self.kind} {self.name!r}: the lease ended while waiting in line")
+        return token
 
     async def _leave(self, raised: type[BaseException] | None) -> None:
         """Leave the block: give up what is held, and say so if it was lost before."""

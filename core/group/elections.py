@@ -10,11 +10,13 @@ from collections.abc import AsyncIterator
 from typing import Any, NamedTuple, Unpack
 
 from quorate.core import codec
-from quorate.core.errors import LockLost, Stopped
+from quorate.core.errors import LockLost
 from quorate.core.group.claims import Claim, Claims
 from quorate.core.group.kv import Level
+from quorate.core.group.lines import proclaimed
 from quorate.core.group.once import Change
 from quorate.core.machine import commands, results
+from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 
 
@@ -100,23 +102,14 @@ class Election:
         self, *, level: Level = "linearizable", timeout: float | None = None
     ) -> Leader:
         """Who leads now."""
-        machine = await self._group.read_point(level, timeout)
-        return leader_of(self.name, machine.election(self.name))
+        record = await self._group.read(level, timeout, Machine.election, self.name)
+        return leader_of(self.name, record)
 
     async def observe(self) -> AsyncIterator[Leader]:
         """The present leader, then every change this host sees; raises `Stopped` when the host
         stops."""
         seen: tuple[int, bytes] | None = None
         while True:
-            if self._group.broken is not None:
-                raise self._group.broken
-            record = self._group.machine.election(self.name)
-            now = (0, b"") if record is None else (record.term, record.value)
-            if now != seen:
-                seen = now
-                yield leader_of(self.name, record)
-                continue
-            if self._group.stopped:
-                raise Stopped("the host is stopped or stopping")
-            with self._group.subscriptions.under("election", self.name) as news:
-                await news.wait()
+            record = await self._group.wait_elected(self.name, seen)
+            seen = proclaimed(record)
+            yield leader_of(self.name, record)

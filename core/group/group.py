@@ -10,10 +10,11 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
-from typing import Any, Protocol, cast
+from typing import Any, Protocol, TypeVar, TypeVarTuple, cast
 
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import InvariantBroken, QuorateError, UsageError
+from quorate.core.group import lines
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.elsewhere import Elsewhere
 from quorate.core.group.once import Once
@@ -24,11 +25,16 @@ from quorate.core.group.reads import Reads
 from quorate.core.group.requests import Requests, Send
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
+from quorate.core.group.watch import Watch
+from quorate.core.group.way import KEEPALIVE, check_timeout
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import ElectionRecord
+from quorate.core.machine.watches import Space
 
-TIMEOUT_MAX_S = 24 * 3600.0
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 ID_BITS = 63
 
 
@@ -139,6 +145,11 @@ class Group:
         return self._owner.machine
 
     @property
+    def applied_index(self) -> int:
+        """How far the state is that local reads see."""
+        return self.machine.applied_index
+
+    @property
     def leads(self) -> bool:
         return self.leader == self.host_id
 
@@ -147,11 +158,7 @@ class Group:
     def seconds(self, timeout: float | None) -> float:
         """The deadline of a call in seconds from now; None is the configured one. Raises
         `UsageError`."""
-        if timeout is None:
-            return self.timeout_s
-        if not 0 <= timeout <= TIMEOUT_MAX_S:
-            raise UsageError(f"timeout must be 0 to {TIMEOUT_MAX_S:g} seconds, not {timeout!r}")
-        return timeout
+        return self.timeout_s if timeout is None else check_timeout(timeout)
 
     async def propose(self, command: Command, size_bytes: int, timeout: float | None) -> Applied:
         """Have a command applied; returns (index, term, answer).
@@ -181,6 +188,32 @@ class Group:
         elif level != "local":
             raise UsageError(f"level must be 'linearizable' or 'local', not {level!r}")
         return self.machine
+
+    async def read(
+        self, level: str, timeout: float | None, look: Callable[[Machine, *Ts], T], *args: *Ts
+    ) -> T:
+        """What a method of the machine gives at a `read_point`."""
+        if level == "local" and self.broken is None:
+            return look(self.machine, *args)
+        return look(await self.read_point(level, timeout), *args)
+
+    def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
+        """Changes from the revision `first` on; None: from now on."""
+        return Watch(self, prefix, namespace=namespace, space=space, from_revision=first)
+
+    async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any:
+        """Have the leader renew these leases; it answers with those that live."""
+        return await self.requests.ask(leader, KEEPALIVE, [leases], timeout_s)
+
+    async def wait_granted(self, place: lines.Place, lease: lines.Losable | None) -> int | None:
+        """See `lines.wait_granted`."""
+        return await lines.wait_granted(self, place, lease)
+
+    async def wait_elected(
+        self, name: str, seen: tuple[int, bytes] | None
+    ) -> ElectionRecord | None:
+        """See `lines.wait_elected`."""
+        return await lines.wait_elected(self, name, seen)
 
     # --- towards the driver ----------------------------------------------------------------------
 

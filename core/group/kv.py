@@ -14,13 +14,14 @@ from quorate.core import codec, typed
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
 from quorate.core.fitting import check_text
 from quorate.core.group import txn as dsl
-from quorate.core.group.group import Group
 from quorate.core.group.kv_answers import Deleted, Receipt, Record, TxnResult, record_of
 from quorate.core.group.submitter import Applied
 from quorate.core.group.updates import change
 from quorate.core.group.watch import Watch, first_revision
+from quorate.core.group.way import Way
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
+from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
 from quorate.core.pages import Page, Pages
 from quorate.core.retry import Retry
@@ -48,7 +49,7 @@ class KV:
     All raise `UsageError` for what can never work, `Unavailable` with its `outcome` when the world
     is in the way."""
 
-    def __init__(self, group: Group, namespace: str = "") -> None:
+    def __init__(self, group: Way, namespace: str = "") -> None:
         self._group = group
         self._ns = namespace
 
@@ -305,8 +306,7 @@ class KV:
         """The value, or `default`. `level="local"` reads what this host has, at once and possibly
         stale. `type`: what it comes back as; raises `WrongType` for a value that is none. Raises
         `Unreadable` for a value that a later version wrote."""
-        machine = await self._group.read_point(level, timeout)
-        row = machine.kv_get(check_text(key), self._ns)
+        row = await self._group.read(level, timeout, Machine.kv_get, check_text(key), self._ns)
         if row is None:
             return default
         value = codec.read_value(row.value, "key", key)
@@ -316,8 +316,7 @@ class KV:
         self, key: str, *, level: Level = "linearizable", timeout: float | None = None
     ) -> Record | None:
         """The key with its version and revisions, or None."""
-        machine = await self._group.read_point(level, timeout)
-        row = machine.kv_get(check_text(key), self._ns)
+        row = await self._group.read(level, timeout, Machine.kv_get, check_text(key), self._ns)
         return None if row is None else record_of(row)
 
     def range(
@@ -338,8 +337,9 @@ class KV:
                 raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}, not {limit!r}")
             check_text(prefix, "a prefix")
             check_text(after)
-            machine = await self._group.read_point(level, timeout)
-            rows, more, revision = machine.kv_page(prefix, after, self._ns, limit)
+            rows, more, revision = await self._group.read(
+                level, timeout, Machine.kv_page, prefix, after, self._ns, limit
+            )
             return Page(map(record_of, rows), rows[-1].key if more else None, revision + 1)
 
         return Pages(read, after)
@@ -353,4 +353,4 @@ class KV:
         An async iterator of `Event`; see `Watch`.
         """
         first = first_revision(after, from_revision)
-        return Watch(self._group, prefix, namespace=self._ns, from_revision=first)
+        return self._group.watch("kv", prefix, self._ns, first)

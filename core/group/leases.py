@@ -20,15 +20,15 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.group import Group
 from quorate.core.group.lease_hold import LeaseHold
 from quorate.core.group.once import Change
 from quorate.core.group.undoing import Undoing
+from quorate.core.group.way import Way
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
+from quorate.core.machine.machine import Machine
 from quorate.core.retry import Retry
 
-KEEPALIVE = "keepalive"
 THING: Final = "lease"
 """What a request id of a grant is for."""
 TTL_MIN_S = 0.5
@@ -94,7 +94,7 @@ class Lease:
 class Leases:
     """`host.leases`: grant, revoke, and the host's own session lease."""
 
-    def __init__(self, group: Group, *, session_ttl_s: float) -> None:
+    def __init__(self, group: Way, *, session_ttl_s: float) -> None:
         self._group = group
         self.undoing = Undoing(group)
         self._session_ttl_s = session_ttl_s
@@ -178,7 +178,7 @@ class Leases:
         leader = self._group.leader
         if leader is None:
             raise NotLeader("no leader is known here")
-        answer: Any = await self._group.requests.ask(leader, KEEPALIVE, [[lease]], timeout_s)
+        answer: Any = await self._group.renew(leader, [lease], timeout_s)
         return lease in answer
 
     def _hold(self, lease: int, ttl_s: float, sent_at: float) -> Lease:
@@ -259,9 +259,8 @@ class Leases:
         """This process did not run for a while: look at the clock, the timers may be late."""
         self._wake.set()
 
-    def on_snapshot_installed(self) -> None:
+    def on_snapshot_installed(self, machine: Machine) -> None:
         """Entries were skipped: look which of our leases the new state still has."""
-        machine = self._group.machine
         self.on_gone([lease for lease in list(self._held) if machine.lease(lease) is None])
 
     def _lose(self, lease: Lease) -> None:
@@ -329,9 +328,7 @@ class Leases:
         timeout_s = max(0.01, min(hold.valid_until for hold in holds) - sent_at)
         self._counts["keepalives"] += 1
         try:
-            answer: Any = await self._group.requests.ask(
-                leader, KEEPALIVE, [[hold.lease for hold in holds]], timeout_s
-            )
+            answer: Any = await self._group.renew(leader, [hold.lease for hold in holds], timeout_s)
         except QuorateError:
             self._counts["unanswered"] += 1
             return

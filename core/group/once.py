@@ -51,16 +51,21 @@ class Change(TypedDict, total=False):
     retry: Retry | int | None
 
 
-class OnceGroup(Protocol):
+class Proposing(Protocol):
+    """What is used of any way to the group."""
+
+    def seconds(self, timeout: float | None) -> float: ...
+    async def propose(
+        self, command: Command, size_bytes: int, timeout: float | None
+    ) -> Applied: ...
+
+
+class OnceGroup(Proposing, Protocol):
     """What is used of `Group`."""
 
     @property
     def machine(self) -> Machine: ...
-    def seconds(self, timeout: float | None) -> float: ...
     async def read_point(self, level: str, timeout: float | None) -> Machine: ...
-    async def propose(
-        self, command: Command, size_bytes: int, timeout: float | None
-    ) -> Applied: ...
 
 
 def key_of(thing: str, request_id: str) -> bytes:
@@ -91,42 +96,21 @@ def behind(members: Iterable[str], about: Callable[[str], About]) -> list[str]:
     return [host for host in members if not knows_commands(about(host))]
 
 
-class Once:
-    """One per host. `behind()`: the members that are not known to understand request ids."""
+class Named:
+    """Changes under a request id, on any way to the group."""
 
     def __init__(
         self,
-        group: OnceGroup,
+        way: Proposing,
         *,
         clock: Clock,
         new_id: Callable[[], int],
         chance: Callable[[], float],
-        use_encoder: Callable[[EncodeBatch], object],
     ) -> None:
-        self._group = group
+        self._way = way
         self._clock = clock
         self._new_id = new_id
         self._chance = chance
-        self._use_encoder = use_encoder
-        self.behind: Callable[[], Sequence[str]] = tuple[str, ...]
-        self._may = False
-        self.turned_away: dict[str, str] = {}
-        """Hosts that would stop at this group's log, and the sentence that they were told."""
-        self.on_turned_away: Callable[[], object] = tuple[str, ...]
-
-    def why_not(self, peer: str, about: About) -> str:
-        """Why a host gets no connection, "" if it does: once request ids are in the log, a release
-        that does not know them would stop at it."""
-        self.turned_away.pop(peer, None)
-        if not self._group.machine.request_generation or knows_commands(about):
-            return ""
-        why_not = self.turned_away[peer] = (
-            f"the log of this group has commands of version {commands.COMMAND_VERSION}, and the "
-            f"release of host {peer} knows {about.get(COMMANDS, commands.RELEASED_VERSION)}: "
-            "install the release of the other hosts there, and start it again"
-        )
-        self.on_turned_away()
-        return why_not
 
     async def propose(
         self,
@@ -148,7 +132,7 @@ class Once:
         name = f"{self._new_id():016x}" if request_id is None else check_request_id(request_id)
         once = commands.once(key_of(thing, name), command[0] if shape is None else shape, command)
         attempt = partial(self._attempt, once, size_bytes + ONCE_OVERHEAD_BYTES, name)
-        seconds = self._group.seconds(timeout)
+        seconds = self._way.seconds(timeout)
         if again is None:
             return await attempt(seconds)
         return await again.request(attempt, request_id=name, timeout_s=seconds, chance=self._chance)
@@ -169,7 +153,7 @@ class Once:
     ) -> R:
         """`attempt(seconds left)`, of what is the same whether it is done once or twice: the id
         only comes back with an `OutcomeUnknown`."""
-        seconds = self._group.seconds(timeout)
+        seconds = self._way.seconds(timeout)
         name = self.name(request_id, retry)
         if name is None:
             return await attempt(seconds)
@@ -191,19 +175,14 @@ class Once:
         _, _, (_, kept, _) = results.raise_for(answer, f"request {request_id!r}")
         return codec.decode_value(kept[0])
 
-    def is_done(self, thing: str, request_id: str) -> bool:
-        """Whether this host's copy of the state knows the request."""
-        return self._group.machine.knows_request(key_of(thing, request_id))
-
     async def _attempt(
         self, once: Command, size_bytes: int, request_id: str, left_s: float
     ) -> Applied:
         until = self._clock.monotonic() + left_s
-        if not self._may:
-            await self._begin(left_s)
+        await self.begin(left_s)
         left_s = max(0.0, until - self._clock.monotonic())
         try:
-            _, _, answer = await self._group.propose(once, size_bytes, left_s)
+            _, _, answer = await self._way.propose(once, size_bytes, left_s)
             _, index, term, first = results.raise_for(answer, f"request {request_id!r}")
         except OutcomeUnknown as error:
             error.request_id = request_id
@@ -212,8 +191,53 @@ class Once:
             raise OutcomeUnknown(str(error), request_id=request_id) from error
         return index, term, first
 
-    async def _begin(self, left_s: float) -> None:
+    async def begin(self, left_s: float) -> None:
+        """What must be so before a request id is sent; a member sees to it."""
+
+
+class Once(Named):
+    """One per host. `behind()`: the members that are not known to understand request ids."""
+
+    def __init__(
+        self,
+        group: OnceGroup,
+        *,
+        clock: Clock,
+        new_id: Callable[[], int],
+        chance: Callable[[], float],
+        use_encoder: Callable[[EncodeBatch], object],
+    ) -> None:
+        super().__init__(group, clock=clock, new_id=new_id, chance=chance)
+        self._group = group
+        self._use_encoder = use_encoder
+        self.behind: Callable[[], Sequence[str]] = tuple[str, ...]
+        self._may = False
+        self.turned_away: dict[str, str] = {}
+        """Hosts that would stop at this group's log, and the sentence that they were told."""
+        self.on_turned_away: Callable[[], object] = tuple[str, ...]
+
+    def why_not(self, peer: str, about: About) -> str:
+        """Why a host gets no connection, "" if it does: once request ids are in the log, a release
+        that does not know them would stop at it."""
+        self.turned_away.pop(peer, None)
+        if not self._group.machine.request_generation or knows_commands(about):
+            return ""
+        why_not = self.turned_away[peer] = (
+            f"the log of this group has commands of version {commands.COMMAND_VERSION}, and the "
+            f"release of host {peer} knows {about.get(COMMANDS, commands.RELEASED_VERSION)}: "
+            "install the release of the other hosts there, and start it again"
+        )
+        self.on_turned_away()
+        return why_not
+
+    def is_done(self, thing: str, request_id: str) -> bool:
+        """Whether this host's copy of the state knows the request."""
+        return self._group.machine.knows_request(key_of(thing, request_id))
+
+    async def begin(self, left_s: float) -> None:
         """Have the log say that all members understand request ids, if it does not yet."""
+        if self._may:
+            return
         if not self._group.machine.request_generation and self.behind():
             await self._group.read_point("linearizable", left_s)
         if self._group.machine.request_generation:

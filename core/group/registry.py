@@ -12,12 +12,13 @@ from typing import Any, NamedTuple
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.fitting import check_text
-from quorate.core.group.group import Group
 from quorate.core.group.kv import Level
 from quorate.core.group.leases import Lease, Leases
-from quorate.core.group.watch import Watch
+from quorate.core.group.watch import Watch, first_revision
+from quorate.core.group.way import Way
 from quorate.core.machine import commands, patterns, results
 from quorate.core.machine.commands import Command, Policy
+from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
 from quorate.core.retry import Retry
 
@@ -57,7 +58,7 @@ class Registry:
 
     `request_id` and `retry` are as in `KV`, for each name."""
 
-    def __init__(self, group: Group, leases: Leases) -> None:
+    def __init__(self, group: Way, leases: Leases) -> None:
         self._group = group
         self._leases = leases
 
@@ -146,8 +147,7 @@ class Registry:
         self, name: str, *, level: Level = "local", timeout: float | None = None
     ) -> Name | None:
         """The binding of a name, or None. Local by default: at once, possibly a moment behind."""
-        machine = await self._group.read_point(level, timeout)
-        row = machine.name(check_text(name, "a name"))
+        row = await self._group.read(level, timeout, Machine.name, check_text(name, "a name"))
         return None if row is None else name_of(row)
 
     async def list(
@@ -166,8 +166,9 @@ class Registry:
             raise UsageError(f"limit must be 1 to {LIST_NAMES_MAX}, not {limit!r}")
         for text in (prefix, after, "" if pattern is None else pattern):
             check_text(text, "a part of a name")
-        machine = await self._group.read_point(level, timeout)
-        rows = machine.names(prefix, pattern=pattern, limit=limit, after=after)
+        rows = await self._group.read(
+            level, timeout, Machine.names_page, prefix, pattern, after, limit
+        )
         return [name_of(row) for row in rows]
 
     async def find(
@@ -183,10 +184,11 @@ class Registry:
         self, prefix: str = "", *, level: Level = "local", timeout: float | None = None
     ) -> int:
         """How many names are bound (that begin with `prefix`)."""
-        machine = await self._group.read_point(level, timeout)
-        return machine.names_count(prefix)
+        return await self._group.read(level, timeout, Machine.names_count, prefix)
 
-    def watch(self, prefix: str = "", *, from_revision: int | None = None) -> Watch:
+    def watch(
+        self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
+    ) -> Watch:
         """Every registration, change and removal of names that begin with `prefix`: kinds
         registered, updated, removed."""
-        return Watch(self._group, prefix, space="name", from_revision=from_revision)
+        return self._group.watch("name", prefix, None, first_revision(after, from_revision))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from quorate.core.errors import QuorateError, RemovedFromCluster, Unavailable
-from quorate.core.group.group import Group
+from quorate.core.group.way import Way
 from quorate.core.machine.commands import Command
 
 TRY_S = 2.0
@@ -20,7 +20,7 @@ SIZE_BYTES = 64
 class Undoing:
     """The commands of one host that undo something."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: Way) -> None:
         self._group = group
         self._tasks: set[asyncio.Task[None]] = set()
 

@@ -13,10 +13,11 @@ from typing import Any, NamedTuple
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, UsageError
-from quorate.core.group.group import Group
-from quorate.core.group.once import check_request_id
+from quorate.core.group.once import check_request_id, key_of
+from quorate.core.group.way import Way
 from quorate.core.machine import commands, results
 from quorate.core.machine.limits import IDS_MAX
+from quorate.core.machine.machine import Machine
 from quorate.core.retry import Retry
 
 
@@ -30,7 +31,7 @@ class Changed(NamedTuple):
 
 
 async def change(
-    group: Group,
+    group: Way,
     ns: str,
     key: str,
     fn: Callable[[Any], Any],
@@ -42,19 +43,23 @@ async def change(
     """`fn` gets the value, or `default`. Raises what it raises, and `NotCommitted` when others were
     always faster."""
     until = group.clock.monotonic() + group.seconds(timeout)
+
+    def left() -> float:
+        return max(0.0, until - group.clock.monotonic())
+
     once = group.once
     name = request_id if request_id is None else check_request_id(request_id)
     if name is None and retry is not None:
         name = f"{group.new_id():016x}"
-    machine = group.machine
-    if name is not None:
-        machine = await group.read_point("linearizable", until - group.clock.monotonic())
+    level = "local" if name is None else "linearizable"
     tries = 0
-    while (left_s := until - group.clock.monotonic()) > 0:
-        row, tries = machine.kv_get(key, ns), tries + 1
+    while left() > 0:
+        row, tries = await group.read(level, left(), Machine.kv_get, key, ns), tries + 1
         thing = f"update\0{ns}\0{key}\0{tries}"
         encoded, version, lease = b"", IDS_MAX, 0  # never held: what is done is only asked for
-        if name is None or not once.is_done(thing, name):
+        if name is None or not await group.read(
+            "local", left(), Machine.knows_request, key_of(thing, name)
+        ):
             encoded = _next(fn, default if row is None else codec.read_value(row.value, "key", key))
             version, lease = (0, 0) if row is None else (row.version, row.lease)
         compare = commands.compare(key, "version", "=", version, ns)
@@ -62,19 +67,18 @@ async def change(
         command = commands.txn([compare], then)
         size_bytes = len(encoded) + 2 * len(key) + 64
         if name is None:
-            index, term, answer = await group.propose(command, size_bytes, left_s)
+            index, term, answer = await group.propose(command, size_bytes, left())
         else:
             index, term, answer = await once.propose(
-                thing, command, size_bytes, left_s, name, retry
+                thing, command, size_bytes, left(), name, retry
             )
         revision, held, found = results.raise_for(answer, f"change {key!r}")
         if held:
             wide = results.is_failed(found[1])  # too long to be answered: nobody adds to such a one
             value = None if wide else codec.decode_value(found[1][0])
             return Changed(term, index, revision, value)
-        if index > group.machine.applied_index:  # another host told: its own disk is full
-            await group.read_point("linearizable", max(0.0, until - group.clock.monotonic()))
-        machine = group.machine
+        behind = index > group.applied_index  # another host told: its own disk is full
+        level = "linearizable" if behind else "local"
     raise NotCommitted(f"change {key!r}: others wrote first {tries} times until the deadline")
 
 

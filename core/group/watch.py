@@ -9,14 +9,14 @@ keys cost it nothing, and a leader change is not noticed. History that is gone i
 from __future__ import annotations
 
 import asyncio
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from quorate.core import codec
-from quorate.core.errors import Stopped, UsageError
+from quorate.core.errors import QuorateError, Stopped, UsageError
 from quorate.core.fitting import check_text
-from quorate.core.group.group import Group
-from quorate.core.group.subscriptions import Subscription
+from quorate.core.group.subscriptions import Subscription, Subscriptions
 from quorate.core.machine import records
+from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space, WatchFilter
 
 PAGE_EVENTS = 256
@@ -41,6 +41,17 @@ class Event(NamedTuple):
     meta: Any
 
 
+class Watched(Protocol):
+    """What is used of `Group`."""
+
+    subscriptions: Subscriptions
+    broken: QuorateError | None
+    stopped: bool
+
+    @property
+    def machine(self) -> Machine: ...
+
+
 def first_revision(after: int | None, from_revision: int | None) -> int | None:
     """Where a watch begins: a cursor is the revision to go on from. Raises `UsageError`."""
     if after is not None and from_revision is not None:
@@ -57,23 +68,26 @@ class Watch:
 
     def __init__(
         self,
-        group: Group,
+        group: Watched,
         prefix: str = "",
         *,
         namespace: str | None = None,
         space: Space = "kv",
         from_revision: int | None = None,
     ) -> None:
-        if from_revision is not None and from_revision < 0:
-            raise UsageError(f"from_revision must be 0 or more, not {from_revision!r}")
-        check_text(prefix, "a prefix")
+        self._begin(space, prefix, from_revision, group.machine.revision)
         self._group = group
         namespace = namespace if space == "kv" else None
         self._filter = WatchFilter(space, namespace, prefix=prefix)
         self._subscribe = lambda: group.subscriptions.under(space, prefix, namespace)
+
+    def _begin(self, space: Space, prefix: str, from_revision: int | None, now: int) -> None:
+        if from_revision is not None and from_revision < 0:
+            raise UsageError(f"from_revision must be 0 or more, not {from_revision!r}")
+        check_text(prefix, "a prefix")
         self._waiting: Subscription | None = None
         self._skip = len(space) + 1
-        self._next = group.machine.revision + 1 if from_revision is None else from_revision
+        self._next = now + 1 if from_revision is None else from_revision
         self._page: list[records.Event] = []
         self._at = 0
 
@@ -93,6 +107,13 @@ class Watch:
         event = self._page[self._at]
         self._at += 1
         return self._decoded(event)
+
+    async def take_page(self) -> list[records.Event]:
+        """The next events as they are stored, for who hands them on; waits for some."""
+        while self._at >= len(self._page):
+            await self._fill()
+        page, self._page, self._at = self._page[self._at :], [], 0
+        return page
 
     async def _fill(self) -> None:
         """The next page that has something for us; waits for it."""

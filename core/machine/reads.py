@@ -164,6 +164,12 @@ class MachineReads(AgentReads):
         """
         return self._names.find(prefix, pattern, limit, after)
 
+    def names_page(
+        self, prefix: str, pattern: str | None, after: str, limit: int
+    ) -> list[Registration]:
+        """`names`, for `Group.read`, which hands on no keywords."""
+        return self.names(prefix, pattern=pattern, limit=limit, after=after)
+
     def names_count(self, prefix: str = "") -> int:
         """How many names are registered (at once), or how many of them begin with `prefix` (by
         looking).

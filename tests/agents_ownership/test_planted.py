@@ -82,7 +82,11 @@ def with_part(**parts: Any) -> type[Ownership]:
             super().__init__(*args)
             agents: Any = args[0]
             for name, part in parts.items():
-                made = part(agents, self._this_host) if name == "downs" else part(agents)
+                given = {
+                    "downs": (agents, self._this_host),
+                    "leases": (agents.group, agents.host_id),
+                }
+                made = part(*given.get(name, (agents,)))
                 setattr(self, name, made)
 
     return Planted

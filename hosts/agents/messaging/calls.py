@@ -94,7 +94,7 @@ class Calls:
         self._pending = self.finder.pending
         self._holds = self.finder.holds
         self._routes = self.finder.routes
-        self._repeats = Repeats(world, self.ask)
+        self._repeats = Repeats(world.loop, world.group.rng, self._timeout_s, self.ask)
         self.named = self._repeats.named
         giving_up = self.giving_up = GivingUp(world, activations.here, self._pending, outbox)
         self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -36,7 +36,7 @@ from quorate.hosts.agents.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.messaging.repeats import Ask
+    from quorate.hosts.agents.messaging.repeats import Ask, Asked
     from quorate.hosts.agents.model.environment import AgentWorld
 
 RETRY: Final = Retry(8, delay=0.5, delay_max=60)
@@ -217,24 +217,12 @@ class Guaranteed:
         del self._lines[key]
 
     async def _until_acknowledged(self, letter: _Letter) -> None:
-        retry, failures, troubles = letter.retry, 0, 0
-        while not self._stopped:
-            try:
-                sent = self._ask(*letter[:5], self._sender(letter.sender))
-                assert sent.future is not None
-                with suppress(RunStarted):  # it has arrived
-                    await sent.future
-                return
-            except Unavailable:  # the world was in the way, for as long as it likes
-                wait_s = min(TROUBLE_MAX_S, TROUBLE_FIRST_S * 2.0 ** min(troubles, 10))
-                troubles += 1
-            except QuorateError as error:
-                failures += 1
-                if failures >= retry.tries:
-                    self._set_aside(letter, error)
-                    return
-                wait_s = min(retry.delay_max, retry.delay * 2.0 ** min(failures - 1, 60))
-            await asyncio.sleep(wait_s)
+        def send() -> Asked:
+            return self._ask(*letter[:5], self._sender(letter.sender))
+
+        error = await until_acknowledged(send, letter.retry, lambda: self._stopped)
+        if error is not None:
+            self._set_aside(letter, error)
 
     def _sender(self, name: str) -> Sender:
         """Who sent it, as it is bound now: it may have moved since."""
@@ -263,6 +251,30 @@ class Guaranteed:
 
     def statistics(self) -> dict[str, object]:
         return {"unacknowledged": self._waiting}
+
+
+async def until_acknowledged(
+    send: Callable[[], Asked], retry: Retry, stopped: Callable[[], bool]
+) -> QuorateError | None:
+    """Send one message until it was handled; the last error, if it failed too often."""
+    failures = troubles = 0
+    while not stopped():
+        try:
+            sent = send()
+            assert sent.future is not None
+            with suppress(RunStarted):  # it has arrived
+                await sent.future
+            break
+        except Unavailable:  # the world was in the way, for as long as it likes
+            wait_s = min(TROUBLE_MAX_S, TROUBLE_FIRST_S * 2.0 ** min(troubles, 10))
+            troubles += 1
+        except QuorateError as error:
+            failures += 1
+            if failures >= retry.tries:
+                return error
+            wait_s = min(retry.delay_max, retry.delay * 2.0 ** min(failures - 1, 60))
+        await asyncio.sleep(wait_s)
+    return None
 
 
 def _commits(turn: Turn | None) -> bool:

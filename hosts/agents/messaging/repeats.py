@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.errors import OutcomeUnknown, Overloaded
@@ -17,7 +18,6 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.model.environment import AgentWorld
     from quorate.hosts.agents.model.message import Sender
 
 KEPT_AFTER_S: Final = 60.0
@@ -131,12 +131,14 @@ class Repeated:
 
 
 class Repeats:
-    """One per host. `ask`: sends a question once."""
+    """One per host, or client. `ask`: sends a question once."""
 
-    def __init__(self, world: AgentWorld, ask: Ask) -> None:
-        self._loop = world.loop
-        self._rng = world.group.rng
-        self._timeout_s = world.settings.timeout_s
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, rng: Random, timeout_s: float, ask: Ask
+    ) -> None:
+        self._loop = loop
+        self._rng = rng
+        self._timeout_s = timeout_s
         self._ask = ask
         self._calls: set[Repeated] = set()
 

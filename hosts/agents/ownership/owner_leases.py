@@ -11,17 +11,16 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from quorate.consistency.store.session import Session
 from quorate.core import codec
 from quorate.core.errors import OwnerDead, QuorateError, Timeout
 from quorate.core.group.leases import Lease, Leases
+from quorate.core.group.way import Way
 from quorate.core.machine import commands, results
+from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.ownership import reasons
-
-if TYPE_CHECKING:
-    from quorate.hosts.agents.model.environment import AgentWorld
 
 Owner = Session | asyncio.Task[Any]
 
@@ -45,12 +44,13 @@ class _Holding:
 
 
 class OwnerLeases:
-    """One per host."""
+    """One per host, or client."""
 
-    def __init__(self, world: AgentWorld) -> None:
-        self._world = world
-        self._group = world.group
-        self._leases = Leases(world.group, session_ttl_s=OWNER_LEASE_S)
+    def __init__(self, group: Way, host_id: str, ttl_s: float = OWNER_LEASE_S) -> None:
+        self._host_id = host_id
+        self._ttl_s = ttl_s
+        self._group = group
+        self._leases = Leases(group, session_ttl_s=ttl_s)
         self._held: dict[Owner, _Holding] = {}
         self._texts: OrderedDict[int, str] = OrderedDict()
         """lease -> what stands behind it, as far as that was ever seen here."""
@@ -82,8 +82,8 @@ class OwnerLeases:
     def _text(self, owner: Owner) -> str:
         if isinstance(owner, Session):
             self._sessions += 1
-            return reasons.session_text(self._sessions, self._world.host_id)
-        return reasons.task_text(owner.get_name(), self._world.host_id)
+            return reasons.session_text(self._sessions, self._host_id)
+        return reasons.task_text(owner.get_name(), self._host_id)
 
     def _check(self, owner: Owner) -> None:
         over = owner.closed if isinstance(owner, Session) else owner.done()
@@ -98,7 +98,7 @@ class OwnerLeases:
             owner.add_done_callback(lambda task: self._on_task_done(task))
 
     async def _grant(self, holding: _Holding, timeout_s: float) -> Lease:
-        lease = await self._leases.grant(OWNER_LEASE_S, timeout=timeout_s)
+        lease = await self._leases.grant(self._ttl_s, timeout=timeout_s)
         holding.lease = lease
         try:
             data = codec.encode_value(holding.text)
@@ -135,7 +135,7 @@ class OwnerLeases:
                 await lease.revoke(timeout=REVOKE_TIMEOUT_S)
 
     def _spawn(self, work: Any) -> asyncio.Task[Any]:
-        task = self._world.loop.create_task(work)
+        task: asyncio.Task[Any] = self._group.own_loop.create_task(work, "lease of an owner")
         self._tasks.add(task)
         task.add_done_callback(self._on_end)
         return task
@@ -147,11 +147,11 @@ class OwnerLeases:
 
     # --- words ------------------------------------------------------------------------------------
 
-    def learn(self, leases: Iterable[int]) -> None:
+    def learn(self, leases: Iterable[int], machine: Machine) -> None:
         """Agents of this host are owned by these leases: keep what stands behind them."""
         for lease in leases:
             if lease not in self._texts:
-                row = self._group.machine.kv_get(f"{PREFIX}{lease}", NAMESPACE)
+                row = machine.kv_get(f"{PREFIX}{lease}", NAMESPACE)
                 if row is not None:
                     self._remember(lease, str(codec.decode_value(row.value)))
 
@@ -172,8 +172,8 @@ class OwnerLeases:
     def on_leader(self) -> None:
         self._leases.on_leader()
 
-    def on_snapshot_installed(self) -> None:
-        self._leases.on_snapshot_installed()
+    def on_snapshot_installed(self, machine: Machine) -> None:
+        self._leases.on_snapshot_installed(machine)
 
     async def leave(self, timeout_s: float) -> None:
         """The process ends in good order: so do its owners."""

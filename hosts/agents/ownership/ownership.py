@@ -33,10 +33,11 @@ class Ownership:
     """One per host."""
 
     def __init__(self, world: AgentWorld, bindings: Bindings, this_host: ThisHost) -> None:
+        self._group = world.group
         self._bindings = bindings
         self._reasons: OrderedDict[str, str] = OrderedDict()
         self._this_host = this_host
-        self.leases = OwnerLeases(world)
+        self.leases = OwnerLeases(world.group, world.host_id)
         self.downs = DownNotices(world, this_host)
         self.monitors = Monitors(world)
         self.downs.explain = self.monitors.explain = self.explain
@@ -91,7 +92,7 @@ class Ownership:
                     self._reasons[name] = why.partition(" ")[2]
                     self._reasons.move_to_end(name)
                 elif record.owners and self._this_host.placed_here(record):
-                    self.leases.learn(leases_in(record.owners))
+                    self.leases.learn(leases_in(record.owners), self._group.machine)
             while len(self._reasons) > REASONS_KEPT:
                 self._reasons.popitem(last=False)
             self.monitors.on_applied(changes)
@@ -108,7 +109,7 @@ class Ownership:
         self.leases.on_leader()
 
     def on_snapshot_installed(self) -> None:
-        self.leases.on_snapshot_installed()
+        self.leases.on_snapshot_installed(self._group.machine)
         self.downs.on_snapshot_installed()
         self.monitors.on_snapshot_installed()
 
