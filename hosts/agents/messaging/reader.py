@@ -160,6 +160,8 @@ class Stream:
                 if broke is None:
                     broke, until = error, now() + message.wait_s
                 if not self._again or isinstance(error, Timeout) or now() >= until:
+                    if error.outcome == "not_applied" != broke.outcome:
+                        raise broke from error  # the last try knows of itself only
                     raise
                 await asyncio.sleep(AGAIN_S)
                 self._message = self._ask(message.cursor)
