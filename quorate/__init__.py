@@ -105,6 +105,8 @@ if TYPE_CHECKING:
     from quorate.hosts.backup.info import BackupInfo, Recovery
     from quorate.hosts.backup.recovering import recover
     from quorate.hosts.backup.restoring import restore
+    from quorate.hosts.client.connected import connect
+    from quorate.hosts.client.face import Client
     from quorate.hosts.cluster import Cluster
     from quorate.hosts.config import Settings, TlsFiles
     from quorate.hosts.host import Host
@@ -205,6 +207,8 @@ _HOMES = {
     "quorate.hosts.backup.info": ("BackupInfo", "Recovery"),
     "quorate.hosts.backup.recovering": ("recover",),
     "quorate.hosts.backup.restoring": ("restore",),
+    "quorate.hosts.client.connected": ("connect",),
+    "quorate.hosts.client.face": ("Client",),
     "quorate.hosts.cluster": ("Cluster",),
     "quorate.hosts.config": ("Settings", "TlsFiles"),
     "quorate.hosts.host": ("Host",),
@@ -222,6 +226,7 @@ __all__ = [
     "Cache",
     "Cancelled",
     "CircularAsk",
+    "Client",
     "Cluster",
     "ClusterAtCapacity",
     "Compacted",
@@ -308,6 +313,7 @@ __all__ = [
     "__version__",
     "blocking",
     "bounded",
+    "connect",
     "created",
     "delete",
     "durable",

@@ -8,7 +8,7 @@ any host can name the leader's.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, cast
 
@@ -20,6 +20,7 @@ from quorate.core.group.kv import record_of
 from quorate.core.machine.records import ElectionRecord, LockRecord
 from quorate.core.wire.address import is_wildcard, parse
 from quorate.hosts.admin.agents_binding import AgentsOfHost
+from quorate.hosts.admin.clients.desk import Desk
 from quorate.hosts.admin.port import Change, Compare, Level, Receipt, Record
 from quorate.hosts.admin.server import AdminServer, start_server
 from quorate.hosts.admin.stores_binding import StoresOfHost
@@ -254,6 +255,10 @@ class HostPort(StoresOfHost, AgentsOfHost):
 
     async def snapshot_create(self, timeout_s: float) -> dict[str, Any]:
         return await self._host.snapshot(timeout=timeout_s)
+
+    def desk(self, on_order: Callable[[str, str], None]) -> Desk:
+        self._host.check()
+        return Desk(self._host, on_order)
 
     def backup(self, timeout_s: float) -> Making:
         self._host.check()

@@ -23,6 +23,8 @@ from quorate.hosts.agents.model.durable import TakenBack
 CONTENT_TYPE = "text/event-stream"
 KEEPALIVE_S = 15.0
 STREAMS_MAX = 256
+OF_A_CLIENT = "from a client"
+"""The name of tasks in `OPEN` that take a connection, and none of the `STREAMS_MAX`."""
 
 OPEN: web.AppKey[set[asyncio.Task[Any]]] = web.AppKey("streams")
 
@@ -33,9 +35,9 @@ async def send_events(
     """Send events, each a text of `event_text`. Raises `Overloaded`."""
     async with aclosing(events):
         streams = request.app[OPEN]
-        streams_max = min(STREAMS_MAX, request.app[GUESTS].watches_max)
-        if len(streams) >= streams_max:
-            raise Overloaded(f"{streams_max} watches are open on this host already")
+        watches = sum(task.get_name() != OF_A_CLIENT for task in streams)
+        if watches >= STREAMS_MAX or len(streams) >= request.app[GUESTS].watches_max:
+            raise Overloaded(f"{len(streams)} watches are open on this host already")
         response = web.StreamResponse(
             headers={"Content-Type": CONTENT_TYPE, "Cache-Control": "no-store"}
         )

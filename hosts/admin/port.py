@@ -7,7 +7,7 @@ admin API cannot touch, and a stand-in for tests is one small class.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Any, Literal, Protocol
@@ -75,6 +75,14 @@ class Backup(Protocol):
     def frames(self) -> AsyncIterator[bytes]: ...
 
 
+class ClientDesk(Protocol):
+    """What serves one client of `quorate.connect`: see `clients/desk.py`."""
+
+    def on_frame(self, data: object) -> None: ...
+    async def next_frame(self) -> bytes: ...
+    async def close(self) -> None: ...
+
+
 class AdminPort(StoresPort, AgentsPort, Protocol):
     """The questions and orders of the admin API. Orders raise the errors of `core.errors`;
     `timeout_s` is a deadline."""
@@ -138,3 +146,4 @@ class AdminPort(StoresPort, AgentsPort, Protocol):
     async def snapshots(self) -> list[dict[str, Any]]: ...
     async def snapshot_create(self, timeout_s: float) -> dict[str, Any]: ...
     def backup(self, timeout_s: float) -> AbstractAsyncContextManager[Backup]: ...
+    def desk(self, on_order: Callable[[str, str], None]) -> ClientDesk: ...

@@ -41,6 +41,7 @@ from quorate.hosts.admin import (
     watch,
 )
 from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.clients import door
 from quorate.hosts.admin.gate import GUESTS, guard, is_loopback
 from quorate.hosts.admin.guests import Guests
 from quorate.hosts.admin.listener import Listener, bind, descriptors_for
@@ -76,6 +77,7 @@ OPERATIONS: tuple[Operation, ...] = (
     *pages.OPERATIONS,
     *snapshots.OPERATIONS,
     *backup.OPERATIONS,
+    *door.OPERATIONS,
     Operation("GET", "/v1/openapi.json", page, "This description"),
 )
 

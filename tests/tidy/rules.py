@@ -236,6 +236,7 @@ HOMES: dict[str, tuple[str, ...]] = {
     "aiohttp": (
         *("hosts/admin/", "hosts/cli/", "chaos/toxiproxy/", "chaos/report/", "bench/peers/"),
         *("tests/admin/", "tests/cli/", "tests/live/", "tests/report/", "hosts/ai/stand_in.py"),
+        *("hosts/client/dial.py", "tests/client/"),
     ),
     "pydantic_ai": ("hosts/ai/", "tests/"),
     "matplotlib": ("bench/plots/",),
@@ -253,9 +254,8 @@ def homes(source: Source) -> list[Finding]:
     for wanted in source.imports:
         top = wanted.module.split(".")[0]
         if top in HOMES and not source.path.startswith(HOMES[top]):
-            findings += source.find(
-                wanted.line, f"{top} is imported only in {', '.join(HOMES[top])}"
-            )
+            text = f"{top} is imported only in {', '.join(HOMES[top])}"
+            findings += source.find(wanted.line, text)
     return findings
 
 

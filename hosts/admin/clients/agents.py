@@ -1,0 +1,180 @@
+"""What a client may ask of agents: the other end of `hosts/client/agents.py` and `calls.py`.
+
+The law of this file: a message is sent before anything is awaited, so a client's messages keep
+their order. Only classes that the hosts were given are started, as in the rest of the admin API.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final, TypedDict
+
+from quorate.core.errors import UnknownClass, UsageError
+from quorate.core.machine.commands import Policy
+from quorate.hosts.admin.clients.call import Call, Served
+from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.agents.messaging.giving_up import nobody_heard
+from quorate.hosts.agents.messaging.known import KNOWN, Known
+from quorate.hosts.agents.messaging.options import CHECKS
+from quorate.hosts.agents.model.envelope import decode_call
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.names import check_name
+
+MAIN: Final = "__main__"
+METHOD_CHARS_MAX: Final = 256
+SECONDS_MAX: Final = 365 * 86_400
+OPTIONS: Final = {
+    **{name: CHECKS[name] for name in ("consistency", "priority", "request_id", "on_cancel")},
+    **dict.fromkeys(("timeout", "kept_s", "method_s"), CHECKS["timeout"]),
+    **dict.fromkeys(("after", STREAM), CHECKS["after"]),
+}
+"""Those of one try. `method_s`: how long the method takes, as the client's class says."""
+
+
+class Start(TypedDict, total=False):
+    """The options of `Agents.start`, as they travel."""
+
+    owner: list[int | str] | int
+    on_orphan: str
+    resources: dict[str, int | float] | None
+    hints: dict[str, Any] | None
+    needs: dict[str, str] | None
+    partition: str | None
+    meta: Any
+    args: dict[str, Any] | None
+    place_within: float | None
+
+
+Words = tuple[str, Start]
+Message = tuple[str, str, bytes, dict[str, str | int | float], Words | None]
+"""(agent, method, arguments, options, how the agent is started if it does not live)"""
+
+
+async def _kind(agents: Agents, text: str, timeout_s: float) -> str:
+    """A file that runs as a program is `__main__` there, and has its name where it is imported."""
+    try:
+        return await agents.given_now(text, timeout=timeout_s)
+    except UnknownClass:
+        module, _, name = text.partition(":")
+        kinds = [kind.partition(":") for kind in agents.classes()]
+        same = [one for one in kinds if name and one[2] == name and MAIN in (module, one[0])]
+        if len(same) != 1:
+            raise
+        return "".join(same[0])
+
+
+def opened(
+    call: Call, message: Message
+) -> tuple[str, str, tuple[Any, ...], dict[str, Any], dict[str, Any]]:
+    """The message as `Calls` takes it. Raises `UsageError`."""
+    name, method, body, given, words = message
+    if not method.isidentifier() or method[0] == "_" or len(method) > METHOD_CHARS_MAX:
+        raise UsageError(f"{method!r:.60} cannot be a method of an agent")
+    try:
+        options: dict[str, Any] = {key: OPTIONS[key](value) for key, value in given.items()}
+    except (KeyError, TypeError, OverflowError) as error:
+        raise UsageError(f"a message cannot have these options: {given!r:.200}") from error
+    for key in options.keys() & ("timeout", "kept_s", "method_s"):
+        options[key] = min(options[key], SECONDS_MAX)
+    known = options[KNOWN] = Known(None, None, options.pop("method_s", None))
+    if words is not None:
+        agents, now = call.host.agents, call.host.group.clock.monotonic
+
+        async def starts(until: float) -> None:
+            kind = await _kind(agents, words[0], max(0.0, until - now()))
+            left_s = max(0.0, until - now())
+            await agents.start(kind, name, on_conflict="use_existing", timeout=left_s, **words[1])
+
+        options[KNOWN] = known._replace(starts=starts)
+    return check_name(name), method, *decode_call(body), options
+
+
+async def ask(call: Call, message: Message) -> tuple[Any, bool]:
+    name, method, args, kwargs, options = opened(call, message)
+    options.pop(STREAM, None)
+    if "timeout" in options:
+        options["timeout"] = call.left_s
+    sent = call.host.runtime.agents.parts.calls.ask(name, method, args, kwargs, options)
+    answer = sent.future
+    assert answer is not None
+    answer.add_done_callback(nobody_heard)
+    try:
+        await asyncio.wait([answer])
+    except asyncio.CancelledError:
+        sent.cancel()  # of a turn that stops, the client is told how it ended
+    return await answer, sent.degraded
+
+
+async def tell(call: Call, message: Message) -> None:
+    name, method, args, kwargs, options = opened(call, message)
+    options.pop(STREAM, None)
+    call.host.runtime.agents.parts.calls.tell(name, method, args, kwargs, options)
+
+
+async def stream(call: Call, message: Message) -> None:
+    name, method, args, kwargs, options = opened(call, message)
+    options.setdefault(STREAM, 0)
+    sent = call.host.runtime.agents.parts.calls.ask_pieces(name, method, args, kwargs, options)
+    try:
+        while True:
+            await call.put(await sent.next())
+    except StopAsyncIteration:
+        return
+    finally:
+        sent.leave("its reader left")
+        assert sent.future is not None
+        await asyncio.wait([sent.future])
+
+
+async def start(call: Call, id_: str | None, name: str, words: Words, policy: Policy) -> None:
+    kind = await _kind(call.host.agents, words[0], call.left_s)
+    await call.host.agents.start(kind, name, on_conflict=policy, **words[1], **call.change(id_))
+
+
+async def stop(call: Call, id_: str | None, name: str, reason: str) -> bool:
+    return await call.host.agents.stop(name, reason, **call.change(id_))
+
+
+async def stop_matching(call: Call, id_: str | None, text: str, reason: str) -> int:
+    return await call.host.agents.stop_matching(text, reason, **call.change(id_))
+
+
+async def move(call: Call, id_: str | None, name: str, to: str, strategy: str | None) -> Any:
+    return await call.host.agents.move(name, to, strategy, **call.change(id_))
+
+
+async def update_meta(call: Call, id_: str | None, name: str, meta: Any) -> None:
+    await call.host.agents.update_meta(name, meta, **call.change(id_))
+
+
+async def whereis(call: Call, name: str) -> Any:
+    return await call.host.agents.whereis(name, timeout=call.left_s)
+
+
+async def describe(call: Call, name: str) -> Any:
+    return await call.host.agents.describe(name, timeout=call.left_s)
+
+
+async def inspect(call: Call, name: str, limit: int) -> Any:
+    return await call.host.agents.inspect(name, limit=limit, timeout=call.left_s)
+
+
+async def page(call: Call, pattern: str | None, prefix: str, limit: int, after: str) -> Any:
+    found = await call.host.agents.list(pattern, prefix=prefix, limit=limit, after=after)
+    return list(found), found.after, call.host.machine.revision + 1
+
+
+CALLS: Final = {
+    "agents.ask": Served(ask, changes=True),
+    "agents.tell": Served(tell, changes=True),
+    "agents.stream": Served(stream, changes=True),
+    "agents.start": Served(start, changes=True),
+    "agents.stop": Served(stop, changes=True),
+    "agents.stop_matching": Served(stop_matching, changes=True),
+    "agents.move": Served(move, changes=True),
+    "agents.update_meta": Served(update_meta, changes=True),
+    "agents.whereis": Served(whereis),
+    "agents.describe": Served(describe),
+    "agents.inspect": Served(inspect),
+    "agents.list": Served(page),
+}

@@ -1,0 +1,163 @@
+"""What a client may ask of the group: the other end of `hosts/client/way.py`.
+
+The law of this file: only the commands and reads that the faces of programs make, and none in the
+namespaces where quorate keeps its own rows, which hosts believe.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from quorate.core import codec
+from quorate.core.errors import NoLeader, Unavailable, UsageError
+from quorate.core.group.kv import RANGE_KEYS_MAX
+from quorate.core.group.lines import Kind, Place
+from quorate.core.machine import commands, ops
+from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import Event
+from quorate.core.machine.watches import Space
+from quorate.hosts.admin.clients.call import Call, Served, checked
+from quorate.hosts.agents.ownership import owner_leases
+
+OF_KEYS: Final = (ops.PUT, ops.DELETE, ops.DELETE_PREFIX, ops.COMPARE_AND_SET, ops.GET)
+OTHERS: Final = (
+    *(ops.LEASE_GRANT, ops.LEASE_REVOKE, ops.LOCK_ACQUIRE, ops.LOCK_RELEASE),
+    *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM),
+    *(ops.NAME_REGISTER, ops.NAME_UNREGISTER, ops.NAME_UPDATE_META),
+)
+READS: Final[dict[str, tuple[Callable[..., Any], int | None]]] = {
+    "kv_get": (Machine.kv_get, 1),
+    "kv_page": (Machine.kv_page, 2),
+    "name": (Machine.name, None),
+    "names_page": (Machine.names_page, None),
+    "names_count": (Machine.names_count, None),
+    "election": (Machine.election, None),
+    "knows_request": (Machine.knows_request, None),
+}
+"""Each with the place of its namespace among the arguments."""
+OWN_NAMESPACES: Final = ("quorate.", "s:", "e:", "c:")
+CURSOR_S: Final = 2.0
+"""A quiet watch is told so often how far it is: the next member may not keep older history."""
+EVENTS_BYTES: Final = 1 << 20
+"""A piece of a watch ends with the revision that reaches this."""
+
+
+def _check_namespace(name: str | None) -> None:
+    if name is None or f"{name}.".startswith(OWN_NAMESPACES):
+        raise UsageError(f"the namespace {name!r:.60} is quorate's own: a client cannot use it")
+
+
+def _check_allowed(command: Sequence[Any]) -> None:
+    """Of a valid command. Raises `UsageError`."""
+    op = command[0]
+    if op == ops.ONCE:
+        _check_allowed(command[3])
+    elif op == ops.TXN:
+        for compare in command[1]:
+            _check_namespace(compare[0])
+        for inner in (*command[2], *command[3]):
+            _check_allowed(inner)
+    elif op in OF_KEYS:
+        if not _names_an_owner(command):
+            _check_namespace(command[1])
+    elif op not in OTHERS:
+        raise UsageError(f"command {op} is for hosts")
+
+
+def _names_an_owner(command: Sequence[Any]) -> bool:
+    """The row that says which task or session stands behind a lease."""
+    if command[0] != ops.PUT or command[1] != owner_leases.NAMESPACE:
+        return False
+    _, _, key, value, lease = command
+    return key == f"{owner_leases.PREFIX}{lease}" and type(codec.decode_value(value)) is str
+
+
+async def propose(call: Call, command: tuple[Any, ...]) -> Any:
+    if not command or type(command[0]) is not int:
+        raise UsageError("a command begins with its number")
+    commands.validate(command)
+    _check_allowed(command)
+    if command[0] == ops.ONCE:
+        await call.host.group.once.begin(call.left_s)
+    return await call.host.group.propose(command, call.size_bytes, call.left_s)
+
+
+async def read(call: Call, level: str, name: str, given: Any) -> Any:
+    if name not in READS:
+        raise UsageError(f"a client cannot read {name!r:.60}")
+    look, namespace_at = READS[name]
+    args = checked(look, given, name)
+    if namespace_at is not None:
+        _check_namespace(args[namespace_at])
+    if any(type(limit) is int and not 0 < limit <= RANGE_KEYS_MAX for limit in args):
+        raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}")
+    return look(await call.host.group.read_point(level, call.left_s), *args)
+
+
+async def ready(call: Call) -> None:
+    await call.host.group.read_point("linearizable", call.left_s)
+
+
+async def pulse(call: Call, revision: int) -> tuple[str, str, bool]:
+    """(host, cluster, whether it serves); it catches up first with what the client has seen."""
+    host, group = call.host, call.host.group
+    if group.machine.revision < revision and group.quorum_reachable:
+        with suppress(Unavailable):
+            await ready(call)
+    serves = group.quorum_reachable and group.leader is not None and not group.is_removed()
+    return host.id, host.runtime.settings.cluster, serves and group.machine.revision >= revision
+
+
+async def watch(call: Call, space: Space, prefix: str, namespace: str | None, first: int) -> None:
+    if space == "kv":
+        _check_namespace(namespace)
+    changes = call.host.group.watch(space, prefix, namespace, first)
+    while True:
+        page: list[Event] = []
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CURSOR_S):
+                page = await changes.take_page()
+        start = size_bytes = 0
+        for at, event in enumerate(page):
+            if size_bytes >= EVENTS_BYTES and event.revision != page[at - 1].revision:
+                await call.put((page[start:at], event.revision))
+                start, size_bytes = at, 0
+            size_bytes += len(event.key) + len(event.value or b"")
+        if changes.cursor > first:
+            first = changes.cursor
+            await call.put((page[start:], first))
+
+
+async def renew(call: Call, leases: list[int]) -> Any:
+    group = call.host.group
+    if group.leader is None:
+        raise NoLeader(f"host {call.host.id!r} knows no leader")
+    return await group.renew(group.leader, leases, call.left_s)
+
+
+async def granted(call: Call, kind: Kind, name: str, lease: int, owner: bytes) -> int | None:
+    place = Place(kind, name, lease, owner)
+    if call.host.machine.claim_token(*place) is None:  # it may have come through another member
+        await ready(call)
+    return await call.host.group.wait_granted(place, None)
+
+
+async def elected(call: Call, name: str, seen: tuple[int, bytes] | None, revision: int) -> Any:
+    if call.host.machine.revision < revision:  # no leader of the past is shown
+        await ready(call)
+    return await call.host.group.wait_elected(name, seen)
+
+
+CALLS: Final = {
+    "pulse": Served(pulse),
+    "group.propose": Served(propose, changes=True),
+    "group.read": Served(read),
+    "group.ready": Served(ready),
+    "group.watch": Served(watch),
+    "group.granted": Served(granted),
+    "group.elected": Served(elected),
+    "leases.renew": Served(renew),
+}

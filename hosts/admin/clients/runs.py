@@ -1,0 +1,120 @@
+"""What a client may ask of runs: the other end of `hosts/client/runs.py`.
+
+The law of this file: what a run raised is sent as a value. Raised, it would be this member's
+trouble, and the client would ask again.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from quorate.core.errors import NotFound, QuorateError
+from quorate.hosts.admin.clients.agents import Message, opened
+from quorate.hosts.admin.clients.call import Call, Served
+from quorate.hosts.agents.messaging.invocation import Invocation
+from quorate.hosts.agents.model.envelope import error_of
+from quorate.hosts.agents.runs.following import find_run
+
+
+def _invocation(call: Call, message: Message) -> Invocation:
+    name, method, args, kwargs, options = opened(call, message)
+    return Invocation((call.host.runtime.agents.parts.calls, name, method, options), args, kwargs)
+
+
+def _is_its_own(call: Call, run: str, error: QuorateError) -> bool:
+    try:
+        kept = find_run(call.host.group, run)[1].error
+    except NotFound:
+        return False
+    return kept is not None and str(error_of(kept)) == str(error)
+
+
+async def start(call: Call, id_: str, message: Message, delay: float) -> Any:
+    run = await call.host.runs.start(_invocation(call, message), delay=delay, **call.change(id_))
+    return run.id, await describe(call, run.id)
+
+
+async def schedule(
+    call: Call, id_: str | None, message: Message, name: str, when: tuple[Any, str, bool]
+) -> None:
+    every, tz, overlap = when
+    await call.host.runs.schedule(
+        name, _invocation(call, message), every=every, tz=tz, overlap=overlap, **call.change(id_)
+    )
+
+
+async def forget(call: Call, id_: str | None, name: str) -> None:
+    await call.host.runs.forget(name, **call.change(id_))
+
+
+async def schedules(call: Call, after: str, limit: int) -> Any:
+    return list(await call.host.runs.schedules(after=after, limit=limit, timeout=call.left_s))
+
+
+async def page(call: Call, pattern: str, status: str, after: str, limit: int) -> Any:
+    found = await call.host.runs.list(pattern, status=status, after=after, limit=limit)
+    return [run.describe() for run in found], found.after, call.host.machine.revision + 1
+
+
+async def describe(call: Call, run: str) -> Any:
+    try:
+        return call.host.runs.get(run).describe()
+    except NotFound as error:
+        return error
+
+
+async def answer(call: Call, run: str) -> Any:
+    try:
+        value = await call.host.runs.get(run)
+    except QuorateError as error:
+        if not _is_its_own(call, run, error):
+            raise
+        value = error
+    return value, await describe(call, run)
+
+
+async def send(call: Call, id_: str | None, run: str, name: str, value: Any) -> Any:
+    await call.host.runs.get(run).send(name, value, **call.change(id_))
+    return await describe(call, run)
+
+
+async def cancel(call: Call, id_: str | None, run: str) -> Any:
+    await call.host.runs.get(run).cancel(**call.change(id_))
+    return await describe(call, run)
+
+
+async def retry(call: Call, id_: str | None, run: str, step: str) -> Any:
+    await call.host.runs.get(run).retry(step, **call.change(id_))
+    return await describe(call, run)
+
+
+async def watch(call: Call, run: str, after: int) -> None:
+    async for progress in call.host.runs.get(run).watch(after=after):
+        await call.put((progress, progress.cursor))
+
+
+async def pieces(call: Call, run: str, after: int) -> None:
+    try:
+        async for piece in call.host.runs.get(run).pieces(after=after):
+            after += 1
+            await call.put((piece, after))
+    except QuorateError as error:
+        if not _is_its_own(call, run, error):
+            raise
+        await call.put((error, after))
+
+
+CALLS: Final = {
+    "runs.start": Served(start, changes=True),
+    "runs.schedule": Served(schedule, changes=True),
+    "runs.forget": Served(forget, changes=True),
+    "runs.schedules": Served(schedules),
+    "runs.list": Served(page),
+    "run.describe": Served(describe),
+    "run.answer": Served(answer),
+    "run.send": Served(send, changes=True),
+    "run.cancel": Served(cancel, changes=True),
+    "run.retry": Served(retry, changes=True),
+    "run.watch": Served(watch),
+    "run.pieces": Served(pieces),
+}

@@ -1,0 +1,111 @@
+"""`client.agents`.
+
+The law of this file: it hands calls to the `Agents` of a member, whose docstrings say what they do.
+Its proxies are those of a host.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Unpack, cast
+
+from quorate.core.group.once import Change
+from quorate.core.group.watch import Watch
+from quorate.core.machine.commands import Policy
+from quorate.core.pages import Page
+from quorate.core.retry import Retry
+from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.api.agents import Agents, Start
+from quorate.hosts.agents.api.pages import AgentInfo, AgentPages
+from quorate.hosts.agents.directory.directory import Location
+from quorate.hosts.agents.messaging.calls import Calls
+from quorate.hosts.agents.messaging.known import KnownClass
+from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.model.classes import Base, Classes, Method
+from quorate.hosts.agents.model.names import check_name
+from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
+from quorate.hosts.client.calls import RemoteCalls
+from quorate.hosts.client.refusing import AskedPages, refuses_the_rest
+from quorate.hosts.client.starting import Starting
+from quorate.hosts.client.way import RemoteWay
+
+
+@refuses_the_rest("agents", "get", "find")
+class RemoteAgents(Agents):
+    """See the law above."""
+
+    def __init__(self, way: RemoteWay, calls: RemoteCalls, owners: OwnerLeases) -> None:
+        self._way = way
+        self._owners = owners
+        self._calls = cast(Calls, calls)  # it has what proxies use of them
+        self._classes = Classes(Base(Agent, AgentProxy))
+        self._proxies = {}
+
+    def _kind(self, cls: Any) -> tuple[str, dict[str, Method]]:
+        """A class that is named by a text is the hosts' to know: nothing is imported here."""
+        found = self._classes.get(cls) if isinstance(cls, str) else self._classes.of(cls)
+        return (cls, {}) if found is None else (found.kind, found.methods)
+
+    def _known(self, cls: Any, name: str, start: Start | None) -> Any:
+        kind, methods = self._kind(cls)
+        starts = None if start is None else Starting(kind, start, self._owners)
+        return AgentProxy(self._calls, name, None, KnownClass(methods, starts))
+
+    async def start(
+        self,
+        cls: Any,
+        name: str,
+        *,
+        on_conflict: Policy = "fail",
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+        **start: Any,
+    ) -> Any:
+        check_name(name)
+        now = self._way.clock.monotonic
+        until = now() + self._way.seconds(timeout)
+        words = await Starting(self._kind(cls)[0], start, self._owners).words(until)
+        change = Change(timeout=max(0.0, until - now()), request_id=request_id, retry=retry)
+        await self._way.order("agents.start", name, words, on_conflict, **change)
+        return self._known(cls, name, None)
+
+    async def stop(self, name: str, reason: str = "stopped", **change: Unpack[Change]) -> bool:
+        return await self._way.order("agents.stop", name, reason, **change)
+
+    async def stop_matching(
+        self, text: str, reason: str = "stopped", **change: Unpack[Change]
+    ) -> int:
+        return await self._way.order("agents.stop_matching", text, reason, **change)
+
+    async def move(
+        self, name: str, to: str, strategy: str | None = None, **change: Unpack[Change]
+    ) -> Location:
+        return await self._way.order("agents.move", name, to, strategy, **change)
+
+    async def update_meta(self, name: str, meta: Any, **change: Unpack[Change]) -> None:
+        await self._way.order("agents.update_meta", name, meta, **change)
+
+    async def whereis(self, name: str, *, timeout: float | None = None) -> Location:
+        return await self._way.link.read("agents.whereis", self._way.seconds(timeout), name)
+
+    async def describe(self, name: str, *, timeout: float | None = None) -> dict[str, Any]:
+        return await self._way.link.read("agents.describe", self._way.seconds(timeout), name)
+
+    async def inspect(
+        self, name: str, *, limit: int = 1000, timeout: float | None = None
+    ) -> dict[str, Any]:
+        return await self._way.link.read("agents.inspect", self._way.seconds(timeout), name, limit)
+
+    def list(
+        self, pattern: str | None = None, *, prefix: str = "", limit: int = 1000, after: str = ""
+    ) -> AgentPages:
+        link = self._way.link
+
+        async def read(after: str) -> Page[AgentInfo]:
+            page = await link.read("agents.list", link.timeout_s, pattern, prefix, limit, after)
+            return Page(*page)
+
+        return cast(AgentPages, AskedPages(read, after))
+
+    def watch(self, prefix: str = "", *, from_revision: int | None = None) -> Watch:
+        return self._way.watch("agent", prefix, None, from_revision)

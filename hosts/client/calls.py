@@ -1,0 +1,215 @@
+"""What a client's proxies send through, in the place of a host's `Calls`.
+
+The law of this file: one try of a message is one call of a member, which sends it as its own.
+Types, repetitions and the going on of streams stay here, in the code that hosts use for them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Any, cast
+
+from quorate.core.errors import Overloaded, QuorateError
+from quorate.core.retry import Retry
+from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
+from quorate.hosts.agents.messaging.guaranteed import RETRY, SENT, until_acknowledged
+from quorate.hosts.agents.messaging.known import KNOWN, Known, StartedRuns, taken_out
+from quorate.hosts.agents.messaging.options import KEPT_HERE
+from quorate.hosts.agents.messaging.repeats import Asked, Repeats, is_repeated
+from quorate.hosts.agents.model.envelope import decode_call, encode_call
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.signatures import Signature
+from quorate.hosts.client import frames
+from quorate.hosts.client.exchange import Exchange
+from quorate.hosts.client.link import log
+from quorate.hosts.client.starting import Starting
+from quorate.hosts.client.way import RemoteWay
+
+Args = tuple[Any, ...]
+Named = dict[str, Any]
+Call = tuple[str, str, Args, Named, "Named | None"]
+"""(agent, method, args, kwargs, options)"""
+
+
+class RemoteAsk:
+    """An `Asked`."""
+
+    stops = False
+    """Only the member knows, and `future` tells what came of a cancellation."""
+
+    def __init__(self, exchange: Exchange, signature: Signature | None, call: Call) -> None:
+        self._exchange = exchange
+        self._signature = signature
+        self.target, self.method = call[:2]
+        self.future: asyncio.Future[Any] | None = exchange.answer
+        self.degraded = False
+        exchange.made = self._made
+
+    def _made(self, answer: tuple[Any, bool]) -> Any:
+        value, self.degraded = answer
+        return value if self._signature is None else self._signature.made(value)
+
+    def cancel(self) -> bool:
+        return self._exchange.cancel()
+
+    async def give_up(self) -> None:
+        self._exchange.cancel()
+        await asyncio.wait([self._exchange.over])
+
+
+class RemotePieces:
+    """What `Stream` uses of a `StreamAsk`."""
+
+    def __init__(
+        self, exchange: Exchange, signature: Signature | None, after: int, wait_s: float
+    ) -> None:
+        self._exchange = exchange
+        self._signature = signature
+        self.cursor = after
+        self.wait_s = wait_s
+        self.future = exchange.over
+
+    @property
+    def ended(self) -> bool:
+        return self.future.done()
+
+    async def next(self) -> Any:
+        piece = await self._exchange.next()
+        self.cursor += 1
+        return piece if self._signature is None else self._signature.made(piece)
+
+    def leave(self, why: str) -> None:
+        self._exchange.cancel()
+
+
+class RemoteCalls:
+    """One per client; the docstrings of `Calls` say what its methods mean."""
+
+    def __init__(self, way: RemoteWay, runs: StartedRuns) -> None:
+        link = self._link = way.link
+        self._now = way.clock.monotonic
+        self.runs = runs
+        self._repeats = Repeats(link.loop, link.rng, link.timeout_s, self.ask)
+        self.named = self._repeats.named
+        self._lines: dict[str, deque[tuple[Callable[[], Asked], Retry, int]]] = {}
+        """By agent: tells that it is to acknowledge, in order: (send, tries, bytes)."""
+        self._held = self._held_bytes = 0
+        self._telling: set[asyncio.Future[Any]] = set()
+
+    def method_of(self, target: str, method: str) -> None:
+        """A client knows only the classes that its proxies were given."""
+
+    def ask(
+        self,
+        target: str,
+        method: str,
+        args: Args,
+        kwargs: Named,
+        options: Named | None,
+        sender: object = None,
+    ) -> Asked:
+        options = options or {}
+        call = target, method, args, kwargs, options
+        if is_repeated(options):
+            return self._repeats.ask(*call)
+        timeout_s = options.get("timeout", self._link.timeout_s)
+        lasts = "timeout" not in options  # its method may say how long it takes
+        return RemoteAsk(*self._send("agents.ask", call, timeout_s, lasts=lasts), call)
+
+    def ask_pieces(self, *call: *Call) -> RemotePieces:
+        options = call[4] or {}
+        wait_s = options.get("timeout", self._link.timeout_s)
+        sent = self._send("agents.stream", call, wait_s, lasts=True)
+        return RemotePieces(*sent, options[STREAM], wait_s)
+
+    def _send(
+        self, name: str, call: Call, timeout_s: float, *, lasts: bool
+    ) -> tuple[Exchange, Signature | None]:
+        target, method, args, kwargs, options = call
+        options, known = taken_out({KNOWN: Known(None, None), **(options or {})}, args, kwargs)
+        travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
+        if known.timeout_s:
+            travel["method_s"] = known.timeout_s
+        message = target, method, encode_call(args, kwargs, method), travel
+        exchange = self._link.make(name, timeout_s, changes=True, lasts=lasts)
+        exchange.what = f"agent {target!r}, {method}"
+        exchange.request_id = options.get("request_id", "")
+        starting = cast("Starting | None", known.starts)
+        words = starting and starting.at_once()
+        if starting is None or words is not None:
+            self._link.send(exchange, ((*message, words),))
+        else:
+            self._link.spawn(self._send_owned(exchange, message, starting))
+        return exchange, known.signature
+
+    async def _send_owned(self, exchange: Exchange, message: Args, starting: Starting) -> None:
+        try:
+            words = await starting(self._now() + self._link.timeout_s)
+            self._link.send(exchange, ((*message, words),))
+        except QuorateError as error:
+            exchange.fail(error)
+
+    # --- without an answer ------------------------------------------------------------------------
+
+    def tell(self, *call: *Call) -> None:
+        once = (call[4] or {}).get("delivery", "at_most_once") == "at_most_once"
+        self._link.own_loop.call(partial(self._tell if once else self._hold, call))
+
+    def _tell(self, call: Call) -> None:
+        self._follow(self._send("agents.tell", call, TELL_KEPT_S, lasts=False)[0].answer)
+
+    def _follow(self, telling: asyncio.Future[Any]) -> None:
+        self._telling.add(telling)
+        telling.add_done_callback(self._on_told)
+
+    def _on_told(self, telling: asyncio.Future[Any]) -> None:
+        self._telling.discard(telling)
+        why = "the client is closed" if telling.cancelled() else telling.exception()
+        if why is not None:
+            log.warning("what was told may not have arrived: %s", why)
+
+    def _hold(self, call: Call) -> None:
+        """It is kept here, not by a member, until the agent has acknowledged it."""
+        self._link.check()
+        target, method, args, kwargs, options = call
+        options, known = taken_out({KNOWN: Known(None, None), **(options or {})}, args, kwargs)
+        body = encode_call(args, kwargs, method)
+        if self._held >= frames.CALLS_MAX or self._held_bytes + len(body) > frames.CALLS_BYTES_MAX:
+            raise Overloaded(
+                f"agent {target!r}, {method}: {self._held} messages of this client, with "
+                f"{self._held_bytes} bytes, wait to be acknowledged already; it was not sent"
+            )
+        sent: Named = {name: options[name] for name in SENT if name in options}
+        sent[KNOWN] = Known(None, known.starts)
+        if options["delivery"] == "exactly_once":
+            made = f"{self._link.rng.getrandbits(120):030x}"
+            sent["request_id"] = options.get("request_id", made)
+        send = partial(self.ask, target, method, *decode_call(body), sent)
+        self._held, self._held_bytes = self._held + 1, self._held_bytes + len(body)
+        line = self._lines.setdefault(target, deque())
+        line.append((send, options.get("retry") or RETRY, len(body)))
+        if len(line) == 1:
+            self._follow(self._link.spawn(self._deliver(target)))
+
+    async def _deliver(self, target: str) -> None:
+        line = self._lines[target]
+        while line:
+            send, retry, size_bytes = line[0]
+            error = await until_acknowledged(send, retry, lambda: self._link.closed)
+            if error is not None:
+                log.warning("what was told to agent %r is given up: %s", target, error)
+            line.popleft()
+            self._held, self._held_bytes = self._held - 1, self._held_bytes - size_bytes
+        del self._lines[target]
+
+    # --- the end ----------------------------------------------------------------------------------
+
+    async def stop(self) -> None:
+        """What was told gets the time of one call to leave; nothing is tried again then."""
+        if self._telling:
+            await asyncio.wait(self._telling, timeout=self._link.timeout_s)
+        self._repeats.stop()
+        await self._repeats.wait_stopped()

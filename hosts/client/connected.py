@@ -1,0 +1,194 @@
+"""`quorate.connect`: the life of a client, and the parts that it is made of.
+
+The law of this file: it starts once, and stops once and within a bounded time. All that the cluster
+keeps for it stands on leases which it renews itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from quorate.consistency.store.session import Session
+from quorate.consistency.store.store import Store
+from quorate.core.errors import ConfigError, QuorateError, UsageError
+from quorate.core.group.claims import Claims
+from quorate.core.group.elections import Election
+from quorate.core.group.kv import KV
+from quorate.core.group.leases import TTL_MIN_S, Leases
+from quorate.core.group.locks import Lock
+from quorate.core.group.registry import Registry
+from quorate.core.group.way import TIMEOUT_MAX_S
+from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.agents.messaging.repeats import ALWAYS
+from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
+from quorate.hosts.agents.runs.runs import Runs
+from quorate.hosts.client.agents import RemoteAgents
+from quorate.hosts.client.calls import RemoteCalls
+from quorate.hosts.client.dial import Dialler
+from quorate.hosts.client.face import Client
+from quorate.hosts.client.link import PULSE_S, Link
+from quorate.hosts.client.refusing import refusal, refusing
+from quorate.hosts.client.runs import RemoteRuns
+from quorate.hosts.client.stores import RemoteSession, RemoteStore
+from quorate.hosts.client.way import RemoteWay
+
+GIVE_UP_S: Final = 2.0
+"""For revoking leases at the end; what is not revoked runs out."""
+
+
+def connect(
+    hosts: str = "127.0.0.1:7501",
+    *,
+    token: str | None = None,
+    ca: str | Path | None = None,
+    timeout: float = 5.0,
+    ttl: float = 10.0,
+    silence: float = 3.0,
+) -> Client:
+    """A client of the cluster: `async with quorate.connect("a:7501,b:7501") as cluster:`.
+
+    `hosts`: admin ports, tried in this order; "dns:name:7501" is every address of the name.
+    `token`: the admin token. `ca`: the file of who signed the hosts' certificates; with it all
+    speak TLS. In seconds: `timeout` of calls that name none, `ttl` of what the client holds,
+    `silence` after which a host is left for the next.
+
+    Raises `ConfigError`; entering raises it for a token or a certificate that is refused, and
+    `NotCommitted` when no host answers."""
+    given = ("timeout", timeout, 0.001), ("ttl", ttl, TTL_MIN_S), ("silence", silence, PULSE_S)
+    for name, seconds, least in given:
+        if type(seconds) not in (int, float) or not least <= seconds <= TIMEOUT_MAX_S:
+            raise ConfigError(f"{name}= is {least:g} to {TIMEOUT_MAX_S:g} seconds, not {seconds!r}")
+    return Connected(Dialler(hosts, token, ca, silence), timeout, ttl)
+
+
+class _Parts:
+    def __init__(self, link: Link, ttl_s: float) -> None:
+        self.link = link
+        way = self.way = RemoteWay(link)
+        self.kv = KV(way)
+        self.leases = Leases(way, session_ttl_s=ttl_s)
+        self.registry = Registry(way, self.leases)
+        # A lease for each claim: a member that was left may hand in its acquire after another
+        # has handed in the release, and then only the lease's end keeps it from holding.
+        self.claims = Claims(way, self.leases, ttl_s)
+        self.owners = OwnerLeases(way, "(a client)", ttl_s)
+        self.runs = RemoteRuns(way)
+        self.calls = RemoteCalls(way, self.runs)
+        self.agents = RemoteAgents(way, self.calls, self.owners)
+        link.on_connected = lambda: (self.leases.on_leader(), self.owners.on_leader())
+
+    async def close(self) -> None:
+        try:
+            await self.calls.stop()
+            if self.link.connection is None:  # nobody to tell: its leases run out
+                await self.link.close()
+            await self.owners.leave(GIVE_UP_S)
+            with suppress(QuorateError):
+                await self.leases.revoke_session(timeout=GIVE_UP_S)
+            self.owners.stop()
+            await self.owners.wait_stopped()
+            await self.leases.stop()
+            await asyncio.sleep(0)  # who held a lock was cancelled, and gives it up
+            await self.claims.stop()
+        finally:
+            await self.link.close()
+
+
+class Connected(Client):
+    """What `connect` gives."""
+
+    def __init__(self, dialler: Dialler, timeout_s: float, ttl_s: float) -> None:
+        self._make = lambda: _Parts(Link(dialler, timeout_s), ttl_s)
+        self._made: _Parts | None = None
+        self._stopping: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        if self._made is not None:
+            raise UsageError("this client was started already: call quorate.connect() for another")
+        self._made = self._make()
+        try:
+            await self._made.link.open()
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def stop(self) -> None:
+        if self._made is None or self._made.link.forked:
+            return
+        if self._stopping is None:
+            self._stopping = self._made.link.own_loop.create_task(self._made.close(), "stop client")
+        try:
+            await asyncio.shield(self._stopping)
+        except asyncio.CancelledError:
+            await asyncio.wait([self._stopping])
+            raise
+
+    @property
+    def _parts(self) -> _Parts:
+        if self._made is None:
+            raise UsageError("this client was not started: use `async with` or `start()`")
+        return self._made
+
+    @property
+    def kv(self) -> KV:
+        return self._parts.kv
+
+    @property
+    def registry(self) -> Registry:
+        return self._parts.registry
+
+    @property
+    def leases(self) -> Leases:
+        return self._parts.leases
+
+    @property
+    def agents(self) -> Agents:
+        return self._parts.agents
+
+    @property
+    def runs(self) -> Runs:
+        return self._parts.runs
+
+    def lock(
+        self,
+        name: str,
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        wait: bool = True,
+    ) -> Lock:
+        seconds = self._parts.way.seconds(timeout)
+        return Lock(self._parts.claims, name, ttl=ttl, timeout=seconds, wait=wait)
+
+    def election(self, name: str) -> Election:
+        return Election(self._parts.claims, name)
+
+    def store(self, name: str, **options: Any) -> Store:
+        if options.pop("merge", None) is not None:
+            raise refusal("store(merge=)")
+        return RemoteStore(self._parts.way, name, options)
+
+    def session(self, token: bytes | None = None) -> Session:
+        return RemoteSession(self._parts.way, token)
+
+    async def ready(self, timeout: float = 10.0) -> None:
+        await self._parts.way.once.again(
+            lambda left_s: self._parts.link.read("group.ready", left_s),
+            timeout=timeout,
+            retry=ALWAYS,
+        )
+
+    def statistics(self) -> dict[str, Any]:
+        parts = self._parts
+        return {**parts.link.statistics(), "leases": parts.leases.statistics()}
+
+    cache = refusing("cache")
+    backup = refusing("backup")
+    snapshot = refusing("snapshot")
+    status = refusing("status")
+    transfer_leadership = refusing("transfer_leadership")
+    members = property(refusing("members"))
+    partition = property(refusing("partition"))

@@ -1,0 +1,216 @@
+"""Finding a member that serves, and one WebSocket to it. IO only: the client's home of aiohttp.
+
+The law of this file: the token goes to the addresses that the program named and to no other. A host
+that reaches a majority is taken before one that does not, and none of another cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import aiohttp
+
+from quorate.core import typed
+from quorate.core.errors import ConfigError, NotCommitted, QuorateError
+from quorate.core.forks import keep_from_children
+from quorate.core.wire.address import join
+from quorate.hosts.client import frames
+from quorate.hosts.client.values import pack, unpack
+
+CLOSE_S = 0.2
+REFUSALS = {
+    401: "it wants its admin token: give the right token=",
+    403: "it has no admin token, and serves loopback names only",
+    404: "it serves no clients: it is of an older release, or no host of quorate",
+    400: f"it does not speak {frames.PROTOCOL}: use the release that the hosts have",
+}
+
+
+class Address(NamedTuple):
+    """An admin port."""
+
+    name: str
+    port: int
+    tls: bool
+    many: bool = False
+    """Each address of the name is another host."""
+    ip: str = ""
+
+    def __str__(self) -> str:
+        return join(self.ip or self.name, self.port)
+
+
+def addresses_of(hosts: object, *, tls: bool) -> list[Address]:
+    """Raises `ConfigError`."""
+    found: list[Address] = []
+    for text in hosts.split(",") if isinstance(hosts, str) else [""]:
+        scheme, _, rest = text.strip().removesuffix("/").rpartition("://")
+        name, _, port = rest.rpartition(":")
+        many, name = name.startswith("dns:"), name.removeprefix("dns:").strip("[]")
+        named = name and all(letter.isalnum() or letter in ".-_:" for letter in name)
+        if not (named and port.isdecimal() and len(port) < 6 and 0 < int(port) < 65536):
+            raise ConfigError(f'{hosts!r}: name admin ports, as "a:7501,b:7501" or "dns:name:7501"')
+        if scheme not in (("", "https") if tls else ("", "http", "https")):
+            raise ConfigError(f"{text!r}: use https://, or without ca= also http://")
+        found.append(Address(name, int(port), tls or scheme == "https", many))
+    return found
+
+
+class Connection:
+    """To one member."""
+
+    def __init__(self, address: Address, ws: aiohttp.ClientWebSocketResponse) -> None:
+        self.address = address
+        self._ws = ws
+        self.host_id = self.cluster = ""
+        self.serves = False
+        """Whether it knew a leader and reached a majority, when it was asked last."""
+        self.revision = self.applied_index = self.frames_heard = 0
+
+    async def send(self, frame: frames.Request) -> None:
+        """Raises OSError."""
+        await self._ws.send_bytes(frames.write(frame))
+
+    async def receive(self) -> frames.Reply:
+        """Raises OSError, `Malformed`."""
+        message = await self._ws.receive()
+        if message.type is not aiohttp.WSMsgType.BINARY:
+            raise ConnectionError("the connection ended")
+        reply = frames.read_reply(message.data)
+        self.revision, self.applied_index = reply.revision, reply.applied_index
+        self.frames_heard += 1
+        return reply
+
+    def on_pulse(self, told: object) -> None:
+        """What the member says of itself. Raises what keeps it from serving."""
+        if isinstance(told, QuorateError):
+            raise told
+        self.host_id, self.cluster, self.serves = typed.read(told, tuple[str, str, bool], "a pulse")
+
+    async def close(self) -> None:
+        """Soon, whatever the member does."""
+        with suppress(OSError):
+            async with asyncio.timeout(CLOSE_S):
+                await self._ws.close()
+
+
+class Dialler:
+    """`silence_s`: how long one host may take to answer. Raises `ConfigError`."""
+
+    def __init__(
+        self, hosts: str, token: str | None, ca: str | Path | None, silence_s: float
+    ) -> None:
+        self._addresses = addresses_of(hosts, tls=ca is not None)
+        if token is not None and not (type(token) is str and token.strip().isprintable()):
+            raise ConfigError("token= is the admin token of the hosts: one line of text")
+        self._headers = {} if token is None else {"Authorization": f"Bearer {token.strip()}"}
+        try:
+            self._tls = True if ca is None else ssl.create_default_context(cafile=ca)
+        except OSError as error:
+            raise ConfigError(f"the file {str(ca)!r} of ca= cannot be used: {error}") from error
+        self.silence_s = silence_s
+        self._http: aiohttp.ClientSession | None = None
+        self._last: Connection | None = None
+
+    async def find(self, revision: int, *, or_cut_off: bool = True) -> Connection:
+        """Try each host, from the one behind the last. `revision`: what it should have seen.
+        Raises `NotCommitted`, or `ConfigError` if one refused this client; both say what each did.
+        """
+        failed: dict[Address, Exception] = {}
+        addresses = await self._resolved(failed)
+        if self._last is not None and self._last.address in addresses:
+            at = addresses.index(self._last.address) + 1
+            addresses = addresses[at:] + addresses[:at]
+        for content in (False, True) if or_cut_off else (False,):
+            for address in [one for one in addresses if one not in failed]:
+                try:
+                    async with asyncio.timeout(self.silence_s):
+                        found = await self._greeted(address, revision)
+                except (OSError, UnicodeError, aiohttp.ClientError, QuorateError) as error:
+                    failed[address] = _explained(error)
+                    continue
+                if found.serves or content:
+                    self._last = found
+                    return found
+                await found.close()
+        said = "; ".join(f"{at}: {str(why) or 'no answer'}" for at, why in failed.items())
+        refused = any(isinstance(why, ConfigError) for why in failed.values())
+        raise (ConfigError if refused else NotCommitted)(f"no host can be reached ({said})")
+
+    async def _resolved(self, failed: dict[Address, Exception]) -> list[Address]:
+        found: list[Address] = []
+        resolve = asyncio.get_running_loop().getaddrinfo
+        for address in self._addresses:
+            if not address.many:
+                found.append(address)
+                continue
+            try:
+                async with asyncio.timeout(self.silence_s):
+                    rows = await resolve(address.name, address.port, type=socket.SOCK_STREAM)
+                found += [address._replace(ip=str(row[4][0])) for row in rows]
+            except (OSError, UnicodeError) as error:
+                failed[address] = error
+        return found
+
+    async def _greeted(self, address: Address, revision: int) -> Connection:
+        if self._http is None:
+            connector = aiohttp.TCPConnector(use_dns_cache=False, socket_factory=_socket)
+            self._http = aiohttp.ClientSession(connector=connector, middlewares=(_no_redirect,))
+        ws = await self._http.ws_connect(
+            f"{'https' if address.tls else 'http'}://{address}{frames.PATH}",
+            protocols=(frames.PROTOCOL,),
+            headers=self._headers,
+            ssl=self._tls,
+            server_hostname=address.name if address.tls else None,
+            max_msg_size=frames.FRAME_BYTES_MAX,
+        )
+        found, half_ms = Connection(address, ws), int(self.silence_s * 500)
+        try:
+            body = pack((revision,), "pulse")
+            await found.send(frames.Request(frames.CALL, 0, half_ms, "pulse", body))
+            found.on_pulse(unpack((await found.receive()).body))
+            if self._last is not None and found.cluster != self._last.cluster:
+                raise ConfigError(f"it is of cluster {found.cluster!r}, not {self._last.cluster!r}")
+        except BaseException:
+            await found.close()
+            raise
+        return found
+
+    async def close(self) -> None:
+        if self._last is not None:
+            await self._last.close()
+        if self._http is not None:
+            await self._http.close()
+
+
+def _socket(found: tuple[Any, ...]) -> socket.socket:
+    made = socket.socket(*found[:3])
+    keep_from_children(made)
+    return made
+
+
+async def _no_redirect(
+    request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    response = await send(request)
+    if 300 <= response.status < 400:
+        response.close()
+        raise ConfigError("it redirects, which no host does: name the admin port itself")
+    return response
+
+
+def _explained(error: Exception) -> Exception:
+    if isinstance(error, aiohttp.WSServerHandshakeError):
+        if error.status in REFUSALS:
+            return ConfigError(REFUSALS[error.status])
+        return NotCommitted(f"it takes no client now (HTTP {error.status})")
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        return ConfigError(f"{error.certificate_error} (ca= names the file of who signed it)")
+    if isinstance(error, aiohttp.ServerDisconnectedError):
+        return NotCommitted("it hung up (if it speaks HTTPS, say https:// or ca=)")
+    return error

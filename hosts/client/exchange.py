@@ -1,0 +1,155 @@
+"""One call of a client, from when it is made to its one end.
+
+The law of this file: what has not left certainly did not happen. What has left, changes something
+and got no answer is unknown. Pieces that came are read before the end is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final, Protocol
+
+from quorate.core.codec import Malformed
+from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError, Timeout
+from quorate.hosts.client import frames
+from quorate.hosts.client.values import unpack
+
+GRACE_S: Final = 1.0
+"""The member's own deadline comes first, with the better error: so much later a client gives up."""
+
+
+class Carrier(Protocol):
+    """What is used of `Link`."""
+
+    loop: asyncio.AbstractEventLoop
+    trouble: str
+
+    def note(self, frame: frames.Request) -> None: ...
+    def forget(self, id_: int) -> None: ...
+
+
+class Exchange:
+    """It leaves within `timeout_s` or never. `lasts`: once it has left, only the member, or the
+    loss of the connection, ends it."""
+
+    def __init__(
+        self, link: Carrier, id_: int, name: str, *, timeout_s: float, changes: bool, lasts: bool
+    ) -> None:
+        self._link = link
+        self.id = id_
+        self.name = self.what = name
+        self._changes = changes
+        self._lasts = lasts
+        self.until = link.loop.time() + timeout_s
+        self._timer = link.loop.call_at(self.until, self._on_deadline)
+        self.size_bytes = 0
+        self.sent = self.lost = self._cancelled = False
+        self.request_id = ""
+        """What an unknown outcome names."""
+        self.made: Callable[[Any], Any] | None = None
+        """Makes the answer of what came."""
+        self.answer: asyncio.Future[Any] = link.loop.create_future()
+        self.over: asyncio.Future[None] = link.loop.create_future()
+        """Done at its end, also when `answer` was cancelled before. For `asyncio.wait` only."""
+        self._pieces: deque[bytes] = deque()
+        self._news = asyncio.Event()
+        self._window_bytes = self._read_bytes = 0
+
+    # --- its caller -------------------------------------------------------------------------------
+
+    async def next(self) -> Any:
+        """The next piece. Behind the last it raises `StopAsyncIteration`, or what ended it."""
+        while not self._pieces:
+            if self.over.done():
+                if not self._cancelled:
+                    self.answer.result()
+                raise StopAsyncIteration
+            self._news.clear()
+            await self._news.wait()
+        body = self._pieces.popleft()
+        self._read_bytes += len(body) + frames.PIECE_BYTES
+        if self._read_bytes >= frames.WINDOW_BYTES // 2 and not self.over.done():
+            self._link.note(frames.Request(frames.READ, self.id, self._read_bytes))
+            self._window_bytes -= self._read_bytes
+            self._read_bytes = 0
+        return unpack(body)
+
+    def cancel(self) -> bool:
+        """Nobody wants more of it; it ends when the member says how. Whether it was open."""
+        if self.over.done() or self._cancelled:
+            return False
+        self._cancelled = True
+        if self.sent:
+            self._link.note(frames.Request(frames.CANCEL, self.id))
+            self._give_grace()
+        else:
+            self._end()
+        return True
+
+    # --- what happens to it -----------------------------------------------------------------------
+
+    def on_reply(self, reply: frames.Reply) -> None:
+        """Raises `Malformed`."""
+        if reply.kind == frames.PIECE:
+            if self._window_bytes >= frames.WINDOW_BYTES:
+                raise Malformed("the host sends more than was asked for")
+            self._window_bytes += len(reply.body) + frames.PIECE_BYTES
+            self._pieces.append(reply.body)
+            self._news.set()
+        elif reply.kind == frames.ANSWER:
+            self._answer(unpack(reply.body))
+        elif reply.kind == frames.ERROR:
+            error = unpack(reply.body)
+            if not isinstance(error, QuorateError):
+                raise Malformed("the host tells of an error that is none")
+            self.fail(error)
+        elif self._cancelled:
+            self._end()
+        else:
+            self.break_off("the host gave it up")
+
+    def _answer(self, value: Any) -> None:
+        if not self.answer.done():
+            try:
+                self.answer.set_result(value if self.made is None else self.made(value))
+            except Exception as error:  # of a program's own type: no other call suffers
+                self.answer.set_exception(error)
+        self._end()
+
+    def _on_deadline(self) -> None:
+        if not self.sent:
+            why = self._link.trouble or "the deadline passed"
+            self.fail(Timeout(f"{self.what} was not sent: {why}"))
+        elif not self._lasts:
+            self._give_grace()
+
+    def _give_grace(self) -> None:
+        self._timer.cancel()
+        self._timer = self._link.loop.call_later(GRACE_S, self._on_late)
+
+    def _on_late(self) -> None:
+        if not self._cancelled:
+            self._link.note(frames.Request(frames.CANCEL, self.id))
+        self.break_off("the host did not answer by the deadline", Timeout)
+
+    def break_off(self, why: str, certain: type[NotCommitted] = NotCommitted) -> None:
+        """No answer will come. `certain`: the error where nothing can have happened."""
+        self.lost, text = True, f"{self.what}: {why}"
+        unknown = self.sent and self._changes
+        self.fail(OutcomeUnknown(text, request_id=self.request_id) if unknown else certain(text))
+
+    def fail(self, error: QuorateError) -> None:
+        if not self.answer.done():
+            self.answer.set_exception(error)
+            self.answer.exception()  # perhaps nobody waits
+        self._end()
+
+    def _end(self) -> None:
+        if not self.over.done():
+            self._timer.cancel()
+            self.answer.cancel()
+            self.over.set_result(None)
+            self._news.set()
+            self._link.forget(self.id)

@@ -1,0 +1,112 @@
+"""`quorate.Client`: what a host and a connection to the cluster have in common.
+
+The law of this file: names only. The docstrings of `Host` say what they mean.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Self
+
+if TYPE_CHECKING:
+    from quorate.consistency.store.session import Session
+    from quorate.consistency.store.store import Store
+    from quorate.core.group.elections import Election
+    from quorate.core.group.kv import KV
+    from quorate.core.group.leases import Leases
+    from quorate.core.group.locks import Lock
+    from quorate.core.group.registry import Registry
+    from quorate.hosts.agents.api.agents import Agents
+    from quorate.hosts.agents.runs.runs import Runs
+
+
+class Client(ABC):
+    """A `Host`, or what `quorate.connect` gives: a function that takes a `Client` serves both. Use
+    it with `async with`, or call `start` and `stop`."""
+
+    @property
+    @abstractmethod
+    def kv(self) -> KV:
+        """Keys and values."""
+
+    @property
+    @abstractmethod
+    def registry(self) -> Registry:
+        """Names."""
+
+    @property
+    @abstractmethod
+    def leases(self) -> Leases:
+        """Leases that this program renews."""
+
+    @property
+    @abstractmethod
+    def agents(self) -> Agents:
+        """Named agents, wherever they live."""
+
+    @property
+    @abstractmethod
+    def runs(self) -> Runs:
+        """Runs of durable methods, and their schedules."""
+
+    @abstractmethod
+    def lock(
+        self,
+        name: str,
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        wait: bool = True,
+    ) -> Lock:
+        """A lock, to be taken with `async with`; the body is cancelled when it is lost."""
+
+    @abstractmethod
+    def election(self, name: str) -> Election:
+        """An election: `campaign`, `leader`, `observe`."""
+
+    @abstractmethod
+    def store(
+        self,
+        name: str,
+        *,
+        replicas: int | None = None,
+        resolver: str | None = None,
+        siblings_max: int = ...,
+        on_partition: str = "continue",
+        consistency: str = "eventual",
+        durable: bool = True,
+    ) -> Store:
+        """A store of the cluster, made when first used."""
+
+    @abstractmethod
+    def session(self, token: bytes | None = None) -> Session:
+        """A session of stores; with a `token`, one that goes on with another's past."""
+
+    @abstractmethod
+    async def ready(self, timeout: float = 10.0) -> None:
+        """Return once the group answers. Raises `Unavailable` after `timeout` seconds."""
+
+    @abstractmethod
+    def statistics(self) -> dict[str, Any]:
+        """Counters."""
+
+    @abstractmethod
+    async def start(self) -> None:
+        """Begin; once only."""
+
+    @abstractmethod
+    async def stop(self) -> None:
+        """Give up what is held, and end all calls. Safe to call twice."""
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        value: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        await self.stop()

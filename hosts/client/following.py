@@ -1,0 +1,64 @@
+"""What a client waits for without a deadline: changes, steps, pieces, its turn, an end.
+
+The law of this file: the member sends (value, cursor) pairs, and whichever member comes next is
+asked for what lies behind the last cursor that was read. An error that belongs to what is followed
+comes as a value, so that it is not taken for trouble on the way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any, Self
+
+from quorate.core.errors import QuorateError, Unavailable
+from quorate.hosts.client.exchange import Exchange
+from quorate.hosts.client.link import AGAIN_S, Link
+
+
+class Following:
+    """An async iterator; the member stops sending when nobody holds it any more."""
+
+    def __init__(self, link: Link, name: str, *args: Any, cursor: int = 0) -> None:
+        self._link = link
+        self._name = name
+        self._args = args
+        self._exchange: Exchange | None = None
+        self.cursor: int = cursor
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Any:
+        link = self._link
+        while True:
+            link.check()
+            if self._exchange is None:
+                made = link.make(self._name, link.timeout_s, lasts=True)
+                self._exchange = link.send(made, (*self._args, self.cursor))
+            try:
+                value, self.cursor = await self._exchange.next()
+            except Unavailable:
+                self._exchange = None
+                await asyncio.sleep(AGAIN_S)
+                continue
+            if isinstance(value, QuorateError):
+                raise value
+            return value
+
+    def __del__(self) -> None:
+        if self._exchange is not None and not self._exchange.over.done():
+            with suppress(RuntimeError):  # the loop is closed
+                self._link.loop.call_soon_threadsafe(self._exchange.cancel)
+
+
+async def wait_for(link: Link, name: str, *args: Any) -> Any:
+    """The answer to a call that changes nothing, however many members it takes."""
+    while True:
+        exchange = link.send(link.make(name, link.timeout_s, lasts=True), args)
+        try:
+            with suppress(Unavailable):
+                return await exchange.answer
+        finally:
+            exchange.cancel()
+        await asyncio.sleep(AGAIN_S)

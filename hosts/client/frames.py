@@ -1,0 +1,84 @@
+"""What a client and a member say to each other: one frame in each binary WebSocket message. Pure.
+
+The law of this file: bytes become a frame of the right shape or `Malformed`, never anything else.
+A client numbers its calls. The member sends any number of pieces for one, within a window that the
+client opens by reading, and then exactly one end.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple, cast
+
+from quorate.core import codec
+from quorate.core.codec import Malformed
+
+PATH: Final = "/v1/client"
+PROTOCOL: Final = "quorate.1"
+"""The WebSocket subprotocol: frames, or calls, that mean something else get another."""
+
+BODY_BYTES_MAX: Final = 16 << 20
+FRAME_BYTES_MAX: Final = BODY_BYTES_MAX + 1024
+CALLS_MAX: Final = 10_000
+"""Open calls of one client, watches and streams among them..."""
+CALLS_BYTES_MAX: Final = 64 << 20
+"""...and their arguments."""
+WINDOW_BYTES: Final = 256 << 10
+"""So much of one call's pieces is unread at most, and one more."""
+PIECE_BYTES: Final = 4096
+"""What a piece counts beside its own bytes: 64 small ones fill the window."""
+NUMBER_BITS: Final = 63
+NAME_CHARS_MAX: Final = 64
+
+CALL, CANCEL, READ = 1, 2, 3
+PIECE, ANSWER, ERROR, DROPPED = 4, 5, 6, 7
+"""DROPPED: the call was cancelled, and nothing is known of its outcome."""
+
+
+class Request(NamedTuple):
+    """From the client."""
+
+    kind: int
+    id: int
+    amount: int = 0
+    """CALL: milliseconds until its deadline. READ: how much of the window is free again."""
+    name: str = ""
+    body: bytes = b""
+
+
+class Reply(NamedTuple):
+    """From the member, which tells how far its state is."""
+
+    kind: int
+    id: int
+    revision: int
+    applied_index: int
+    body: bytes
+
+
+def write(frame: Request | Reply) -> bytes:
+    return codec.dumps(list(frame))
+
+
+def read_request(data: object) -> Request:
+    """Raises `Malformed`."""
+    return Request(*_fields(data, (CALL, CANCEL, READ), [int, int, int, str, bytes]))
+
+
+def read_reply(data: object) -> Reply:
+    """Raises `Malformed`."""
+    return Reply(*_fields(data, (PIECE, ANSWER, ERROR, DROPPED), [int, int, int, int, bytes]))
+
+
+def _fields(data: object, kinds: tuple[int, ...], types: list[type]) -> list[Any]:
+    if not isinstance(data, bytes) or len(data) > FRAME_BYTES_MAX:
+        raise Malformed(f"a frame is a binary message of up to {FRAME_BYTES_MAX} bytes")
+    found = codec.loads(data, depth_max=2)
+    fields = cast("list[object]", found) if isinstance(found, list) else []
+    if [type(field) for field in fields] != types or fields[0] not in kinds:
+        raise Malformed(f"this is no frame of {PROTOCOL}")
+    for field in fields:
+        if isinstance(field, int) and not 0 <= field < 1 << NUMBER_BITS:
+            raise Malformed("a number in a frame is out of range")
+        if isinstance(field, str) and len(field) > NAME_CHARS_MAX:
+            raise Malformed("the name of a call is too long")
+    return fields

@@ -1,0 +1,166 @@
+"""`client.runs`, and its handles.
+
+The law of this file: it hands calls to the `Runs` of a member, whose docstrings say what they do.
+What a host reads from its memory is here what a member said last.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import Any, TypeVar, Unpack, cast
+
+from quorate.core.errors import NotFound, QuorateError, UsageError
+from quorate.core.group.once import Change
+from quorate.core.pages import Page
+from quorate.hosts.agents.messaging.known import KNOWN, Known
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.runs.following import RunPieces, RunWatch
+from quorate.hosts.agents.runs.rows import check_id
+from quorate.hosts.agents.runs.run import Run
+from quorate.hosts.agents.runs.runs import (
+    RunPages,
+    Runs,
+    _Call,  # pyright: ignore[reportPrivateUsage]  # of the class that is inherited from
+    _taken,  # pyright: ignore[reportPrivateUsage]  # the same
+)
+from quorate.hosts.agents.runs.schedules import Schedule
+from quorate.hosts.client.following import Following, wait_for
+from quorate.hosts.client.refusing import AskedPages, refuses_the_rest
+from quorate.hosts.client.way import RemoteWay
+
+R = TypeVar("R")
+Heard = dict[str, Any] | NotFound | None
+"""What `describe` gave, or raised, on a member."""
+
+
+@refuses_the_rest("run", "id")
+class RemoteRun(Run[R]):
+    """See the law above."""
+
+    def __init__(
+        self, way: RemoteWay, id_: str, made: Callable[[Any], Any] | None, heard: Heard = None
+    ) -> None:
+        self._way = way
+        self.id = id_
+        self._made = made
+        self.heard = heard
+        self._asking: asyncio.Task[None] | None = None
+
+    @property
+    def status(self) -> str:
+        return self.describe()["status"]
+
+    def describe(self) -> dict[str, Any]:
+        """Looking asks again in the background, so who looks in a loop sees it change."""
+        if self.heard is None:
+            raise UsageError(
+                f"this client has not heard of run {self.id!r} yet: await it, or take it from "
+                f"`await client.runs.list({self.id!r})`"
+            )
+        link = self._way.link
+        if self._asking is None and not link.closed and link.own_loop.is_free():
+            self._asking = link.spawn(self._ask_again())
+        if isinstance(self.heard, NotFound):
+            raise self.heard
+        return dict(self.heard)
+
+    async def _ask_again(self) -> None:
+        link, before = self._way.link, self.heard
+        with suppress(QuorateError):
+            heard = await link.read("run.describe", link.timeout_s, self.id)
+            if self.heard is before:
+                self.heard = heard
+        self._asking = None
+
+    async def _answer(self) -> R:
+        value, self.heard = await wait_for(self._way.link, "run.answer", self.id)
+        if isinstance(value, QuorateError):
+            raise value
+        return value if self._made is None else self._made(value)
+
+    async def send(self, name: str, value: Any = None, **change: Unpack[Change]) -> None:
+        self.heard = await self._way.order("run.send", self.id, name, value, **change)
+
+    async def cancel(self, **change: Unpack[Change]) -> None:
+        self.heard = await self._way.order("run.cancel", self.id, **change)
+
+    async def retry(self, step: str = "", **change: Unpack[Change]) -> None:
+        self.heard = await self._way.order("run.retry", self.id, step, **change)
+
+    def watch(self, *, after: int = 0) -> RunWatch:
+        return cast(RunWatch, Following(self._way.link, "run.watch", self.id, cursor=after))
+
+    def pieces(self, *, after: int = 0) -> RunPieces:
+        return cast(RunPieces, Following(self._way.link, "run.pieces", self.id, cursor=after))
+
+
+@refuses_the_rest("runs", "answer_of")
+class RemoteRuns(Runs):
+    """See the law above."""
+
+    def __init__(self, way: RemoteWay) -> None:
+        self._way = way
+
+    async def _order(self, name: str, call: _Call, change: Change, *more: Any) -> Any:
+        now = self._way.clock.monotonic
+        until = now() + self._way.seconds(change.get("timeout"))
+        body = encode_call(call.args, call.kwargs, call.method)
+        words = None if call.known.starts is None else await call.known.starts(until)
+        change["timeout"] = max(0.0, until - now())
+        message = call.agent, call.method, body, dict[str, Any](), words
+        return await self._way.order(name, message, *more, **change)
+
+    async def start(
+        self, call: Awaitable[R], *, delay: float = 0, **change: Unpack[Change]
+    ) -> Run[R]:
+        taken = _taken(call, "runs.start()")
+        named = change.get("request_id") or taken.options.get("request_id")
+        change["request_id"] = named or f"{self._way.rng.getrandbits(80):020x}"
+        id_, heard = await self._order("runs.start", taken, change, delay)
+        run = self.known(id_, {KNOWN: taken.known})
+        run.heard = heard
+        return run
+
+    async def schedule(
+        self,
+        name: str,
+        call: Awaitable[Any],
+        *,
+        every: float | str,
+        tz: str = "UTC",
+        overlap: bool = True,
+        **change: Unpack[Change],
+    ) -> None:
+        taken = _taken(call, "runs.schedule()")
+        await self._order("runs.schedule", taken, change, name, (every, tz, bool(overlap)))
+
+    async def forget(self, name: str, **change: Unpack[Change]) -> None:
+        await self._way.order("runs.forget", name, **change)
+
+    async def schedules(
+        self, *, after: str = "", limit: int = 1000, timeout: float | None = None
+    ) -> Sequence[Schedule]:
+        return await self._way.link.read("runs.schedules", self._way.seconds(timeout), after, limit)
+
+    def get(self, id: str) -> Run[Any]:
+        return RemoteRun(self._way, check_id(id), None)
+
+    def known(self, id_: str, options: dict[str, Any] | None) -> RemoteRun[Any]:
+        known: Known | None = (options or {}).get(KNOWN)
+        signature = None if known is None else known.signature
+        return RemoteRun(self._way, id_, None if signature is None else signature.made)
+
+    def list(
+        self, pattern: str = "*", *, status: str = "", after: str = "", limit: int = 1000
+    ) -> RunPages:
+        link = self._way.link
+
+        async def read(after: str) -> Page[Run[Any]]:
+            rows, *more = await link.read(
+                "runs.list", link.timeout_s, pattern, status, after, limit
+            )
+            return Page((RemoteRun[Any](self._way, row["id"], None, row) for row in rows), *more)
+
+        return cast(RunPages, AskedPages(read, after))

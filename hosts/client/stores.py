@@ -1,0 +1,155 @@
+"""`client.store(name)` and `client.session()`.
+
+The law of this file: it hands calls to the `Store` of a member, whose docstrings say what they do.
+The key of session tokens stays with the members: a session is its token here, each call brings the
+next one, and so the calls of one session take turns.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple
+
+from quorate.consistency.replica.definitions import check_store_name
+from quorate.consistency.store.keyspace import Among
+from quorate.consistency.store.receipts import Entry, Receipt
+from quorate.consistency.store.session import Session
+from quorate.consistency.store.store import Store
+from quorate.consistency.store.tokens import Past, check_shape
+from quorate.core import typed
+from quorate.core.errors import Timeout, Unavailable, UsageError
+from quorate.hosts.client.refusing import refuses_the_rest
+from quorate.hosts.client.way import RemoteWay
+
+Send = Callable[[float, bytes | None], Awaitable[tuple[Any, bytes]]]
+"""(seconds left, the session's token) -> (the answer, its next token)"""
+
+
+class Minted(NamedTuple):
+    """The token that a member made; empty if it could not."""
+
+    made: bytes
+
+    def token(self, past: Past | None = None) -> bytes:
+        if not self.made:
+            raise Unavailable("no token was fetched yet: use `async with client.session()` first")
+        return self.made
+
+
+class RemoteSession(Session):
+    """See the law above."""
+
+    def __init__(self, way: RemoteWay, token: bytes | None) -> None:
+        self._way = way
+        self._token = b"" if token is None else check_shape(token)
+        self._turn = asyncio.Lock()
+        self._closed = False
+        self._on_close = []
+
+    @property
+    def token(self) -> bytes:
+        return Minted(self._token).token()
+
+    @property
+    def is_read(self) -> bool:
+        raise UsageError("this session is a client's: go on with host.session(session.token)")
+
+    async def ready(self, timeout: float | None = None) -> None:
+        link, seconds = self._way.link, self._way.seconds(timeout)
+        await self.take_turn(lambda left_s, token: link.read("session", left_s, token), seconds)
+
+    async def take_turn(self, send: Send, timeout_s: float) -> Any:
+        now = self._way.link.loop.time
+        until = now() + timeout_s
+        try:
+            async with asyncio.timeout_at(until):
+                await self._turn.acquire()
+        except TimeoutError:
+            raise Timeout("earlier calls of the session took until the deadline") from None
+        try:
+            answer, self._token = await send(max(0.0, until - now()), self._token)
+        finally:
+            self._turn.release()
+        return answer
+
+    def __repr__(self) -> str:
+        return "<Session of a client>"
+
+
+@refuses_the_rest("store", "shared", "persistent")
+class RemoteStore(Store):
+    """`settings`: the options of `Host.store`, which the member checks at each call."""
+
+    def __init__(self, way: RemoteWay, name: str, settings: dict[str, Any]) -> None:
+        self._way = way
+        self.name = check_store_name(name)
+        self._settings = settings
+
+    async def _call(
+        self, carry: Callable[..., Awaitable[Any]], options: dict[str, Any], *call: Any
+    ) -> Any:
+        session, timeout_s = options.pop("session", None), options.pop("timeout", None)
+
+        def send(left_s: float, token: bytes | None) -> Awaitable[Any]:
+            return carry(left_s, (self.name, self._settings, token), *call, list(options.items()))
+
+        if session is None:
+            return (await send(self._way.seconds(timeout_s), None))[0]
+        if not isinstance(session, RemoteSession):
+            raise UsageError("session= takes what client.session() or client.session(token) gives")
+        return await session.take_turn(send, self._way.seconds(timeout_s))
+
+    async def _change(self, method: str, options: dict[str, Any], *args: Any) -> Receipt:
+        again = {name: options.pop(name, None) for name in ("request_id", "retry")}
+
+        def carry(left_s: float, *call: Any) -> Awaitable[Any]:
+            return self._way.order("store.change", *call, timeout=left_s, **again)
+
+        *fields, token = await self._call(carry, options, method, args)
+        return Receipt._make((*fields, Minted(token)))
+
+    async def _look(self, method: str, options: dict[str, Any], *args: Any) -> Any:
+        def carry(left_s: float, *call: Any) -> Awaitable[Any]:
+            return self._way.link.read("store.read", left_s, *call)
+
+        return await self._call(carry, options, method, args)
+
+    async def put(self, key: str, value: Any, **options: Any) -> Receipt:
+        return await self._change("put", options, key, value)
+
+    async def delete(self, key: str, **options: Any) -> Receipt:
+        return await self._change("delete", options, key)
+
+    async def cas(self, key: str, value: Any, **options: Any) -> Receipt:
+        return await self._change("cas", options, key, value)
+
+    async def promote(self, key: str, **options: Any) -> Receipt:
+        return await self._change("promote", options, key)
+
+    async def operate(
+        self, key: str, kind: str, op: str, args: list[Any], **options: Any
+    ) -> Receipt:
+        return await self._change("operate", options, key, kind, op, args)
+
+    async def get(self, key: str, *, type: Any = None, default: Any = None, **options: Any) -> Any:
+        found = await self._look("get", {**options, "default": ()}, key)
+        if found == ():  # no stored value comes back as a tuple
+            return default
+        what = f"store {self.name!r}, key {key!r}"
+        return found if type is None else typed.read(found, type, what)
+
+    async def get_entry(self, key: str, **options: Any) -> Entry:
+        return await self._look("get_entry", options, key)
+
+    async def siblings(self, key: str, **options: Any) -> list[Any]:
+        return await self._look("siblings", options, key)
+
+    async def read_crdt(self, key: str, kind: str, among: Among = None, **options: Any) -> Any:
+        return await self._look("read_crdt", options, key, kind, among)
+
+    async def keys(self, prefix: str = "", **options: Any) -> list[str]:
+        return await self._look("keys", options, prefix)
+
+    def __repr__(self) -> str:
+        return f"<Store {self.name!r} of a client>"

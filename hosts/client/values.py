@@ -1,0 +1,100 @@
+"""The bodies of frames: plain values, and quorate's own records and errors as what they are. Pure.
+
+The law of this file: nothing is made of a body but what `RECORDS` and `core.errors` name. Whatever
+is no scalar travels as [what it is, its parts...], so no value of a user is taken for a record.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final, cast
+
+from quorate.consistency.store.levels import Bounded
+from quorate.consistency.store.receipts import Entry, Version
+from quorate.consistency.store.tokens import Past
+from quorate.core import codec
+from quorate.core.errors import AgentError, LimitExceeded, QuorateError, UsageError
+from quorate.core.machine import records
+from quorate.hosts.agents.api.pages import AgentInfo
+from quorate.hosts.agents.directory.directory import Location
+from quorate.hosts.agents.model.durable import TakenBack
+from quorate.hosts.agents.model.envelope import error_of, error_parts
+from quorate.hosts.agents.model.own_errors import attributes_of
+from quorate.hosts.agents.runs.following import Progress
+from quorate.hosts.agents.runs.schedules import Schedule
+from quorate.hosts.client.frames import BODY_BYTES_MAX
+
+RECORDS: Final[dict[str, Any]] = {
+    kind.__name__: kind
+    for kind in (
+        *(records.KvRecord, records.Registration, records.ElectionRecord, records.Claimant),
+        *(records.AgentRecord, records.Event, AgentInfo, Location, Progress, Schedule),
+        *(Bounded, Entry, Version, Past),
+    )
+}
+DETAILS: Final = ("outcome", "holder", "values", "oldest_revision", "leader", "data")
+"""Attributes of errors that travel beside what hosts tell each other."""
+PARTS_DEPTH_MAX: Final = 12
+"""What lies deeper is a plain value."""
+_SCALARS: Final = (type(None), bool, int, float, str, bytes)
+
+
+def pack(value: object, what: str) -> bytes:
+    """Raises `UsageError`, and `LimitExceeded`, which names `what` is too long."""
+    body = codec.dumps(_packed(value, 0))
+    if len(body) > BODY_BYTES_MAX:
+        raise LimitExceeded(
+            f"{what}: {len(body)} bytes, and {BODY_BYTES_MAX} at most go between a client and a "
+            "host at once; for a list, give a smaller limit="
+        )
+    return body
+
+
+def _packed(value: Any, depth: int) -> Any:
+    kind = type(cast(object, value))
+    if kind in _SCALARS:
+        return value
+    if kind is TakenBack:
+        return ["TakenBack", value.pieces]
+    if isinstance(value, QuorateError):
+        return _packed_error(value, depth)
+    if depth < PARTS_DEPTH_MAX and (kind in (list, tuple) or RECORDS.get(kind.__name__) is kind):
+        return [kind.__name__, *(_packed(part, depth + 1) for part in value)]
+    return ["value", codec.encode_value(value)]
+
+
+def _packed_error(error: QuorateError, depth: int) -> list[Any]:
+    parts = error_parts(error)
+    details: dict[str, Any] = {}
+    if isinstance(error, AgentError):  # one that came from another host has no cause
+        parts[3].setdefault("attributes", attributes_of(error))
+    else:
+        for name in vars(error).keys() & DETAILS:
+            with suppress(UsageError):  # the error counts more than its details
+                details[name] = _packed(getattr(error, name), depth + 1)
+    return ["error", parts, details]
+
+
+def unpack(body: bytes) -> Any:
+    """What `pack` was given. Raises `Malformed`."""
+    try:
+        return _unpacked(codec.loads(body))
+    except (TypeError, ValueError, LookupError, AttributeError) as error:
+        raise codec.Malformed(f"the body of a frame cannot be read: {error!s:.200}") from error
+
+
+def _unpacked(packed: Any) -> Any:
+    if type(packed) in _SCALARS:
+        return packed
+    kind, parts = packed[0], packed[1:]
+    if kind == "value":
+        return codec.decode_value(parts[0])
+    if kind == "error":
+        error = error_of(parts[0])
+        for name in parts[1].keys() & DETAILS:
+            setattr(error, name, _unpacked(parts[1][name]))
+        return error
+    made = [_unpacked(part) for part in parts]
+    if kind == "TakenBack":
+        return TakenBack(*made)
+    return made if kind == "list" else tuple(made) if kind == "tuple" else RECORDS[kind](*made)

@@ -1,0 +1,1 @@
+"""`quorate.connect` against real hosts."""
