@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Protocol, TypeVar, TypeVarTuple, cast
 
 from quorate.core.clock import Clock, Scheduler
-from quorate.core.errors import InvariantBroken, QuorateError, UsageError
+from quorate.core.errors import InvariantBroken, QuorateError, Stopped, UsageError
 from quorate.core.group import lines
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.elsewhere import Elsewhere
@@ -273,6 +273,11 @@ class Group:
         self.requests.on_peer_down(peer)
 
     # --- the end ---------------------------------------------------------------------------------
+
+    def check_running(self) -> None:
+        """For who waits for news: none comes once this raises."""
+        if self.stopped:
+            raise self.broken or Stopped("the host is stopped or stopping")
 
     def break_off(self, error: QuorateError) -> None:
         """Out of service: every call from now on raises `error`; what waits ends."""

@@ -97,3 +97,15 @@ def test_a_run_that_cannot_go_on_ends():
                 await run
 
     run_story(story())
+
+
+def test_who_waits_for_a_run_hears_that_the_own_host_stops():
+    async def story():
+        async with one_on_b(Edge) as (cluster, edge):
+            run = await cluster.hosts["a"].runs.start(edge.letters(1))
+            waits = (run, anext(run.watch()), anext(run.pieces()))
+            ended = asyncio.gather(*waits, return_exceptions=True)
+            await cluster.hosts["a"].stop()
+            assert {type(error) for error in await ended} == {quorate.Stopped}
+
+    run_story(story())

@@ -82,8 +82,7 @@ async def wait_caught_up(group: Group, id_: str) -> None:
         try:
             return await catch_up(group, id_)
         except Unavailable:
-            if group.broken is not None:
-                raise
+            group.check_running()
             if group.machine.kv_get(id_, RUNS) is not None:
                 return None
         await asyncio.sleep(AGAIN_S)
@@ -110,8 +109,7 @@ class _Follower:
     async def _wait(self, namespace: str) -> Subscription:
         """For the next row of the run there, or its end."""
         group = self._group
-        if group.broken is not None:
-            raise group.broken
+        group.check_running()
         with (
             group.subscriptions.under("kv", f"{self._id}*", namespace) as rows,
             group.subscriptions.under("kv", self._id, RUNS) as ends,

@@ -112,8 +112,7 @@ class Run(Awaitable[R], Generic[R]):
                 _, run = self._find()
                 if run.status in OVER:
                     break
-                if group.broken is not None:
-                    raise group.broken
+                group.check_running()
                 await news.wait()
         if run.error is not None:
             raise error_of(run.error)
