@@ -127,3 +127,14 @@ def test_flags_are_known_everywhere(tmp_path):
         "1000 of 1000 users see it",
     ]
     assert "new-checkout is on for 20 %" in told
+
+
+def test_the_scheduler_sends_its_report_once_however_often_it_starts(tmp_path):
+    def printed():
+        return [line for log in tmp_path.glob("log-*") for line in log.read_text().splitlines()]
+
+    for times in (1, 2):
+        with running(tmp_path, "-u", EXAMPLES / "scheduler.py"):
+            wait_for(lambda times=times: printed().count("cocoa: 5") == times, "report")
+    assert printed().count("sent today/cocoa/send cocoa cocoa: 5") == 1
+    assert "Traceback" not in "".join(printed())
