@@ -115,6 +115,14 @@ class Cancelled(Refused):
     """The call was cancelled, or its deadline passed: its turn was stopped and rolled back."""
 
 
+class JobFailed(Refused):
+    """The job was set aside after its last try."""
+
+
+class JobLost(Refused):
+    """The job is not this taker's any more; its result does not count."""
+
+
 class NotFound(Refused):
     """No such key, name, lease or member."""
 

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
         Fenced,
         ForgedToken,
         InvariantBroken,
+        JobFailed,
+        JobLost,
         LeaseExpired,
         LimitExceeded,
         LockLost,
@@ -93,6 +95,8 @@ if TYPE_CHECKING:
     from quorate.core.pages import Page, Pages
     from quorate.core.retry import Retry
     from quorate.hosts.agents.api.agent import Agent
+    from quorate.hosts.agents.api.pool import Pool
+    from quorate.hosts.agents.api.supervisor import Child, Supervisor
     from quorate.hosts.agents.directory.directory import Location
     from quorate.hosts.agents.model.blocking import blocking
     from quorate.hosts.agents.model.durable import TakenBack, durable, request_id
@@ -111,6 +115,9 @@ if TYPE_CHECKING:
     from quorate.hosts.config import Settings, TlsFiles
     from quorate.hosts.host import Host
     from quorate.hosts.program import run
+    from quorate.hosts.queues.job import Job
+    from quorate.hosts.queues.queue import Queue
+    from quorate.hosts.queues.working import Stage
 
 _HOMES = {
     "quorate.consistency.events.event": ("VersionConflict",),
@@ -124,6 +131,8 @@ _HOMES = {
     "quorate.consistency.store.session": ("Session",),
     "quorate.consistency.store.store": ("Store",),
     "quorate.core.errors": (
+        "JobFailed",
+        "JobLost",
         "AgentError",
         "AgentNotFound",
         "Cancelled",
@@ -201,6 +210,11 @@ _HOMES = {
     "quorate.hosts.agents.runs.run": ("Run",),
     "quorate.hosts.agents.runs.following": ("Progress",),
     "quorate.hosts.agents.runs.schedules": ("Schedule",),
+    "quorate.hosts.queues.queue": ("Queue",),
+    "quorate.hosts.queues.job": ("Job",),
+    "quorate.hosts.queues.working": ("Stage",),
+    "quorate.hosts.agents.api.pool": ("Pool",),
+    "quorate.hosts.agents.api.supervisor": ("Child", "Supervisor"),
     "quorate.hosts.agents.runs.runs": ("Runs",),
     "quorate.hosts.agents.runs.steps": ("emit", "receive", "sleep", "step"),
     "quorate.hosts.agents.model.blocking": ("blocking",),
@@ -225,6 +239,7 @@ __all__ = [
     "Bounded",
     "Cache",
     "Cancelled",
+    "Child",
     "CircularAsk",
     "Client",
     "Cluster",
@@ -245,6 +260,9 @@ __all__ = [
     "Host",
     "If",
     "InvariantBroken",
+    "Job",
+    "JobFailed",
+    "JobLost",
     "Leader",
     "Leadership",
     "Lease",
@@ -269,7 +287,9 @@ __all__ = [
     "Page",
     "Pages",
     "Partitioned",
+    "Pool",
     "Progress",
+    "Queue",
     "QuorateError",
     "Receipt",
     "Record",
@@ -286,6 +306,7 @@ __all__ = [
     "SessionExpired",
     "Settings",
     "Siblings",
+    "Stage",
     "StaleReplica",
     "StartFailed",
     "StepsChanged",
@@ -295,6 +316,7 @@ __all__ = [
     "StorageFull",
     "Store",
     "StoreReceipt",
+    "Supervisor",
     "TakenBack",
     "Then",
     "Timeout",

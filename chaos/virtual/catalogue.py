@@ -6,6 +6,8 @@ from quorate.chaos.virtual.agents import plants as agents
 from quorate.chaos.virtual.agents.subject import AgentsSubject
 from quorate.chaos.virtual.group import plants as group
 from quorate.chaos.virtual.group.subject import GroupSubject
+from quorate.chaos.virtual.jobs import plants as jobs
+from quorate.chaos.virtual.jobs.subject import JobsSubject
 from quorate.chaos.virtual.messages import plants as messages
 from quorate.chaos.virtual.messages.subject import MessagesSubject
 from quorate.chaos.virtual.plant import Plant
@@ -23,11 +25,12 @@ SUBJECTS: dict[str, type[Subject]] = {
     AgentsSubject.name: AgentsSubject,
     MessagesSubject.name: MessagesSubject,
     RunsSubject.name: RunsSubject,
+    JobsSubject.name: JobsSubject,
 }
 """By name."""
 PLANTS: dict[str, Plant] = {
     plant.name: plant
-    for subject in (group, stores, agents, messages, runs)
+    for subject in (group, stores, agents, messages, runs, jobs)
     for plant in subject.PLANTS
 }
 """By name."""

@@ -15,6 +15,7 @@ WORKLOADS: dict[str, str] = {
     for name in (
         *("register", "append", "sets", "names", "locks", "leases", "sessions"),
         *("staleness", "crdts", "mixed", "agents", "messages", "queue", "availability"),
+        "jobs",
     )
 }
 """Name -> module and class: `register` is `RegisterWorkload` in `register.py`, and so on."""

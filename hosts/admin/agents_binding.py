@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.api.agents import AgentInfo
     from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
+    from quorate.hosts.queues.queue import Queue
 
 PAGE_AGENTS = 1000
 UP_TO_DATE_S = 1.0
@@ -91,6 +92,9 @@ class AgentsOfHost:
         await self._host.group.read_point("linearizable", timeout_s)
         find_run(self._host.group, id_)
         return run
+
+    def queue(self, name: str) -> Queue[Any]:
+        return self._host.agents.queue(name)
 
     def unsent_call(self, name: str, method: str, args: Any, kwargs: Any) -> Any:
         proxy = self._proxy(name, AgentCall(method, args, kwargs, None, False, None), None)

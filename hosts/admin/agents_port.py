@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
+    from quorate.hosts.queues.queue import Queue
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +80,7 @@ class AgentsPort(Protocol):
         """As the cluster has it now. Raises `NotFound`."""
         ...
 
+    def queue(self, name: str) -> Queue[Any]: ...
     def unsent_call(self, name: str, method: str, args: Any, kwargs: Any) -> Any:
         """For `runs.start` and `runs.schedule`."""
         ...

@@ -145,3 +145,9 @@ async def fields(request: web.Request, **wanted: type) -> dict[str, Any]:
             raise UsageError(f"{name} must be a {wanted[name].__name__}")
     request[FIELDS] = given
     return {name: given.get(name) for name in wanted}
+
+
+def change(request: web.Request) -> dict[str, Any]:
+    """The options of a call that changes something, and has no other parameters."""
+    only(request)
+    return {"timeout": timeout_s(request), "request_id": request_id(request)}

@@ -32,6 +32,7 @@ LABELS = {
     "followers": "peer",
     "absent_s": "peer",
     "tables": "table",
+    "queues": "queue",
     "pools": "pool",
     "caches": "cache",
 }

@@ -20,15 +20,9 @@ from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
 from quorate.hosts.admin.values import from_json, to_json
 
 if TYPE_CHECKING:
-    from quorate.core.group.once import Change
     from quorate.hosts.agents.runs.run import Run
 
 CALL: dict[str, Any] = {"agent": str, "method": str, "args": list, "kwargs": dict}
-
-
-def _change(request: web.Request) -> Change:
-    only(request)
-    return {"timeout": timeout_s(request), "request_id": asked.request_id(request)}
 
 
 def _call(request: web.Request, given: dict[str, Any]) -> Any:
@@ -60,7 +54,7 @@ async def list_runs(request: web.Request) -> web.Response:
 
 
 async def start(request: web.Request) -> web.Response:
-    change, given = _change(request), await asked.fields(request, **CALL, delay=object)
+    change, given = asked.change(request), await asked.fields(request, **CALL, delay=object)
     call, delay_s = _call(request, given), given["delay"] or 0
     run: Run[Any] = await port_of(request).runs.start(call, delay=delay_s, **change)
     return ok({"id": run.id}, status=202)
@@ -97,19 +91,19 @@ async def pieces(request: web.Request) -> web.StreamResponse:
 
 async def send(request: web.Request) -> web.Response:
     given, run = await asked.fields(request, name=str, value=object), await _found(request)
-    await run.send(given["name"], from_json(given["value"]), **_change(request))
+    await run.send(given["name"], from_json(given["value"]), **asked.change(request))
     return ok({"id": run.id})
 
 
 async def cancel(request: web.Request) -> web.Response:
     run = await _found(request)
-    await run.cancel(**_change(request))
+    await run.cancel(**asked.change(request))
     return ok({"id": run.id})
 
 
 async def retry(request: web.Request) -> web.Response:
     given, run = await asked.fields(request, step=str), await _found(request)
-    await run.retry(given["step"] or "", **_change(request))
+    await run.retry(given["step"] or "", **asked.change(request))
     return ok({"id": run.id})
 
 
@@ -122,7 +116,7 @@ async def list_schedules(request: web.Request) -> web.Response:
 
 
 async def schedule(request: web.Request) -> web.Response:
-    change, name = _change(request), request.match_info["name"]
+    change, name = asked.change(request), request.match_info["name"]
     given = await asked.fields(request, **CALL, every=object, tz=str, overlap=bool)
     await port_of(request).runs.schedule(
         name,
@@ -136,7 +130,7 @@ async def schedule(request: web.Request) -> web.Response:
 
 
 async def forget(request: web.Request) -> web.Response:
-    await port_of(request).runs.forget(request.match_info["name"], **_change(request))
+    await port_of(request).runs.forget(request.match_info["name"], **asked.change(request))
     return ok({"name": request.match_info["name"]})
 
 

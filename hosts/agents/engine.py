@@ -99,6 +99,7 @@ class AgentEngine:
             parts.told.on_beat()
             parts.run_collector.on_beat()
         parts.schedules.on_beat()
+        parts.jobs_upkeep.on_beat()
         parts.minority.look()
         parts.deadlocks.look(now)
         parts.placement.on_beat()
@@ -253,6 +254,7 @@ class AgentEngine:
                 parts.runs_here,
                 parts.run_collector,
                 parts.schedules,
+                parts.jobs_upkeep,
                 parts.timers,
                 parts.ownership,
                 parts.restarts,
@@ -279,7 +281,7 @@ class AgentEngine:
                 parts.placement,
             ),
             *(parts.restarts, parts.ownership, parts.states, parts.told),
-            *(parts.runs_here, parts.run_collector, parts.schedules),
+            *(parts.runs_here, parts.run_collector, parts.schedules, parts.jobs_upkeep),
         ):
             await part.wait_stopped()
 
@@ -302,6 +304,7 @@ class AgentEngine:
             "reminders": parts.reminders.statistics(),
             "told": parts.told.statistics(),
             "runs": parts.runs_here.statistics(),
+            "queues": parts.jobs.statistics(),
             "timers": parts.timers.statistics(),
             "kin": parts.ownership.statistics(),
             "health": parts.supervisor.statistics(),

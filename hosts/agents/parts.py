@@ -14,6 +14,7 @@ from quorate.hosts.agents.activation.activations import Activations
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.api.remote import Asking
+from quorate.hosts.agents.api.supervisor import Keeper
 from quorate.hosts.agents.directory.directory import Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import AgentHosts
@@ -46,6 +47,8 @@ from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.agents.supervision.backups import Backups
 from quorate.hosts.agents.supervision.restarts import Restarts
 from quorate.hosts.agents.supervision.supervisor import Supervisor
+from quorate.hosts.queues.jobs import Jobs
+from quorate.hosts.queues.upkeep import Upkeep
 
 
 class Parts:
@@ -60,6 +63,7 @@ class Parts:
         statistics: Callable[[], dict[str, Any]],
     ) -> None:
         self.classes = Classes(Base(Agent, AgentProxy))
+        self.classes.register(Keeper)  # nobody listens yet: it is no reason to take part
         self.bindings = Bindings(world.group)
         self.hosts = AgentHosts(world.group)
         self.directory = Directory(world.group, self.hosts, world.loop)
@@ -95,6 +99,7 @@ class Parts:
             ),
             reports=self._reports,
             statistics=statistics,
+            jobs=self.jobs,
         )
         self.activations.services = AgentServices(
             self.agents,
@@ -176,6 +181,8 @@ class Parts:
         self.runs_here = RunsHere(world, this_host, self.bindings)
         self.schedules = Schedules(world)
         self.calls.runs = self.runs = Runs(world, self.runs_here, self.schedules, self.directory)
+        self.jobs = Jobs(world.group)
+        self.jobs_upkeep = Upkeep(world.group, self.jobs)
         self.run_collector = RunCollector(world)
         self.ownership = Ownership(world, self.bindings, this_host)
         self.restarts = Restarts(

@@ -8,7 +8,7 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.hosts.cli import agents, backup, chat, kv, runs, stores, tables
+from quorate.hosts.cli import agents, backup, chat, kv, queues, runs, stores, tables
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT
 from quorate.hosts.cli.paths import path
@@ -93,6 +93,7 @@ COMMANDS: dict[str, Command] = {
     "reachability": reachability,
     "store": stores.run,
     "agent": agents.run,
+    "queue": queues.run,
     "run": runs.run,
     "hosts": agents.hosts,
     "partition": stores.partition,

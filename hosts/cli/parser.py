@@ -11,7 +11,7 @@ import argparse
 from typing import Any
 
 from quorate.consistency.check.names import MODELS
-from quorate.hosts.cli import agent_words, backup_words, request_ids, run_words
+from quorate.hosts.cli import agent_words, backup_words, queue_words, request_ids, run_words
 
 ADMIN_DEFAULT = "127.0.0.1:7501"
 
@@ -61,6 +61,7 @@ def build() -> argparse.ArgumentParser:
     _ask(commands, "reachability", "who reaches whom, and round-trip times")
     _store(commands)
     agent_words.add(commands, _ask)
+    queue_words.add(commands, _ask)
     run_words.add(commands, _ask)
     backup_words.add(commands, _ask, _common())
     _partition(commands)

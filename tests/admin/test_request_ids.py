@@ -89,6 +89,11 @@ CHANGES: dict[str, tuple[str, object]] = {
     "post_v1_runs_id_retry": ("runs/post_v1_runs/retry", None),
     "put_v1_schedules_name": ("schedules/daily", {**WAIT, "every": 86_400}),
     "delete_v1_schedules_name": ("schedules/daily", None),
+    "post_v1_queues_name_jobs": ("queues/other/jobs", {"value": 1}),
+    "post_v1_queues_name_jobs_id_done": ("queues/q/jobs/done/done", None),
+    "post_v1_queues_name_jobs_id_fail": ("queues/q/jobs/fail/fail", None),
+    "post_v1_queues_name_jobs_id_retry": ("queues/q/jobs/fail/retry", None),
+    "post_v1_queues_name_jobs_id_cancel": ("queues/q/jobs/fail/cancel", None),
     "put_v1_hosts_id_labels": ("hosts/b/labels", {"disk": "fast"}),
     "put_v1_hosts_id_capacity": ("hosts/b/capacity", {"slots": 100}),
     "post_v1_agents_name_move": ("agents/till/move", {"to": "b"}),
@@ -123,9 +128,14 @@ def test_whatever_changes_something_may_be_sent_again_to_another_host() -> None:
                     for method, one in path.items()
                     if method != "get"
                 }
+                del methods["post_v1_queues_name_jobs_take"]  # a take that is lost runs out
                 assert methods.keys() == CHANGES.keys(), "say here how it may be sent twice"
                 lease = ""
                 for name, (path, body) in CHANGES.items():
+                    if name.endswith(("jobs_id_done", "jobs_id_fail")):
+                        queue = cluster.hosts["a"].queue("q", retry=1)
+                        await queue.put(1, request_id=name[-4:])
+                        body = {"token": (await anext(queue.take(ttl=600))).token}
                     method, taken = methods[name]
                     assert "Idempotency-Key" in taken or name.endswith("keepalive")
                     key, told = {"Idempotency-Key": name}, list[str]()
@@ -136,7 +146,7 @@ def test_whatever_changes_something_may_be_sent_again_to_another_host() -> None:
                             assert answer.status < 300, f"{name}: {told}"
                             if name == "post_v1_leases":
                                 lease = (await answer.json())["lease"]
-                    if name.endswith("cancel"):
+                    if name == "post_v1_runs_id_cancel":
                         with pytest.raises(Cancelled):
                             await cluster.hosts["a"].runs.get("post_v1_runs")
                     of_the_host = any(part in name for part in TELLS_OF_THE_HOST)

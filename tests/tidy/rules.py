@@ -21,9 +21,8 @@ AGENT_FOLDERS = (
 """From the lowest to the highest."""
 
 RANKS = {
-    "core/errors": 0,
-    "core/forks": 0,
-    "core/version": 0,
+    **dict.fromkeys(("core/errors", "core/forks", "core/version"), 0),
+    "hosts/queues": 16,  # it uses runs, and the API of agents hands it out
     "core/clock": 0,
     "core/codec": 0,
     "core/fitting": 0,

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -38,15 +39,20 @@ from quorate.core.group.watch import Watch
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
 from quorate.core.retry import Retry
+from quorate.hosts.agents.api.blueprint import START_S, Blueprint
 from quorate.hosts.agents.api.pages import AgentInfo, AgentPages
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.directory.history import AgentHistory
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter
 from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.model.classes import BUILT_IN
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.names import check_name, home_of
 from quorate.hosts.agents.model.spec import Spec, encode_meta, meta_of
+from quorate.hosts.queues.jobs import Jobs
+from quorate.hosts.queues.queue import Queue, QueueOptions, Work
+from quorate.hosts.queues.working import Stage
 
 if TYPE_CHECKING:
     from quorate.core.group.bindings import Bindings
@@ -114,6 +120,7 @@ class Agents:
         remote: Asking,
         reports: Callable[[], list[Any]],
         statistics: Callable[[], dict[str, Any]],
+        jobs: Jobs,
     ) -> None:
         self._host_id = world.host_id
         self._group = world.group
@@ -132,6 +139,7 @@ class Agents:
         self._remote = remote
         self._drain_timeout_s = world.settings.drain_timeout_s
         self._reports = reports
+        self._queue = partial(Queue[Any], world.group, jobs)
         self._statistics = statistics
         self._proxies: dict[str, AgentProxy] = {}
         self._history = AgentHistory(world.group)
@@ -183,7 +191,7 @@ class Agents:
 
     def kinds(self) -> list[str]:
         """The kinds of agents that this host can run."""
-        return sorted(self._classes.versions())
+        return sorted(self._classes.versions().keys() - {BUILT_IN})
 
     def classes(self) -> dict[str, dict[str, int]]:
         """What can run where: kind -> {host: version}, of all hosts."""
@@ -191,13 +199,14 @@ class Agents:
         for row in self._hosts.rows.values():
             for kind, version in sorted(row.classes.items()):
                 found.setdefault(kind, {})[row.id] = version
+        found.pop(BUILT_IN, None)
         return dict(sorted(found.items()))
 
     # --- starting ---------------------------------------------------------------------------------
 
     async def start(
         self,
-        cls: type[A] | str,
+        cls: type[A] | A | str,
         name: str,
         *,
         owner: Any = None,
@@ -217,7 +226,8 @@ class Agents:
         """Start an agent under a name, where there is room for it; returns a proxy once its
         `on_start` has ended.
 
-        `cls`: the class, its kind, or "module:Class". `owner`: what it dies with: an agent (proxy
+        `cls`: the class, its kind, "module:Class", a `Pool` or a `Supervisor`.
+        `owner`: what it dies with: an agent (proxy
         or name), a lease (or its id), a session, an asyncio task, or several of them; it dies when
         the last one has gone, unless `on_orphan` is "continue" or "adopt". `on_conflict`: "fail"
         (`NameTaken`), "use_existing" (and the owners become its owners too), "replace".
@@ -234,8 +244,11 @@ class Agents:
         _one_of("on_orphan", on_orphan, ORPHANS)
         if partition is not None:
             _one_of("partition", partition, PARTITIONS)
+        what: Any = cls
+        if isinstance(cls, Blueprint):
+            what, args, timeout = BUILT_IN, cls.as_args(self._classes, args), timeout or START_S
         until = self._until(timeout)
-        kind, version, starting = await self._class_now(cls, until)
+        kind, version, starting = await self._class_now(what, until)
         demand = self._placement.demand(kind, version, resources, hints, needs)
         place_until = 0.0
         if place_within is not None:
@@ -493,7 +506,7 @@ class Agents:
     @overload
     def get(self, *, name: str) -> Any: ...
     @overload
-    def get(self, cls: type[A], name: str, **start: Unpack[Start]) -> A: ...
+    def get(self, cls: type[A] | A, name: str, **start: Unpack[Start]) -> A: ...
     @overload
     def get(self, cls: str, name: str, **start: Unpack[Start]) -> Any: ...
     def get(self, cls: Any = "", name: str = "", **start: Unpack[Start]) -> Any:
@@ -517,6 +530,8 @@ class Agents:
 
     def _known(self, cls: Any, name: str, start: Start | None) -> Any:
         """A proxy that knows the class; without `start` it starts nothing."""
+        if isinstance(cls, Blueprint):
+            return cls.found_as(self._known, self._classes, name, start)
         found = self._classes.get(cls) if isinstance(cls, str) else self._classes.of(cls)
         methods = {} if found is None else found.methods
         if start is None:
@@ -529,6 +544,18 @@ class Agents:
             await self.start(cls, name, on_conflict="use_existing", timeout=left_s, **start)
 
         return AgentProxy(self._calls, name, None, KnownClass(methods, starts))
+
+    def queue(
+        self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]
+    ) -> Queue[Any]:
+        """`host.queue`, for agents."""
+        return self._queue(name, type=type, **options)
+
+    def pipeline(
+        self, name: str, *stages: Stage | Work, **options: Unpack[QueueOptions]
+    ) -> Queue[Any]:
+        """`host.pipeline`, for agents."""
+        return self._queue(name, stages, **options)
 
     def look(self, name: str) -> Location | None:
         """Where the agent is, from this host's memory; None if it does not live, as far as is

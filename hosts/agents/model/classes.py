@@ -24,6 +24,8 @@ from quorate.hosts.agents.model.signatures import Signature, signature_of
 
 ANY: Final = "*"
 """In place of a class: whoever may start agents may name any class that can be imported."""
+BUILT_IN: Final = "quorate.Keeper"
+"""The kind behind supervisors and pools: whoever runs any class runs it, and no list names it."""
 KIND_BYTES_MAX: Final = 256
 CHOICES: Final[dict[str, tuple[str, ...]]] = {
     "partition": ("pause_minority", "degraded", "split_brain"),
@@ -178,7 +180,7 @@ class Classes:
         """Raises `UnknownClass`."""
         found = self._by_kind.get(kind)
         if found is None:
-            known = ", ".join(sorted(self._by_kind)) or "none"
+            known = ", ".join(sorted(self._by_kind.keys() - {BUILT_IN})) or "none"
             raise UnknownClass(
                 f"no class {kind!r} is registered on this host (registered: {known}): call "
                 "host.agents.register(...) there"

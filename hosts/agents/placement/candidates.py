@@ -14,6 +14,7 @@ from quorate.core.clock import Clock
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.directory.hosts import HostRow
+from quorate.hosts.agents.model.classes import BUILT_IN
 from quorate.hosts.agents.placement.choose import HostPool, choose
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.demand import Demand
@@ -143,7 +144,7 @@ class Candidates:
             "lease": view.lease,
             "labels": dict(view.labels),
             "capacity": dict(view.capacity),
-            "classes": dict(view.classes),
+            "classes": {kind: n for kind, n in view.classes.items() if kind != BUILT_IN},
             "draining": view.draining,
             "reachable": view.reachable,
             "agents": counts.agents.get(view.lease, 0),

@@ -1,0 +1,1 @@
+"""Jobs of a queue, under kills and cuts."""

@@ -1,0 +1,55 @@
+"""Faults planted in what gives each job one accepted result.
+
+The law: see `quorate.chaos.virtual.plant`.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+from quorate.chaos.virtual.plant import Plant
+from quorate.core.errors import Unavailable
+from quorate.hosts.agents import parts
+from quorate.hosts.queues.jobs import Jobs
+from quorate.hosts.queues.rows import JobRow, Seen
+from quorate.hosts.queues.upkeep import Upkeep
+
+
+class AnyToken(Jobs):
+    """A result counts whoever has the job by now."""
+
+    def holds(self, row: JobRow, token: int) -> bool:
+        return row.status == "running"
+
+
+class PutsAgain(Jobs):
+    """The id of a job that is done makes a new one."""
+
+    async def change(self, seen: Seen, new: JobRow | None, left_s: float, **more: Any) -> bool:
+        now = self._look(seen.queue, seen.id)
+        again = seen.row is None and now.row is not None and now.row.status == "done"
+        return await super().change(now if again else seen, new, left_s, **more)
+
+
+class PutsHopefully(Jobs):
+    """A put that did not get through is acknowledged."""
+
+    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: Any) -> None:
+        with suppress(Unavailable):
+            await super().put(left_s, queue, id_, data, how)
+
+
+class NeverRunsOut(Upkeep):
+    """A job stays with a taker that died."""
+
+    def _run_out(self) -> list[str]:
+        return []
+
+
+PLANTS: tuple[Plant, ...] = (
+    Plant("job-unfenced", "jobs", ((parts, "Jobs", AnyToken),)),
+    Plant("job-id-forgotten", "jobs", ((parts, "Jobs", PutsAgain),)),
+    Plant("job-acknowledged-unsure", "jobs", ((parts, "Jobs", PutsHopefully),)),
+    Plant("take-never-runs-out", "jobs", ((parts, "Upkeep", NeverRunsOut),)),
+)

@@ -1,0 +1,123 @@
+"""/v1/queues: jobs, also for workers that speak only HTTP.
+
+The law of this file: the same words as `host.queue`. Who took a job ends it with its token, through
+any host.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from aiohttp import web
+
+from quorate.core.errors import NotFound, UsageError
+from quorate.hosts.admin import asked
+from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.asked import change, only, port_of, timeout_s
+from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.runs import PAGE
+from quorate.hosts.admin.values import from_json, to_json
+
+if TYPE_CHECKING:
+    from quorate.hosts.queues.job import Job
+    from quorate.hosts.queues.queue import Queue
+
+
+def _queue(request: web.Request) -> Queue[Any]:
+    return port_of(request).queue(request.match_info["name"])
+
+
+async def _job(request: web.Request) -> Job[Any]:
+    only(request)
+    return await _queue(request).get(request.match_info["id"], timeout=timeout_s(request))
+
+
+async def _taken(request: web.Request, **more: type) -> tuple[Job[Any], dict[str, Any]]:
+    given = await asked.fields(request, token=int, **more)
+    if given["token"] is None:
+        raise UsageError("the body needs the 'token' that came with the job")
+    return (await _job(request)).taken_with(given["token"]), given
+
+
+def _shown(job: Job[Any]) -> dict[str, Any]:
+    fields = {name: getattr(job, name) for name in ("id", "status", "stage", "token", "errors")}
+    return {**fields, "value": to_json(job.value)}
+
+
+async def list_queues(request: web.Request) -> web.Response:
+    only(request)
+    queues = port_of(request).statistics()["agents"]["queues"]
+    return ok({"queues": [{"name": name, **figures} for name, figures in queues.items()]})
+
+
+async def list_jobs(request: web.Request) -> web.Response:
+    only(request, "status", "after", "limit")
+    status, after = request.query.get("status", ""), request.query.get("after", "")
+    page = await _queue(request).list(status=status, after=after, limit=asked.limit(request))
+    return ok({"jobs": [_shown(job) for job in page], "after": page.after})
+
+
+async def put(request: web.Request) -> web.Response:
+    given = await asked.fields(request, value=object, priority=str, delay=object)
+    how: dict[str, Any] = {key: given[key] for key in ("priority", "delay") if given[key]}
+    job = await _queue(request).put(from_json(given["value"]), **how, **change(request))
+    return ok({"id": job.id}, status=202)
+
+
+async def take(request: web.Request) -> web.Response:
+    only(request)
+    jobs = _queue(request).take(ttl=(await asked.fields(request, ttl=object))["ttl"])
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s(request)):
+            job = await anext(jobs)
+        if request.transport is not None:
+            return ok({"job": _shown(job)})
+        await job.release()  # who asked has gone
+    return ok({"job": None})
+
+
+async def get(request: web.Request) -> web.Response:
+    return ok(_shown(await _job(request)))
+
+
+async def done(request: web.Request) -> web.Response:
+    job, given = await _taken(request, result=object)
+    await job.done(from_json(given["result"]), **change(request))
+    return ok({"id": job.id})
+
+
+async def fail(request: web.Request) -> web.Response:
+    job, given = await _taken(request, reason=str)
+    await job.fail(given["reason"] or "no reason was given", **change(request))
+    return ok({"id": job.id})
+
+
+async def retry(request: web.Request) -> web.Response:
+    await (await _job(request)).retry(**change(request))
+    return ok({"id": request.match_info["id"]})
+
+
+async def cancel(request: web.Request) -> web.Response:
+    with suppress(NotFound):
+        await (await _job(request)).cancel(**change(request))
+    return ok({"id": request.match_info["id"]})
+
+
+NAME = Parameter("name", "The queue's name; its slashes as %2F", where="path")
+ONE = (NAME, Parameter("id", "The job's id; its slashes as %2F", where="path"), TIMEOUT)
+STATUS = Parameter("status", "waiting, running, done or failed")
+JOBS, JOB = "/v1/queues/{name}/jobs", "/v1/queues/{name}/jobs/{id}"
+
+OPERATIONS = (
+    Operation("GET", "/v1/queues", list_queues, "Queues: depth, age of the oldest, failures"),
+    Operation("GET", JOBS, list_jobs, "Jobs, by their ids", (NAME, STATUS, *PAGE)),
+    Operation("POST", JOBS, put, "Put a job", (NAME, TIMEOUT), '{"value", "priority", "delay"}'),
+    Operation("POST", f"{JOBS}:take", take, "Wait for one", (NAME, TIMEOUT), '{"ttl"}', quiet=True),
+    Operation("GET", JOB, get, "How a job is, with its value or result", ONE),
+    Operation("POST", f"{JOB}/done", done, "End a job that was taken", ONE, '{"token", "result"}'),
+    Operation("POST", f"{JOB}/fail", fail, "This try failed", ONE, '{"token", "reason"}'),
+    Operation("POST", f"{JOB}/retry", retry, "Try again one that was set aside", ONE),
+    Operation("POST", f"{JOB}/cancel", cancel, "Take it out of the queue", ONE),
+)

@@ -1,0 +1,39 @@
+"""What `agents.start` and `agents.get` take in place of a class: a plan for several agents.
+
+The law of this file: a plan is plain values, the `args` of one built-in agent that carries it out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from quorate.core.errors import UsageError
+from quorate.hosts.agents.model.classes import BUILT_IN, Classes
+
+START_S: Final = 60.0
+KindOf = Callable[[Any], str]
+ProxyOf = Callable[[Any, str, Any], Any]
+"""(class, name, how it is started or None), of a host or a client."""
+
+
+class Blueprint:
+    """Of `Pool` and `Supervisor`."""
+
+    def plan(self, kind_of: KindOf) -> dict[str, Any]:
+        raise NotImplementedError
+
+    def handle(self, proxy_of: ProxyOf, keeper: Any) -> Any:
+        """What the program gets for the proxy of the built-in agent."""
+        return keeper
+
+    def as_args(self, classes: Classes, given: object) -> dict[str, Any]:
+        """Its classes are registered. Raises `UsageError`."""
+        if given:
+            raise UsageError("args= belong to its agents: Pool(..., args=), Child(..., args=)")
+        return self.plan(lambda cls: cls if isinstance(cls, str) else classes.of(cls).kind)
+
+    def found_as(self, proxy_of: ProxyOf, classes: Classes, name: str, start: Any) -> Any:
+        if start is not None:
+            start = {**start, "args": self.as_args(classes, start.get("args"))}
+        return self.handle(proxy_of, proxy_of(BUILT_IN, name, start))

@@ -1,0 +1,62 @@
+"""What queues take from programs. Pure; each raises `UsageError`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from quorate.core.errors import UsageError
+from quorate.hosts.agents.runs.rows import check_id
+from quorate.hosts.queues.rows import PRIORITIES, STATUSES
+
+NAME_BYTES_MAX: Final = 128
+ID_BYTES_MAX: Final = 256
+WAIT_MAX_S: Final = 10 * 365 * 86_400
+STAGES_MAX: Final = 64
+PAGE_JOBS_MAX: Final = 10_000
+
+
+def name(given: object) -> str:
+    return check_id(given, "the name of a queue", NAME_BYTES_MAX)
+
+
+def job_id(given: object) -> str:
+    return check_id(given, "the id of a job", ID_BYTES_MAX)
+
+
+def seconds(what: str, given: Any, least: float) -> float:
+    if type(given) not in (int, float) or not least <= given <= WAIT_MAX_S:
+        raise UsageError(f"{what}= is seconds, from {least:g} to ten years, not {given!r:.60}")
+    return given
+
+
+def number(what: str, given: object, most: int) -> int:
+    if type(given) is not int or not 1 <= given <= most:
+        raise UsageError(f"{what} is a number from 1 to {most}, not {given!r:.60}")
+    return given
+
+
+def priority(given: object) -> int:
+    if given not in PRIORITIES:
+        raise UsageError(f"priority={given!r:.60}: use one of {', '.join(PRIORITIES)}")
+    return PRIORITIES.index(given)
+
+
+def listing(status: object, limit: object) -> None:
+    number("limit=", limit, PAGE_JOBS_MAX)
+    if status not in ("", *STATUSES):
+        raise UsageError(f"status={status!r:.60}: use one of {', '.join(STATUSES)}")
+
+
+def rules(given: dict[str, Any]) -> dict[str, Any]:
+    for key, value in given.items():
+        if key in ("tries", "jobs_max"):
+            number(f"{key}=", value, 10**9)
+        elif key in ("delay_s", "delay_max_s", "ttl_s"):
+            seconds(key[:-2], value, 1 if key == "ttl_s" else 0)
+        elif key == "stages":
+            number("the number of stages", len(value), STAGES_MAX)
+            for tries, delay, delay_max in (one for one in value if one is not None):
+                rules({"tries": tries, "delay_s": delay, "delay_max_s": delay_max})
+        else:
+            raise UsageError(f"a queue has no option {key!r:.60}")
+    return given

@@ -1,0 +1,276 @@
+"""All that can be done to jobs, on a member, in plain values: for its programs, clients and HTTP.
+
+The law of this file: each call looks at the job, decides, and proposes the change under what it
+saw, until one holds. A result counts only with the token of the present take. Every call may be
+made again without harm.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.core import codec
+from quorate.core.errors import JobLost, NotFound, Overloaded, QuorateError, Refused
+from quorate.core.group.txn import size_bytes
+from quorate.core.machine import commands, results
+from quorate.core.machine.commands import Command
+from quorate.hosts.queues import checks, rows
+from quorate.hosts.queues.patience import patiently
+from quorate.hosts.queues.rows import COUNTS, JOBS, QUEUES, VALUES, JobRow, Seen, counted, look
+from quorate.hosts.queues.takers import Takers
+
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+
+Shown = dict[str, Any]
+"""id, status, stage, token, errors, carried, and `data`: its value or result, encoded."""
+CALL_S: Final = 5.0
+QUEUES_MAX: Final = 2000
+TAKERS_KEPT: Final = 1000
+LOOK_ROWS: Final = 500
+PAGE_BYTES: Final = 2 * 1024 * 1024
+
+
+class Jobs:
+    """One per host. `left_s`: how long a call may take."""
+
+    def __init__(self, group: Group) -> None:
+        self._group = group
+        self._takers: dict[tuple[str, int], Takers] = {}
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._last_us = 0
+
+    def now_ms(self) -> int:
+        return int(self._group.clock.wall() * 1000)
+
+    async def change(
+        self,
+        seen: Seen,
+        new: JobRow | None,
+        left_s: float,
+        *,
+        value: bytes | None = None,
+        also: Sequence[Command] = (),
+    ) -> bool:
+        """The one door; afterwards this host knows the job as it was then."""
+        return await self._propose(rows.change(seen, new, value, also), left_s)
+
+    async def _propose(self, command: Command, left_s: float) -> bool:
+        self._group.check_running()
+        _, _, answer = await self._group.propose(command, size_bytes(command), left_s)
+        return bool(results.raise_for(answer, "a job")[1])
+
+    def _deadline(self, left_s: float) -> Callable[[], float]:
+        now = self._group.clock.monotonic
+        until = now() + left_s
+        return lambda: max(0.0, until - now())
+
+    def _look(self, queue: str, id_: str) -> Seen:
+        return look(self._group.machine, checks.name(queue), checks.job_id(id_))
+
+    def _shown(self, seen: Seen) -> Shown:
+        row, value = seen.row, self._group.machine.kv_get(seen.key, VALUES)
+        if row is None or value is None:
+            raise NotFound(f"queue {seen.queue!r} has no job {seen.id!r}, or has forgotten it")
+        fields = {name: getattr(row, name) for name in ("status", "stage", "token", "carried")}
+        return {"id": seen.id, **fields, "errors": list(row.errors), "data": value.value}
+
+    # --- putting ----------------------------------------------------------------------------------
+
+    async def set_rules(self, left_s: float, queue: str, given: dict[str, Any]) -> None:
+        """Make the queue, or change those of its options that are given."""
+        left, queue = self._deadline(left_s), checks.name(queue)
+        while True:
+            machine = self._group.machine
+            record, old = machine.kv_get(queue, QUEUES), rows.rules_of(machine, queue)
+            new = old._replace(**checks.rules(given))
+            if record is not None and new == old:
+                return
+            then = [commands.put(queue, codec.dumps(list(new)), ns=QUEUES)]
+            if record is None:
+                if counted(machine, "", "queues") >= QUEUES_MAX:
+                    raise Overloaded(f"there are {QUEUES_MAX} queues: use one of them")
+                then.append(commands.put("*queues", rows.NOTHING, ns=COUNTS))
+            same = commands.compare(queue, "mod", "=", record.mod_revision if record else 0, QUEUES)
+            if await self._propose(commands.txn([same], then), left()):
+                return
+
+    async def put(
+        self, left_s: float, queue: str, id_: str, data: bytes, how: tuple[str, float, Any]
+    ) -> None:
+        """`how`: priority, delay, what is carried. Raises `Overloaded`."""
+        left, delay_s = self._deadline(left_s), checks.seconds("delay", how[1], 0)
+        self._last_us = max(self._last_us + 1, int(self._group.clock.wall() * 1e6))
+        due_ms = self.now_ms() + int(delay_s * 1000) if delay_s else 0
+        new = JobRow(checks.priority(how[0]), self._last_us, how[2], due_ms=due_ms)
+        none = Seen(checks.name(queue), checks.job_id(id_))
+        if self._group.machine.kv_get(queue, QUEUES) is None:
+            await self.set_rules(left(), queue, {})
+        while True:
+            room = commands.compare(f"{queue}*put", "version", "<", self._puts_max(queue), COUNTS)
+            made = await self.change(none, new, left(), value=data, also=[room])
+            if made or self._look(queue, id_).row is not None:
+                return
+            if counted(self._group.machine, queue, "put") >= self._puts_max(queue):
+                raise Overloaded(
+                    f"queue {queue!r} is full (jobs_max), and the job was not put: add workers, or "
+                    "retry or cancel the jobs that failed"
+                )
+
+    def _puts_max(self, queue: str) -> int:
+        machine = self._group.machine
+        return counted(machine, queue, "left") + rows.rules_of(machine, queue).jobs_max
+
+    # --- taking -----------------------------------------------------------------------------------
+
+    async def take(self, queue: str, stage: int, ttl_s: float) -> Shown:
+        """The next job, however long that takes. Cancelled, it leaves none taken."""
+        key, ttl_ms = (checks.name(queue), stage), int(checks.seconds("ttl", ttl_s, 0.1) * 1000)
+        takers = self._takers[key] = self._takers.pop(key, None) or Takers(self._group, *key)
+        if len(self._takers) > TAKERS_KEPT:
+            del self._takers[next(iter(self._takers))]
+        while True:
+            seen = self._look(queue, await takers.choose())
+            claim = self._spawn(self._claim(takers, seen, stage, ttl_ms))
+            try:
+                if (job := await asyncio.shield(claim)) is not None:
+                    return job
+            except asyncio.CancelledError:
+                self._spawn(self._give_back(queue, claim))
+                raise
+
+    async def _claim(self, takers: Takers, seen: Seen, stage: int, ttl_ms: int) -> Shown | None:
+        row, won = seen.row, False
+        try:
+            if row is None or (row.status, row.due_ms, row.stage) != ("waiting", 0, stage):
+                return None
+            me = self._group.new_id()
+            new = row._replace(status="running", token=seen.revision, taker=me, ttl_ms=ttl_ms)
+            await patiently(lambda: self.change(seen, new, CALL_S))
+            now = look(self._group.machine, seen.queue, seen.id)
+            won = now.row is not None and (now.row.status, now.row.taker) == ("running", me)
+            return self._shown(now) if won else None
+        finally:
+            takers.tried(seen.id, won=won)
+
+    async def _give_back(self, queue: str, claim: asyncio.Task[Shown | None]) -> None:
+        with suppress(QuorateError):
+            if (job := await claim) is not None:
+                await self.settle(CALL_S, queue, job["id"], job["token"], ("release", None))
+
+    def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        task = asyncio.ensure_future(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def settle(
+        self, left_s: float, queue: str, id_: str, token: int, how: tuple[str, Any]
+    ) -> None:
+        """What its taker says: ("done", result), ("fail", why), ("give up", why),
+        ("release", None) or ("extend", None). Raises `JobLost`."""
+        left, (verb, said), fresh = self._deadline(left_s), how, False
+        while True:
+            seen = self._look(queue, id_)
+            row = seen.row
+            if row is not None and self.holds(row, token):
+                new, value = self._settled(queue, row._replace(token=token), verb, said)
+                if await self.change(seen, new, left(), value=value):
+                    return
+            elif not fresh:  # it may have been taken through another host
+                await self._group.read_point("linearizable", left())
+            elif verb == "extend" or (verb == "done" and not (row and token in row.accepted)):
+                raise JobLost(
+                    f"job {id_!r} of queue {queue!r} is not this taker's any more: it was "
+                    "cancelled, or not done within its ttl; nothing was changed"
+                )
+            else:
+                return
+            fresh = True
+
+    def holds(self, row: JobRow, token: int) -> bool:
+        return row.status == "running" and row.token == token
+
+    def _settled(self, queue: str, row: JobRow, verb: str, said: Any) -> tuple[JobRow, Any]:
+        rules = rows.rules_of(self._group.machine, queue, row.stage)
+        if verb == "done":
+            return row.finished(rules, self.now_ms()), said
+        if verb in ("fail", "give up"):
+            rules = rules if verb == "fail" else rules._replace(tries=0)
+            why = str(said).encode(errors="backslashreplace").decode()
+            return row.failed(why, rules, self.now_ms()), None
+        return row._replace(status="waiting") if verb == "release" else row, None
+
+    # --- from outside -----------------------------------------------------------------------------
+
+    async def get(self, left_s: float, queue: str, id_: str) -> Shown:
+        """Raises `NotFound`."""
+        await self._group.read_point("linearizable", left_s)
+        return self._shown(self._look(queue, id_))
+
+    async def ended(self, queue: str, id_: str) -> Shown:
+        """Once it is done or set aside. Raises `NotFound`."""
+        group, row = self._group, self._look(queue, id_).row
+        if row is None or row.status == "failed":
+            await patiently(lambda: group.read_point("linearizable", CALL_S))
+        while True:
+            group.check_running()
+            seen = look(group.machine, queue, id_)
+            if seen.row is None or seen.row.status in ("done", "failed"):
+                return self._shown(seen)
+            with group.subscriptions.under("kv", seen.key, JOBS) as news:
+                await news.wait()
+
+    async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> None:
+        """Raises `NotFound`, `Refused`."""
+        left = self._deadline(left_s)
+        while True:
+            status, seen = (await self.get(left(), queue, id_))["status"], self._look(queue, id_)
+            assert seen.row is not None
+            if request_id and seen.row.retried == request_id:
+                return
+            if status != "failed":
+                raise Refused(f"job {id_!r} is {status}: only one that failed is tried again")
+            new = seen.row._replace(status="waiting", failures=0, retried=request_id)
+            if await self.change(seen, new, left()):
+                return
+
+    async def cancel(self, left_s: float, queue: str, id_: str) -> None:
+        """Forget it, unless it is done."""
+        left = self._deadline(left_s)
+        await self._group.read_point("linearizable", left_s)
+        while (seen := self._look(queue, id_)).row is not None and seen.row.status != "done":
+            if await self.change(seen, None, left()):
+                return
+
+    async def page(
+        self, left_s: float, queue: str, status: str, after: str, limit: int
+    ) -> tuple[list[Shown], str | None]:
+        """Jobs by their ids, and where the next page begins."""
+        prefix, found, size = f"{checks.name(queue)}*", list[Shown](), 0
+        checks.listing(status, limit)
+        await self._group.read_point("linearizable", left_s)
+        while records := self._group.machine.kv_range(
+            prefix=prefix, start=f"{prefix}{after}\0", ns=JOBS, limit=LOOK_ROWS
+        ):
+            for record in records:
+                after, row = record.key[len(prefix) :], rows.read_job(record.value)
+                if status in ("", row.status):
+                    found.append(self._shown(Seen(queue, after, 0, row)))
+                    size += len(found[-1]["data"]) + len(record.value)
+                    if len(found) == limit or size >= PAGE_BYTES:
+                        return found, after
+            await asyncio.sleep(0)
+        return found, None
+
+    async def describe(self, left_s: float, queue: str) -> dict[str, Any]:
+        machine = await self._group.read_point("linearizable", left_s)
+        return rows.figures(machine, checks.name(queue), self.now_ms())
+
+    def statistics(self) -> dict[str, Any]:
+        """Of each queue, as this host knows it."""
+        machine, now_ms = self._group.machine, self.now_ms()
+        return {q.key: rows.figures(machine, q.key, now_ms) for q in machine.kv_rows("", QUEUES)}

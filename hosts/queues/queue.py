@@ -1,0 +1,182 @@
+"""`host.queue(name)` and `host.pipeline(name, ...)`: a handle that sends nothing until it is used.
+
+The law of this file: the face only, the same on a host and on a client. A pipeline is a queue whose
+jobs go through stages: the result of one is the value of the next, by one commit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeVar, Unpack
+
+from quorate.core import codec, tracing, typed
+from quorate.core.errors import UsageError
+from quorate.core.group.once import Change
+from quorate.core.pages import Page, Pages
+from quorate.core.retry import Retry, retry_of
+from quorate.hosts.agents.runs.rows import encoded
+from quorate.hosts.queues import checks
+from quorate.hosts.queues.job import Home, Job
+from quorate.hosts.queues.patience import patiently
+from quorate.hosts.queues.working import WORKERS_MAX, Stage, do
+
+if TYPE_CHECKING:
+    from quorate.core.group.way import Way
+    from quorate.hosts.queues.jobs import Jobs
+
+T = TypeVar("T")
+TAKE_TTL_S: Final = 30.0
+WORK_TTL_S: Final = 10.0
+Work = Callable[[Any], Awaitable[Any]]
+
+
+class QueueOptions(TypedDict, total=False):
+    """The cluster keeps them: left out, they stay."""
+
+    retry: Retry | int | None
+    ttl: float | None
+    jobs_max: int | None
+
+
+def _tries(retry: Retry | None) -> list[float] | None:
+    return None if retry is None else [retry.tries, retry.delay, retry.delay_max]
+
+
+class Queue(Generic[T]):
+    """See `docs/queues.md`."""
+
+    def __init__(
+        self,
+        way: Way,
+        jobs: Jobs,
+        name: str,
+        stages: Sequence[Stage | Work] | None = None,
+        *,
+        type: Any = object,
+        retry: Retry | int | None = None,
+        ttl: float | None = None,
+        jobs_max: int | None = None,
+    ) -> None:
+        self.name = checks.name(name)
+        self._way, self._jobs, self._retry = way, jobs, retry_of(retry)
+        self._stages = [one if isinstance(one, Stage) else Stage(one) for one in stages or ()]
+        self._home = Home(way, jobs, name, type)
+        given: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max}
+        given |= zip(("tries", "delay_s", "delay_max_s"), _tries(self._retry) or (), strict=False)
+        if stages is not None:
+            given["stages"] = [_tries(one.retry) for one in self._stages]
+        self._unsaid = checks.rules({key: one for key, one in given.items() if one is not None})
+
+    async def _say_rules(self, left_s: float) -> float:
+        """Once; the seconds left then."""
+        until = self._way.clock.monotonic() + left_s
+        if self._unsaid:
+            await self._jobs.set_rules(left_s, self.name, self._unsaid)
+            self._unsaid = {}
+        return max(0.0, until - self._way.clock.monotonic())
+
+    async def put(
+        self,
+        value: T,
+        *,
+        priority: Literal["high", "normal", "low"] = "normal",
+        delay: float = 0,
+        **change: Unpack[Change],
+    ) -> Job[T]:
+        """A job, on the disks of a majority. Its `request_id` is its id: the same one twice is one
+        job. Raises `Overloaded` when the queue is full, `UsageError`, `Unavailable`."""
+        what, named = f"a job of queue {self.name!r}", change.get("request_id")
+        data, how = encoded(value, what), (priority, delay, tracing.capture())
+        if self._home.type is not object:
+            typed.read(codec.decode_value(data), self._home.type, what)
+        if named is None:
+            named = f"{int(self._way.clock.wall() * 1000):011x}{self._way.rng.getrandbits(64):016x}"
+        id_ = change["request_id"] = checks.job_id(named)
+
+        async def attempt(left_s: float) -> None:
+            await self._jobs.put(await self._say_rules(left_s), self.name, id_, data, how)
+
+        await self._way.once.again(attempt, **change)
+        return Job(self._home, {"id": id_, "data": data})
+
+    def take(self, *, ttl: float | None = None) -> AsyncIterator[Job[T]]:
+        """Jobs, each taken when it is asked for. End it with `done` or `fail` within `ttl` seconds,
+        or somebody else gets it."""
+        ttl_s = checks.seconds("ttl", TAKE_TTL_S if ttl is None else ttl, 0.1)
+        return _Taking(lambda: self._take(0, ttl_s))
+
+    async def _take(self, stage: int, ttl_s: float) -> Job[T]:
+        if self._unsaid:
+            await patiently(lambda: self._say_rules(self._way.seconds(None)))
+        job = Job[T](self._home, await self._jobs.take(self.name, stage, ttl_s))
+        return job.taken_with(job.token)
+
+    async def work(
+        self,
+        fn: Callable[[T], Awaitable[Any]] | None = None,
+        *,
+        concurrency: int = 1,
+        timeout: float | None = None,
+        ttl: float = WORK_TTL_S,
+    ) -> None:
+        """Do jobs with `fn`, so many at once, until this is cancelled; of a pipeline all stages,
+        or the one whose function is `fn`. `timeout`: seconds for one try. `ttl`: so long after this
+        process died others get its jobs. Raises `Stopped` with its host."""
+        checks.seconds("ttl", ttl, 0.1)
+        checks.seconds("timeout", timeout or 0, 0)
+        checks.number("concurrency=", concurrency, WORKERS_MAX)
+        stages = self._stages or ([] if fn is None else [Stage(fn, retry=self._retry)])
+        mine = [(at, one) for at, one in enumerate(stages) if fn in (None, one.fn)]
+        if not mine:
+            raise UsageError("work() takes a function; of a pipeline none, or one of its stages")
+
+        async def worker(number: int, stage: Stage) -> None:
+            while True:
+                job = await self._take(number, ttl)
+                await do(job, stage, queue=self.name, ttl_s=ttl, timeout_s=timeout)
+
+        workers = [
+            asyncio.ensure_future(worker(number, stage))
+            for number, stage in mine
+            for _ in range(max(concurrency, stage.concurrency))
+        ]
+        try:
+            ended, _ = await asyncio.wait(workers, return_when=asyncio.FIRST_COMPLETED)
+            ended.pop().result()
+        finally:
+            for one in workers:
+                one.cancel()
+            await asyncio.gather(*workers, return_exceptions=True)
+
+    async def get(self, id: str, *, timeout: float | None = None) -> Job[T]:
+        """Raises `NotFound`."""
+        return Job(self._home, await self._jobs.get(self._way.seconds(timeout), self.name, id))
+
+    def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[T]]:
+        """Jobs by their ids; awaited a page, with `async for` all of them."""
+        checks.listing(status, limit)
+
+        async def read(after: str) -> Page[Job[T]]:
+            left_s = self._way.seconds(None)
+            found, last = await self._jobs.page(left_s, self.name, status, after, limit)
+            return Page([Job[T](self._home, one) for one in found], last)
+
+        return Pages(read, after)
+
+    async def describe(self, *, timeout: float | None = None) -> dict[str, Any]:
+        """depth, failed, oldest_s, put_total, failures_total"""
+        return await self._jobs.describe(self._way.seconds(timeout), self.name)
+
+    def __repr__(self) -> str:
+        return f"<Queue {self.name!r}>"
+
+
+class _Taking(AsyncIterator[Job[T]]):
+    """No generator: a wait that ran out of time does not end it."""
+
+    def __init__(self, take: Callable[[], Awaitable[Job[T]]]) -> None:
+        self._take = take
+
+    async def __anext__(self) -> Job[T]:
+        return await self._take()

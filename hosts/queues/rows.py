@@ -1,0 +1,184 @@
+"""What the group keeps of a job, and the transaction that changes it. Pure.
+
+    waiting (for its time, then in line) -> running -> done, and forgotten after a while
+                 ^                            |-> failed: set aside after its last try
+                 '-- next try, next stage ----'
+
+The law of this file: a job is one row, its value a second, and a third says where it stands in
+line. They change together, under the revision of the first: of all who want a change one gets it.
+Counters are keys whose version counts, so that no two writers contend for them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+from quorate.core import codec
+from quorate.core.machine import commands
+from quorate.core.machine.commands import Command
+from quorate.core.machine.machine import Machine
+
+QUEUES: Final = "quorate.queues"
+JOBS: Final = "quorate.jobs"
+VALUES: Final = "quorate.jobs.values"
+"""What its present stage gets; of a job that is done, its result."""
+READY: Final = "quorate.jobs.ready"
+TAKEN: Final = "quorate.jobs.taken"
+LATER: Final = "quorate.jobs.later"
+COUNTS: Final = "quorate.jobs.counts"
+PRIORITIES: Final = ("high", "normal", "low")
+STATUSES: Final = ("waiting", "running", "done", "failed")
+ERRORS_KEPT: Final = 10
+ERROR_CHARS_MAX: Final = 500
+NOTHING: Final = codec.dumps(None)
+
+
+class Rules(NamedTuple):
+    """The options of a queue."""
+
+    tries: int = 5
+    delay_s: float = 0.1
+    delay_max_s: float = 10.0
+    ttl_s: float = 3600.0
+    jobs_max: int = 1_000_000
+    stages: Sequence[Sequence[Any] | None] = ()
+    """Of a pipeline: for each stage the first three of these, where it has its own."""
+
+
+class JobRow(NamedTuple):
+    """One job."""
+
+    priority: int
+    at_us: int
+    """When it was put: its place in line."""
+    carried: Any = None
+    status: str = "waiting"
+    due_ms: int = 0
+    """Waiting: when it gets in line, if it is not. Done: when it is forgotten."""
+    stage: int = 0
+    failures: int = 0
+    errors: Sequence[str] = ()
+    token: int = 0
+    taker: int = 0
+    """Drawn by who takes it, to know it again when the outcome was in doubt."""
+    ttl_ms: int = 0
+    accepted: Sequence[int] = ()
+    """The token whose result counts, for each stage."""
+    retried: str = ""
+    """The request id under which it was last tried again."""
+
+    def failed(self, why: str, rules: Rules, now_ms: int) -> JobRow:
+        errors = [*self.errors, why[:ERROR_CHARS_MAX]][-ERRORS_KEPT:]
+        row = self._replace(failures=self.failures + 1, errors=errors, status="waiting")
+        if row.failures >= rules.tries:
+            return row._replace(status="failed")
+        pause_s = min(rules.delay_max_s, rules.delay_s * 2.0 ** min(self.failures, 60))
+        jitter = 1 - self.taker % 1000 / 2000
+        return row._replace(due_ms=now_ms + int(pause_s * jitter * 1000) if pause_s else 0)
+
+    def finished(self, rules: Rules, now_ms: int) -> JobRow:
+        row = self._replace(accepted=[*self.accepted, self.token])
+        if self.stage + 1 < len(rules.stages):
+            return row._replace(status="waiting", stage=self.stage + 1, failures=0)
+        return row._replace(status="done", due_ms=now_ms + int(rules.ttl_s * 1000))
+
+
+class Seen(NamedTuple):
+    """A job at a revision; without a row there is none."""
+
+    queue: str
+    id: str
+    revision: int = 0
+    row: JobRow | None = None
+
+    @property
+    def key(self) -> str:
+        return f"{self.queue}*{self.id}"
+
+
+def read_job(data: bytes) -> JobRow:
+    return JobRow(*codec.loads(data)[: len(JobRow._fields)])
+
+
+def look(machine: Machine, queue: str, id_: str) -> Seen:
+    record = machine.kv_get(f"{queue}*{id_}", JOBS)
+    if record is None:
+        return Seen(queue, id_)
+    return Seen(queue, id_, record.mod_revision, read_job(record.value))
+
+
+def rules_of(machine: Machine, queue: str, stage: int | None = None) -> Rules:
+    record = machine.kv_get(queue, QUEUES)
+    rules = Rules() if record is None else Rules(*codec.loads(record.value)[: len(Rules._fields)])
+    own = rules.stages[stage] if stage is not None and stage < len(rules.stages) else None
+    return rules._replace(tries=own[0], delay_s=own[1], delay_max_s=own[2]) if own else rules
+
+
+def counted(machine: Machine, queue: str, what: str) -> int:
+    record = machine.kv_get(f"{queue}*{what}", COUNTS)
+    return 0 if record is None else record.version
+
+
+def lane(queue: str, stage: int, priority: int | str = "") -> str:
+    """How the keys of those in line begin."""
+    return f"{queue}*{stage:02x}{priority}"
+
+
+def _place(seen: Seen, row: JobRow | None) -> tuple[str, str] | None:
+    """(key, namespace) of its third row."""
+    if row is None or row.status == "failed":
+        return None
+    if row.status == "running":
+        return seen.key, TAKEN
+    if row.due_ms:
+        return f"{row.due_ms:014x}*{seen.key}", LATER
+    return f"{lane(seen.queue, row.stage, row.priority)}*{row.at_us:016x}*{seen.id}", READY
+
+
+def _counts(old: JobRow | None, new: JobRow | None) -> list[str]:
+    was, now = (None if row is None else row.status for row in (old, new))
+    happened = {
+        "put": was is None,
+        "left": was != "done" and now in (None, "done"),
+        "failure": old is not None and new is not None and new.failures > old.failures,
+        "aside": now == "failed",
+        "back": was == "failed",
+    }
+    return [what for what, so in happened.items() if so]
+
+
+def change(
+    seen: Seen, new: JobRow | None, value: bytes | None = None, also: Sequence[Command] = ()
+) -> Command:
+    """Make the job `new` (None: forget it), if it is as it was seen and `also` holds."""
+    key, left, entered = seen.key, _place(seen, seen.row), _place(seen, new)
+    then = [] if left is None or left == entered else [commands.delete(*left)]
+    if new is None:
+        then += [commands.delete(key, JOBS), commands.delete(key, VALUES)]
+    else:
+        then.append(commands.put(key, codec.dumps(list(new)), ns=JOBS))
+        if entered is not None:
+            then.append(commands.put(entered[0], codec.dumps(new.ttl_ms), ns=entered[1]))
+    if value is not None:
+        then.append(commands.put(key, value, ns=VALUES))
+    then += [commands.put(f"{seen.queue}*{n}", NOTHING, ns=COUNTS) for n in _counts(seen.row, new)]
+    return commands.txn([commands.compare(key, "mod", "=", seen.revision, JOBS), *also], then)
+
+
+def figures(machine: Machine, queue: str, now_ms: int) -> dict[str, Any]:
+    """They cost the same however many jobs there are."""
+    put, left, failures, aside, back = (
+        counted(machine, queue, what) for what in ("put", "left", "failure", "aside", "back")
+    )
+    oldest_us, start = now_ms * 1000, ""
+    while first := machine.kv_range(prefix=f"{queue}*", start=start, ns=READY, limit=1):
+        _, its_lane, at, _ = first[0].key.split("*")
+        oldest_us, start = min(oldest_us, int(at, 16)), f"{queue}*{its_lane}+"
+    return {
+        "depth": put - left - aside + back,
+        "failed": aside - back,
+        "oldest_s": round(now_ms / 1000 - oldest_us / 1e6, 3),
+        "put_total": put,
+        "failures_total": failures,
+    }

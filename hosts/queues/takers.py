@@ -1,0 +1,100 @@
+"""Those on this host who wait for a job of one stage of one queue.
+
+The law of this file: a job is taken only for somebody who is idle, so the load spreads by itself.
+One look at the line serves all who wait. A host that loses jobs to others reaches further down the
+line, by chance, so that busy hosts do not all want the same one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+from quorate.core.errors import Stopped
+from quorate.hosts.queues.rows import READY, lane
+
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+    from quorate.core.group.subscriptions import Subscription
+
+REACH_JOBS_MAX: Final = 128
+NORMAL_EVERY: Final = 8
+LOW_EVERY: Final = 31
+"""Every so many jobs a lower priority goes first: none starves."""
+
+
+class Takers:
+    """See the law above."""
+
+    def __init__(self, group: Group, queue: str, stage: int) -> None:
+        self._group = group
+        self._queue = queue
+        self._stage = stage
+        self._waiting: dict[asyncio.Future[str], None] = {}
+        self._wanted: set[str] = set()
+        """Ids that somebody here tries to get."""
+        self._news: Subscription | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._reach = 0.0
+        self._count = 0
+
+    async def choose(self) -> str:
+        """The id of a job to try for; say `tried` afterwards. Raises `Stopped`."""
+        mine: asyncio.Future[str] = self._group.own_loop.create_future()
+        self._waiting[mine] = None
+        self._wake()
+        try:
+            return await mine
+        except asyncio.CancelledError:
+            self._waiting.pop(mine, None)
+            if mine.done() and not mine.cancelled() and mine.exception() is None:
+                self._wanted.discard(mine.result())
+            self._wake()
+            raise
+
+    def tried(self, id_: str, *, won: bool) -> None:
+        self._wanted.discard(id_)
+        self._reach = self._reach * 0.8 if won else min(REACH_JOBS_MAX, 2 * self._reach + 1)
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._news is not None:
+            self._news.wake()
+        if self._waiting and (self._task is None or self._task.done()):
+            self._task = asyncio.ensure_future(self._serve())
+
+    async def _serve(self) -> None:
+        group = self._group
+        while self._waiting and not group.stopped:
+            with group.subscriptions.under("kv", lane(self._queue, self._stage), READY) as news:
+                self._news = news
+                self._hand_out()
+                if self._waiting:
+                    await news.wait()
+        for waiter in self._waiting:
+            if not waiter.done():
+                waiter.set_exception(group.broken or Stopped("the host is stopped or stopping"))
+        self._waiting.clear()
+
+    def _hand_out(self) -> None:
+        lines = [self._line(priority) for priority in range(3)]
+        while self._waiting and any(lines):
+            waiter = next(iter(self._waiting))
+            del self._waiting[waiter]
+            if waiter.done():
+                continue
+            self._count += 1
+            first = 2 if self._count % LOW_EVERY == 0 else int(self._count % NORMAL_EVERY == 0)
+            line = lines[first] or next(filter(None, lines))
+            at = int(self._group.rng.random() * min(len(line), int(self._reach) + 1))
+            self._wanted.add(line[at])
+            waiter.set_result(line[at])
+            del line[at]
+
+    def _line(self, priority: int) -> deque[str]:
+        limit = len(self._wanted) + len(self._waiting) + int(self._reach)
+        prefix = lane(self._queue, self._stage, priority)
+        rows = self._group.machine.kv_range(prefix=prefix, ns=READY, limit=limit)
+        ids = (row.key.rpartition("*")[2] for row in rows)
+        return deque(id_ for id_ in ids if id_ not in self._wanted)

@@ -1,0 +1,85 @@
+"""What time does to jobs: takes run out, delays end, and what is done is forgotten.
+
+The law of this file: done on the leader's host. A take is counted as a lease is, on the leader's
+own clock from when it first sees it: late perhaps, never early, whatever other clocks say.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from quorate.core import codec
+from quorate.core.errors import QuorateError
+from quorate.hosts.queues.jobs import CALL_S, Jobs
+from quorate.hosts.queues.rows import LATER, TAKEN, JobRow, Seen, look, rules_of
+
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+
+PAGE_ROWS: Final = 500
+Changes = list[tuple[Seen, JobRow | None]]
+
+
+class Upkeep:
+    """One per host."""
+
+    def __init__(self, group: Group, jobs: Jobs) -> None:
+        self._group = group
+        self._jobs = jobs
+        self._task: asyncio.Task[None] | None = None
+        self._start = ""
+        self._ends: dict[int, float] = {}
+        """The revision of a take -> when it runs out; of the last round over all of them."""
+        self._ends_now: dict[int, float] = {}
+
+    def on_beat(self) -> None:
+        if not self._group.leads:
+            self._ends, self._ends_now = {}, {}
+        elif (self._task is None or self._task.done()) and (changes := self._changes()):
+            self._task = asyncio.ensure_future(self._make(changes))
+
+    async def _make(self, changes: Changes) -> None:
+        async def make(seen: Seen, new: JobRow | None) -> bool:
+            with suppress(QuorateError):  # it is still to be done at the next beat
+                return await self._jobs.change(seen, new, CALL_S)
+            return False
+
+        while sum(await asyncio.gather(*(make(*one) for one in changes))) >= PAGE_ROWS:
+            changes = self._changes()
+
+    def _changes(self) -> Changes:
+        machine, now_ms, found = self._group.machine, self._jobs.now_ms(), Changes()
+        for record in machine.kv_range(stop=f"{now_ms + 1:014x}", ns=LATER, limit=PAGE_ROWS):
+            seen = look(machine, *record.key.split("*")[1:])
+            assert seen.row is not None
+            found.append((seen, None if seen.row.status == "done" else seen.row._replace(due_ms=0)))
+        for key in self._run_out():
+            seen = look(machine, *key.split("*"))
+            assert seen.row is not None
+            why = f"its taker was not heard of for {seen.row.ttl_ms / 1000:g} s"
+            rules = rules_of(machine, seen.queue, seen.row.stage)
+            found.append((seen, seen.row.failed(why, rules, now_ms)))
+        return found
+
+    def _run_out(self) -> list[str]:
+        now, over = self._group.clock.monotonic(), list[str]()
+        page = self._group.machine.kv_range(start=self._start, ns=TAKEN, limit=PAGE_ROWS)
+        for record in page:
+            end = self._ends.get(record.mod_revision) or now + codec.loads(record.value) / 1000
+            self._ends_now[record.mod_revision] = end
+            if end <= now:
+                over.append(record.key)
+        self._start = page[-1].key + "\0" if len(page) == PAGE_ROWS else ""
+        if not self._start:
+            self._ends, self._ends_now = self._ends_now, {}
+        return over
+
+    def stop(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    async def wait_stopped(self) -> None:
+        if self._task is not None:
+            await asyncio.gather(self._task, return_exceptions=True)

@@ -1,0 +1,102 @@
+"""Doing jobs with a function.
+
+The law of this file: the take is renewed while the function runs, and the function is cancelled
+when the job is found to be another's. Whatever it raises fails one try of one job, and no more. A
+worker that is cancelled gives its job back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, get_type_hints
+
+from quorate.core import tracing, typed
+from quorate.core.errors import (
+    JobLost,
+    QuorateError,
+    Timeout,
+    UsageError,
+)
+from quorate.core.retry import Retry, retry_of
+from quorate.hosts.agents.model.durable import request_id
+from quorate.hosts.agents.model.failures import text_of
+from quorate.hosts.queues import checks
+from quorate.hosts.queues.job import Job
+from quorate.hosts.queues.patience import patiently
+
+WORKERS_MAX: Final = 1024
+RELEASE_S: Final = 1.0
+
+
+class Stage:
+    """One function of a pipeline: how many jobs it does at once in each `work()`, and how often it
+    tries each. It gets what its annotation says."""
+
+    def __init__(
+        self,
+        fn: Callable[[Any], Awaitable[Any]],
+        *,
+        concurrency: int = 1,
+        retry: Retry | int | None = None,
+    ) -> None:
+        if not callable(fn):
+            raise UsageError(f"jobs are done by a function, not by {fn!r:.60}")
+        self.fn = fn
+        self.concurrency = checks.number("concurrency=", concurrency, WORKERS_MAX)
+        self.retry = retry_of(retry)
+        self._read: typed.Reader | None = None
+        with suppress(Exception):  # it may be anything that can be called
+            first = next(iter(inspect.signature(fn).parameters))
+            self._read = typed.reader(get_type_hints(fn, include_extras=True)[first])
+
+    async def call(self, value: Any) -> Any:
+        result = self.fn(value if self._read is None else self._read(typed.as_plain(value)))
+        return await result if inspect.isawaitable(result) else result
+
+
+async def do(
+    job: Job[Any], stage: Stage, *, queue: str, ttl_s: float, timeout_s: float | None
+) -> None:
+    """One try, to its end."""
+
+    async def call() -> Any:
+        request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
+        with tracing.resumed(job.carried, f"job {queue}"):
+            limit = asyncio.timeout(timeout_s)
+            try:
+                async with limit:
+                    return await stage.call(job.value)
+            except TimeoutError as error:
+                if not limit.expired():
+                    raise
+                raise Timeout(f"it took longer than {timeout_s:g} s") from error
+
+    work = asyncio.ensure_future(call())
+    try:
+        with suppress(JobLost):
+            while not (await asyncio.wait([work], timeout=ttl_s / 3))[0]:
+                await patiently(job.extend)
+            await _end(job, stage, work)
+    except asyncio.CancelledError:
+        work.cancel()
+        await asyncio.wait([work], timeout=RELEASE_S)
+        with suppress(QuorateError):
+            await job.release(timeout=RELEASE_S)
+        raise
+    finally:
+        work.cancel()
+
+
+async def _end(job: Job[Any], stage: Stage, work: asyncio.Future[Any]) -> None:
+    error = asyncio.CancelledError("it cancelled itself") if work.cancelled() else work.exception()
+    again = stage.retry is None or isinstance(error, stage.retry.on)
+    if error is None:
+        try:
+            return await patiently(lambda: job.done(work.result()))
+        except UsageError as cannot_be_kept:
+            error, again = cannot_be_kept, False
+    why = f"{type(error).__name__}: {text_of(error)}"
+    return await patiently(lambda: job.fail(why, again=again))

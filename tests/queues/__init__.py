@@ -1,0 +1,1 @@
+"""Queues, pipelines, pools and supervisors, in virtual time."""

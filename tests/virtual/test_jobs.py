@@ -1,0 +1,34 @@
+"""A queue under kills and cuts: seeds hold, and each plant is found."""
+
+import os
+
+import pytest
+
+from quorate.chaos.virtual.draw import draw
+from quorate.chaos.virtual.jobs.plants import PLANTS
+from quorate.chaos.virtual.jobs.subject import JobsSubject
+from quorate.chaos.virtual.run import Run
+
+WORDS = {
+    "job-unfenced": "was handed out",
+    "job-id-forgotten": "was accepted, and it ends",
+    "job-acknowledged-unsure": "is lost",
+    "take-never-runs-out": "has no end",
+}
+
+
+def report_of(seed):
+    return Run(draw(seed, ("jobs",)), [JobsSubject]).run()
+
+
+@pytest.mark.parametrize("seed", range(300 if os.environ.get("QUORATE_SOAK") else 2))
+def test_a_seed_holds(seed):
+    report = report_of(seed)
+    assert report.verdict == "held" and report.counts["takes"] > 10, report.findings
+
+
+@pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.name)
+def test_the_plant_is_found(plant, monkeypatch):
+    monkeypatch.setattr("quorate.chaos.virtual.run.HEAL_S", 8.0)
+    with plant.planted():
+        assert any(WORDS[plant.name] in str(report_of(seed).findings) for seed in range(30))
