@@ -6,6 +6,7 @@ Its proxies are those of a host.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Unpack, cast
 
 from quorate.core.group.once import Change
@@ -15,21 +16,24 @@ from quorate.core.pages import Page
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents, Start
+from quorate.hosts.agents.api.blueprint import START_S, Blueprint
 from quorate.hosts.agents.api.pages import AgentInfo, AgentPages
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.agents.model.classes import Base, Classes, Method
+from quorate.hosts.agents.model.classes import BUILT_IN, Base, Classes, Method
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.client.calls import RemoteCalls
+from quorate.hosts.client.jobs import RemoteJobs
 from quorate.hosts.client.refusing import AskedPages, refuses_the_rest
 from quorate.hosts.client.starting import Starting
 from quorate.hosts.client.way import RemoteWay
+from quorate.hosts.queues.queue import Queue
 
 
-@refuses_the_rest("agents", "get", "find")
+@refuses_the_rest("agents", "get", "find", "queue", "pipeline")
 class RemoteAgents(Agents):
     """See the law above."""
 
@@ -39,6 +43,7 @@ class RemoteAgents(Agents):
         self._calls = cast(Calls, calls)  # it has what proxies use of them
         self._classes = Classes(Base(Agent, AgentProxy))
         self._proxies = {}
+        self._queue = partial(Queue[Any], way, cast(Any, RemoteJobs(way.link)))
 
     def _kind(self, cls: Any) -> tuple[str, dict[str, Method]]:
         """A class that is named by a text is the hosts' to know: nothing is imported here."""
@@ -46,6 +51,8 @@ class RemoteAgents(Agents):
         return (cls, {}) if found is None else (found.kind, found.methods)
 
     def _known(self, cls: Any, name: str, start: Start | None) -> Any:
+        if isinstance(cls, Blueprint):
+            return cls.found_as(self._known, self._classes, name, start)
         kind, methods = self._kind(cls)
         starts = None if start is None else Starting(kind, start, self._owners)
         return AgentProxy(self._calls, name, None, KnownClass(methods, starts))
@@ -62,9 +69,12 @@ class RemoteAgents(Agents):
         **start: Any,
     ) -> Any:
         check_name(name)
-        now = self._way.clock.monotonic
+        what, now = cls, self._way.clock.monotonic
+        if isinstance(cls, Blueprint):
+            what, timeout = BUILT_IN, timeout or START_S
+            start["args"] = cls.as_args(self._classes, start.get("args"))
         until = now() + self._way.seconds(timeout)
-        words = await Starting(self._kind(cls)[0], start, self._owners).words(until)
+        words = await Starting(self._kind(what)[0], start, self._owners).words(until)
         change = Change(timeout=max(0.0, until - now()), request_id=request_id, retry=retry)
         await self._way.order("agents.start", name, words, on_conflict, **change)
         return self._known(cls, name, None)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 if TYPE_CHECKING:
     from quorate.consistency.store.session import Session
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from quorate.core.group.registry import Registry
     from quorate.hosts.agents.api.agents import Agents
     from quorate.hosts.agents.runs.runs import Runs
+    from quorate.hosts.queues.queue import Queue, QueueOptions, Work
+    from quorate.hosts.queues.working import Stage
 
 
 class Client(ABC):
@@ -78,6 +80,18 @@ class Client(ABC):
         durable: bool = True,
     ) -> Store:
         """A store of the cluster, made when first used."""
+
+    def queue(
+        self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]
+    ) -> Queue[Any]:
+        """Jobs that any host puts and any host does; each ends with one accepted result."""
+        return self.agents.queue(name, type=type, **options)
+
+    def pipeline(
+        self, name: str, *stages: Stage | Work, **options: Unpack[QueueOptions]
+    ) -> Queue[Any]:
+        """A queue whose jobs go through these functions, one after the other."""
+        return self.agents.pipeline(name, *stages, **options)
 
     @abstractmethod
     def session(self, token: bytes | None = None) -> Session:

@@ -36,6 +36,22 @@ async def keys(one: Client) -> None:
     assert [(await anext(large)).key[-1] for _ in range(4)] == list("0123")
 
 
+async def jobs(one: Client) -> None:
+    line = one.pipeline("numbers", str.strip, quorate.Stage(int, retry=1))
+    working = asyncio.ensure_future(line.work(ttl=600))
+    assert await (await line.put(" 7 ")) == 7
+    with pytest.raises(quorate.JobFailed, match="ValueError"):
+        await (await line.put("x", request_id="x"))
+    (failed,) = await line.list(status="failed")
+    await failed.retry()
+    await (await line.get("x")).cancel()
+    assert (await line.describe())["depth"] == 0
+    working.cancel()
+    await asyncio.gather(working, return_exceptions=True)
+    await one.agents.start(quorate.Supervisor({"shops": quorate.Pool(Shop, size=2)}), "all")
+    assert len(await one.agents.list("all/shops/*")) == 2
+
+
 async def holding(one: Client) -> None:
     lease = await one.leases.grant(120, request_id="lease")
     await one.registry.register("web", "here", lease=lease)
@@ -191,7 +207,7 @@ async def stores(one: Client) -> None:
 
 
 @pytest.mark.parametrize("side", [0, 1], ids=["host", "client"])
-@pytest.mark.parametrize("told", [keys, holding, agents, owners, streams, runs, stores])
+@pytest.mark.parametrize("told", [keys, jobs, holding, agents, owners, streams, runs, stores])
 @story
 async def test_a_client_does_what_a_host_does(told, side: int) -> None:
     async with connected() as both:
