@@ -1,4 +1,4 @@
-"""Durable methods under kills, cuts and moves: seeds hold, and each planted fault is found."""
+"""Durable methods under kills, cuts, moves and drains: seeds hold, and each plant is found."""
 
 from __future__ import annotations
 
@@ -13,14 +13,16 @@ from quorate.chaos.virtual.runs.plants import PLANTS
 from quorate.chaos.virtual.runs.subject import RunsSubject
 
 SEEDS = 300 if os.environ.get("QUORATE_SOAK") else 1
-KNOWN: dict[str, tuple[int, str]] = {
-    "step-begun-unsure": (15, "again when it was behind"),
-    "result-unfenced": (4, "job"),
-    "result-before-its-writes": (0, "has the turns"),
-    "steps-forgotten": (0, "job"),
+KNOWN = {
+    "step-begun-unsure": "again",
+    "result-unfenced": "job",
+    "two-hosts-on-one-run": "again",
+    "result-before-its-writes": "has the turns",
+    "steps-forgotten": "again when it was behind",
+    "last-step-forgotten": "again though its result was kept",
 }
-"""The seed at which it is found, and words of the finding."""
-SEEDS_MAX = 30
+"""Words of the finding."""
+SEEDS_MAX = 60
 
 
 def test_every_seed_holds() -> None:
@@ -28,13 +30,14 @@ def test_every_seed_holds() -> None:
     wrong = {report.seed: report.findings[:2] for report in reports if report.verdict != "held"}
     assert wrong == {}
     assert sum(report.counts["steps"] for report in reports) > 100 * len(reports)
+    assert sum(report.counts["drained"] for report in reports) >= len(reports)
 
 
 @pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.name)
 def test_the_plant_is_found(plant: Plant) -> None:
-    first, words = KNOWN[plant.name]
+    words = KNOWN[plant.name]
     findings: list[str] = []
-    for seed in range(first, first + SEEDS_MAX):
+    for seed in range(SEEDS_MAX):
         with plant.planted():
             report = Run(draw(seed, ("runs",), **plant.world), [RunsSubject]).run()
         findings = report.findings if report.verdict == "broken" else []

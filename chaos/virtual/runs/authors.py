@@ -8,11 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import random
-from typing import Any, ClassVar, NamedTuple
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.model.durable import durable, request_id
+from quorate.hosts.agents.runs.rows import STEPS, read_step, step_key
 from quorate.hosts.agents.runs.steps import sleep, step
+
+if TYPE_CHECKING:
+    from quorate.hosts.host import Host
 
 BOOK = "book"
 """The strong key with all steps that were turns."""
@@ -29,6 +34,20 @@ class Deed(NamedTuple):
     number: int
     undoes: bool
     key: str
+    kept: bool = False
+    """The group had the step's result already, by the copy of the host that began it."""
+
+
+def deed_on(host: Host, job: int, number: int, undoes: bool) -> Deed:
+    """Of the step that calls this."""
+    key = request_id.get()
+    record = host.runtime.group.machine.kv_get(step_key(*key.split("/", 1)), STEPS)
+    row = None if record is None else read_step(record.value)
+    return Deed(job, number, undoes, key, row is not None and row.ended)
+
+
+Witness = Callable[[int, int, bool], None]
+"""Writes down a deed: (job, number, undoes)."""
 
 
 class Author(Agent):
@@ -36,7 +55,8 @@ class Author(Agent):
 
     kind: ClassVar[str] = "author"
     dice: ClassVar[random.Random]
-    deeds: ClassVar[list[Deed]]
+    witness: Witness
+    step_max_s: ClassVar[float]
 
     @durable
     async def write(self, job: int, steps: int, fails: bool) -> int:
@@ -64,8 +84,8 @@ class Author(Agent):
         """Does something outside."""
 
         async def do(number: int) -> int:
-            self.deeds.append(Deed(job, number, False, request_id.get()))
-            await asyncio.sleep(self.dice.random() * 0.1)
+            self.witness(job, number, False)
+            await asyncio.sleep(self.dice.random() * self.step_max_s)
             return number
 
         return do
@@ -74,7 +94,7 @@ class Author(Agent):
         """Takes it back."""
 
         async def undo(number: int) -> None:
-            self.deeds.append(Deed(job, number, True, request_id.get()))
+            self.witness(job, number, True)
 
         return undo
 
@@ -84,9 +104,17 @@ class Author(Agent):
         await self.state.put(BOOK, [*book, [job, number]], consistency="strong")
         return number
 
+    async def read(self) -> list[list[int]]:
+        """[job, number] of each turn."""
+        return await self.state.get(BOOK, default=[])
 
-def author_of(dice: random.Random, deeds: list[Deed]) -> type[Author]:
+
+def author_of(dice: random.Random, witness: Witness, step_max_s: float = 0.1) -> type[Author]:
     """The class as one process has it."""
-    names: dict[str, Any] = {"dice": dice, "deeds": deeds}
+    names: dict[str, Any] = {
+        "dice": dice,
+        "witness": staticmethod(witness),
+        "step_max_s": step_max_s,
+    }
     names |= {"__module__": __name__, "__qualname__": Author.__qualname__}
     return type("Author", (Author,), names)

@@ -42,6 +42,8 @@ def judge(
 def _deeds(job: Job, deeds: Sequence[Deed]) -> Iterator[str]:
     last = -1
     for deed in deeds:
+        if deed.kept:
+            yield f"job {job.number} did step {deed.number} again though its result was kept"
         if deed.undoes:
             last = job.steps
         elif deed.number < last:

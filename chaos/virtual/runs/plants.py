@@ -62,9 +62,42 @@ class ForgetsOnMoves(Journal):
             del self.steps[name]
 
 
+class ForgetsTheLast(Journal):
+    """The next host does not see the step that ended last."""
+
+    def __init__(self, bindings: Any, activation: Any, id_: str) -> None:
+        super().__init__(bindings, activation, id_)
+        if self.steps:
+            del self.steps[max(self.steps, key=lambda name: self.steps[name].number)]
+
+
+class StaysBehind(running.Running):
+    """A run goes on where its agent has left."""
+
+    def leave(self) -> None:
+        if self.activation.alive:
+            super().leave()
+
+
+class BeginsAnywhere(StepWork):
+    """Nor does a step look whether the agent is here."""
+
+    async def _until_sure(self) -> None:
+        return
+
+
+TWO_HOSTS = (
+    (runs_here, "Running", StaysBehind),
+    (running, "StepWork", BeginsAnywhere),
+    (runs_here, "Journal", KeepsUnfenced),
+)
+ALONE: dict[str, Any] = {"kinds": ("isolate",), "per_s": 1.0, "hosts": 3}
+"""Hosts lose their leases, and live on."""
 PLANTS: tuple[Plant, ...] = (
-    Plant("step-begun-unsure", "runs", ((running, "StepWork", BeginsUnsure),)),
-    Plant("result-unfenced", "runs", ((runs_here, "Journal", KeepsUnfenced),)),
+    Plant("step-begun-unsure", "runs", ((running, "StepWork", BeginsUnsure),), ALONE),
+    Plant("result-unfenced", "runs", ((runs_here, "Journal", KeepsUnfenced),), ALONE),
+    Plant("two-hosts-on-one-run", "runs", TWO_HOSTS),
     Plant("result-before-its-writes", "runs", ((running, "StepWork", KeepsFirst),)),
     Plant("steps-forgotten", "runs", ((runs_here, "Journal", ForgetsOnMoves),)),
+    Plant("last-step-forgotten", "runs", ((runs_here, "Journal", ForgetsTheLast),)),
 )

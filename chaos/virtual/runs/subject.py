@@ -1,4 +1,4 @@
-"""Runs about durable methods: programs have agents do jobs of many steps, and move them about.
+"""Runs about durable methods: agents do jobs of many steps, are moved, and their hosts drained.
 
 The law: see `quorate.chaos.virtual.subject`.
 """
@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import random
+from contextlib import suppress
 from itertools import count
 from typing import Any
 
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
-from quorate.chaos.virtual.runs.authors import BOOK, Author, Deed, author_of
+from quorate.chaos.virtual.runs.authors import BOOK, Author, Deed, author_of, deed_on
 from quorate.chaos.virtual.runs.judge import Job, judge
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
@@ -28,6 +29,8 @@ AUTHORS = 6
 STEPS_MAX = 9
 FAILING = 0.2
 TIMEOUT_S = 2.0
+UNDRAINED_MAX_S = 4.0
+DRAINED_MAX_S = 0.5
 
 
 class RunsSubject(Subject):
@@ -44,6 +47,8 @@ class RunsSubject(Subject):
         """Those whose start was acknowledged."""
         self._deeds: list[Deed] = []
         self._moves = 0
+        self._drained = 0
+        """Agents that drains took off their hosts."""
         self._over = False
 
     def settings(self) -> dict[str, Any]:
@@ -59,12 +64,35 @@ class RunsSubject(Subject):
 
     def on_process(self, machine: Machine) -> None:
         machine.spawn(self._program(machine))
+        machine.spawn(self._operator(machine))
+
+    async def _operator(self, machine: Machine) -> None:
+        """Drains its host now and then. The last thing it does is to open it again."""
+        assert machine.host is not None
+        agents, dice = machine.host.agents, self._dice
+        while True:
+            try:
+                await agents.undrain()  # first of all: the process before may have died drained
+            except QuorateError:
+                await asyncio.sleep(DRAINED_MAX_S)
+                continue
+            await asyncio.sleep(dice.random() * UNDRAINED_MAX_S)
+            if self._over:
+                return
+            with suppress(QuorateError):
+                moved = await agents.drain(timeout=TIMEOUT_S)
+                self._drained += moved
+            await asyncio.sleep(dice.random() * DRAINED_MAX_S)
 
     async def _program(self, machine: Machine) -> None:
         """Starts runs, and moves their agents, for as long as its process lives."""
         assert machine.host is not None
         host, dice = machine.host, self._dice
-        host.agents.register(author_of(dice, self._deeds))
+
+        def witness(job: int, number: int, undoes: bool) -> None:
+            self._deeds.append(deed_on(host, job, number, undoes))
+
+        host.agents.register(author_of(dice, witness))
         while not self._over:
             name = dice.choice(self.names)
             try:
@@ -141,4 +169,5 @@ class RunsSubject(Subject):
             "runs": len(self._jobs),
             "steps": len(self._deeds),
             "moves": self._moves,
+            "drained": self._drained,
         }
