@@ -1,4 +1,4 @@
-"""Plants in agents: epochs of messages, moves, repetition and order.
+"""Plants in agents: epochs of messages, moves, repetition and order, steps of runs.
 
 The law of this file: as in `leading.py`.
 """
@@ -12,12 +12,14 @@ from quorate.chaos.virtual.agents.plants import FlushesNothing, SendsAgain
 from quorate.chaos.virtual.agents.plants_moves import (
     HandsOnTwice,
 )
+from quorate.chaos.virtual.runs.plants import ForgetsTheLast, KeepsFirst
 from quorate.hosts.agents import parts as agents
 from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.messaging.inbox import Incoming
 from quorate.hosts.agents.messaging.outbox import Outbox, Unsent
 from quorate.hosts.agents.model import envelope as wire
 from quorate.hosts.agents.model.environment import AgentWorld
+from quorate.hosts.agents.runs import running, runs_here
 
 OVERTAKEN_OF = 7
 WAITS_S = 0.02
@@ -74,4 +76,6 @@ CHANGES: dict[str, tuple[Change, ...]] = {
     ),
     "mailbox-handed-on-twice": (Change(agents, "Incoming", HandsOnTwice),),
     "move-does-not-flush": (Change(calls, "Finder", FlushesNothing),),
+    "last-step-forgotten": (Change(runs_here, "Journal", ForgetsTheLast),),
+    "result-before-its-writes": (Change(running, "StepWork", KeepsFirst),),
 }

@@ -272,6 +272,20 @@ _ALL = (
         "agent-moves",
         ("out-of-order",),
     ),
+    _plant(
+        "last-step-forgotten",
+        "the next host of a run does not see the step that ended last",
+        "runs",
+        "kill",
+        ("though its result was kept",),
+    ),
+    _plant(
+        "result-before-its-writes",
+        "the result of a step is committed before what the step wrote",
+        "runs",
+        "agent-moves",
+        ("has the turns",),
+    ),
 )
 PLANTS: dict[str, Plant] = {plant.name: plant for plant in _ALL}
 

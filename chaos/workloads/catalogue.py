@@ -14,7 +14,7 @@ WORKLOADS: dict[str, str] = {
     name: f"quorate.chaos.workloads.{name}:{name.capitalize()}Workload"
     for name in (
         *("register", "append", "sets", "names", "locks", "leases", "sessions"),
-        *("staleness", "crdts", "mixed", "agents", "messages", "queue", "availability"),
+        *("staleness", "crdts", "mixed", "agents", "messages", "runs", "queue", "availability"),
         "jobs",
     )
 }

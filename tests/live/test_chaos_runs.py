@@ -23,6 +23,8 @@ import pytest
 from quorate import chaos
 from quorate.chaos.running import verdicts
 from quorate.chaos.running.folder import running_lab
+from quorate.chaos.running.options import RunOptions
+from quorate.chaos.running.storm import Storm
 from quorate.consistency.check.lines import load
 
 PAIRS = [
@@ -55,6 +57,18 @@ def test_it_holds(
     assert body["seed"] == 7
     with (tmp_path / "latest" / "history.jsonl").open() as file:
         assert len(load(file).operations) >= result.operations
+
+
+def test_every_run_of_a_small_storm_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(verdicts, "OPERATIONS_PER_S_MIN", 0.0)
+    monkeypatch.chdir(Path(__file__).parents[2])  # where the hosts find the workload
+    workload = "tests.live.small_storm:SmallStorm"
+    storm = Storm(RunOptions(workload, "kill", seconds=3, calm_s=0.5, folder=tmp_path))
+    result = asyncio.run(storm.go())
+    assert result.verdict == "held", result.text()
+    assert result.verdicts[0].operations == 30
+    assert storm.cluster is not None
+    assert sum(storm.cluster.lives(host) - 1 for host in "abc") == len(storm.kills) >= 1
 
 
 @pytest.mark.chaos(hosts=3, nemesis="isolate", seconds=3, workload="crdts")

@@ -1,0 +1,189 @@
+"""Runs of durable methods, while their agents are moved about.
+
+The law of this file: authors and judge are those of the runs in virtual time. What a step begins
+outside is in the history before the step goes on, so no kill takes it back; deeds are ordered by
+the machine's monotonic clock, which all processes share.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from contextlib import suppress
+from random import Random
+from typing import Any, ClassVar
+
+from quorate.chaos.lab.children import LabError
+from quorate.chaos.lab.client import Client, here
+from quorate.chaos.virtual.runs.authors import Author, Deed, author_of, deed_on
+from quorate.chaos.virtual.runs.judge import Job, judge
+from quorate.chaos.workloads.workload import CALL_S, Workload
+from quorate.consistency.check.history import History, Key, Operation
+from quorate.consistency.check.verdict import Anomaly, Verdict, judged
+from quorate.core.errors import QuorateError
+from quorate.core.retry import Retry
+from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.runs.rows import OVER
+from quorate.hosts.agents.runs.run import Run
+
+NAMES = [f"author/{number}" for number in range(30)]
+STEPS_MAX = 9
+FAILING = 0.2
+MOVING = 0.1
+STORM_STEP_MAX_S = 1.5
+"""So that every run lives through many kills."""
+RETRY = Retry(20, delay=0.05, delay_max=0.5)
+PATIENT_S = 60.0
+"""The deadline of calls that no fault is in the way of."""
+LOOK_PAUSE_S = 0.5
+END_WITHIN_S = 45.0
+STILL_LOOKS = 40
+"""Runs stand still if no step ends in so many looks that the healed group answers."""
+OPEN = "no end"
+"""In place of the answer of a run that has none."""
+
+
+def witness(job: int, number: int, undoes: bool) -> None:
+    """Put a deed of this process into the history."""
+    client = here("step")
+    deed = deed_on(client.host, job, number, undoes)
+    client.recorder.invoke(client.id, "step", id_of(job), list(deed), host=client.host.id)
+    client.recorder.ok(client.id, None)
+
+
+def id_of(job: int) -> str:
+    """The id of its run."""
+    return f"job-{job}"
+
+
+class RunsWorkload(Workload):
+    """Jobs of 3 to 9 steps, of which a fifth fail and are undone; a tenth of all calls move."""
+
+    name: ClassVar[str] = "runs"
+    promise: ClassVar[str] = "no step that ended is done again, no run is lost, every run ends"
+    agents: ClassVar[tuple[type[Agent], ...]] = (author_of(Random("authors"), witness),)
+    rate_per_client: ClassVar[float] = 2.0
+
+    async def setup(self, client: Client) -> None:
+        async def start(name: str) -> None:
+            await client.host.agents.start(Author.kind, name, timeout=PATIENT_S, retry=RETRY)
+
+        await asyncio.gather(*map(start, NAMES))
+
+    async def invoke(self, client: Client) -> None:
+        name, dice = client.rng.choice(NAMES), client.rng
+        if dice.random() < MOVING:
+            to = dice.choice(client.peers)
+            async with client.op("move", name, to) as op:
+                place = await client.host.agents.move(name, to, timeout=CALL_S)
+                op.ok([place.host, place.epoch])
+            return
+        job = Job(dice.getrandbits(52), name, dice.randint(3, STEPS_MAX), dice.random() < FAILING)
+        await start_job(client, job, CALL_S)
+
+    async def final_reads(self, client: Client) -> None:
+        if client.host.id != client.peers[0]:
+            return
+        settled = await _wait_settled(client)
+        async with client.op("ends") as op:
+            answers = {run.id: await _answer(run) async for run in client.host.runs.list()}
+            authors: list[Any] = [client.host.agents.get(name) for name in NAMES]
+            read = await asyncio.gather(
+                *(author.options(timeout=PATIENT_S, retry=RETRY).read() for author in authors)
+            )
+            books = dict(zip(NAMES, read, strict=True))
+            op.ok({"answers": answers, "books": books, "settled": settled})
+
+    def check(self, history: History) -> Verdict:
+        return check_runs(history)
+
+
+class StormWorkload(RunsWorkload):
+    """All jobs at once, of which a tenth fail at their end; clients only count what is open."""
+
+    agents: ClassVar[tuple[type[Agent], ...]] = (
+        author_of(Random("authors"), witness, STORM_STEP_MAX_S),
+    )
+    clients_per_host: ClassVar[int] = 1
+    jobs: ClassVar[int] = 500
+    steps: ClassVar[int] = 20
+
+    async def setup(self, client: Client) -> None:
+        await super().setup(client)
+        jobs = [Job(n, NAMES[n % len(NAMES)], self.steps, n % 10 == 0) for n in range(self.jobs)]
+        starts = (start_job(client.alone("start"), job, PATIENT_S) for job in jobs)
+        if not all(await asyncio.gather(*starts)):
+            raise LabError(f"not all of {self.jobs} runs could be started")
+
+    async def invoke(self, client: Client) -> None:
+        async with client.op("open") as op:
+            op.ok({"open": len(await open_runs(client))})
+
+
+async def start_job(client: Client, job: Job, timeout_s: float) -> bool:
+    """Whether its start was acknowledged."""
+    author: Any = client.host.agents.get(job.author)
+    id_ = id_of(job.number)
+    async with client.op("start", id_, list(job)) as op:
+        call = author.write(job.number, job.steps, job.fails)
+        await client.host.runs.start(call, request_id=id_, timeout=timeout_s, retry=RETRY)
+        op.ok()
+    return op.done
+
+
+async def open_runs(client: Client) -> list[Run[Any]]:
+    """Those that have not ended, as the group has it now. Raises `Unavailable`."""
+    return [run async for run in client.host.runs.list() if run.status not in OVER]
+
+
+async def _wait_settled(client: Client) -> bool:
+    """Until all runs have ended or stand still. False: they were at work to the last."""
+    until, still = time.monotonic() + END_WITHIN_S, 0
+    before: dict[str, int] = {}
+    while time.monotonic() < until:
+        with suppress(QuorateError):
+            steps = {run.id: run.describe()["steps"] for run in await open_runs(client)}
+            still, before = (still + 1 if steps == before else 0), steps
+            if not steps or still >= STILL_LOOKS:
+                return True
+        await client.pause(LOOK_PAUSE_S)
+    return False
+
+
+async def _answer(run: Run[Any]) -> object:
+    try:
+        return await run if run.status in OVER else OPEN
+    except QuorateError as error:
+        return type(error).__name__
+
+
+def check_runs(history: History) -> Verdict:
+    """Judge `start` (key: the run; value: a `Job`) by its `step`s (value: a `Deed`) and the `ends`.
+
+    A start that was not acknowledged is judged like the others if it has left any trace."""
+    starts = [op for op in history.operations if op.f == "start"]
+    looks = [op for op in history.operations if op.f == "ends" and op.outcome == "ok"]
+    if not looks:
+        doubt = "nobody could read how the runs ended"
+        return judged("runs", len(starts), [], history=history, unknown=[doubt])
+    ends = looks[-1].result
+    steps: defaultdict[Key, list[Operation]] = defaultdict(list)
+    for op in sorted(history.operations, key=lambda op: op.start):
+        if op.f == "step":
+            steps[op.key].append(op)
+    found: list[Anomaly] = []
+    runs = at_work = again = 0
+    for op in starts:
+        job, answer = Job(*op.value), ends["answers"].get(op.key)
+        deeds = [Deed(*step.value) for step in steps[op.key]]
+        if answer == OPEN and not ends["settled"]:
+            at_work += 1
+        elif op.outcome == "ok" or answer is not None or deeds:
+            runs += 1
+            again += len(deeds) - len({deed.key for deed in deeds})
+            texts = judge([job], {job.number: answer}, ends["books"], deeds)
+            found += [Anomaly("broken-run", text, (op, *steps[op.key])) for text in texts]
+    doubts = [f"{at_work} runs were still at work in the end"] if at_work else []
+    notes = [] if found else [f"{again} times a step was cut off, and tried again under its key"]
+    return judged("runs", runs, found, history=history, unknown=doubts, notes=notes)

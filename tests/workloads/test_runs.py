@@ -1,0 +1,79 @@
+"""Runs: the judge on histories of one job of four steps, each with one thing wrong."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from quorate.chaos.virtual.runs.authors import Deed
+from quorate.chaos.workloads.runs import OPEN, check_runs
+from quorate.consistency.check.verdict import Verdict
+from tests.workloads.written import Pen
+
+DEEDS = [Deed(7, int(key[0]), False, key) for key in ("0", "1 left", "1 right", "3")]
+UNDOS = [deed._replace(undoes=True, key=f"undo {deed.key}") for deed in DEEDS[::-1]]
+FAILS = {"fails": True, "answer": "AgentError"}
+NO_TRACE = {"deeds": [], "turns": 0, "answer": None}
+
+
+def verdict_of(
+    *,
+    deeds: Sequence[Deed] = DEEDS,
+    turns: int = 1,
+    answer: object = 6,
+    fails: bool = False,
+    acknowledged: bool = True,
+    settled: bool = True,
+    read: bool = True,
+) -> Verdict:
+    pen = Pen()
+    (pen.ok if acknowledged else pen.lost)("c", "start", "job-7", [7, "ann", 4, fails])
+    for deed in deeds:
+        pen.ok("ann", "step", "job-7", list(deed))
+    answers = {} if answer is None else {"job-7": answer}
+    ends = {"answers": answers, "books": {"ann": [[7, 2]] * turns}, "settled": settled}
+    if read:
+        pen.ok("last", "ends", None, None, ends)
+    return check_runs(pen.history())
+
+
+@pytest.mark.parametrize(
+    "story",
+    [{}, {"deeds": [DEEDS[0], *DEEDS]}, {**FAILS, "deeds": DEEDS + UNDOS}, {"acknowledged": False}],
+    ids=["plain", "cut off and tried again", "undone", "started in doubt"],
+)
+def test_what_is_promised_holds(story: dict[str, Any]) -> None:
+    assert verdict_of(**story).verdict == "held"
+
+
+@pytest.mark.parametrize(
+    ("story", "words"),
+    [
+        ({"deeds": [*DEEDS, DEEDS[0]]}, "step 0 again when it was behind 3"),
+        ({"deeds": [*DEEDS, DEEDS[3]._replace(kept=True)]}, "though its result was kept"),
+        ({"deeds": [*DEEDS, DEEDS[3]._replace(key="other")]}, "had 2 request ids"),
+        ({"deeds": DEEDS[1:]}, "did the steps [1, 3]"),
+        ({"turns": 0}, "has the turns []"),
+        ({"turns": 2}, "has the turns [2, 2]"),
+        ({"answer": 5}, "gave 5"),
+        ({"answer": OPEN}, "gave 'no end'"),
+        (NO_TRACE, "gave None"),
+        ({"answer": None, "acknowledged": False}, "gave None"),
+        (FAILS, "took back the steps []"),
+    ],
+)
+def test_a_broken_promise_is_named(story: dict[str, Any], words: str) -> None:
+    verdict = verdict_of(**story)
+    assert verdict.verdict == "broken"
+    assert words in verdict.anomalies[0].text
+
+
+@pytest.mark.parametrize(
+    "story",
+    [{"read": False}, {"answer": OPEN, "settled": False}, {**NO_TRACE, "acknowledged": False}],
+    ids=["nobody looked", "still at work", "nothing began"],
+)
+def test_what_proves_nothing_is_unknown(story: dict[str, Any]) -> None:
+    assert verdict_of(**story).verdict == "unknown"
