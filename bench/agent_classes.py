@@ -11,6 +11,7 @@ import os
 from typing import Any
 
 import quorate
+from quorate.bench.steps import STEPS
 
 IDLE_AFTER_S = 2.0
 VALUE_BYTES = 100
@@ -100,9 +101,32 @@ class Heavy(quorate.Agent):
             self.data = value
 
 
-CLASSES = (Echo, Sleeper, Counter, Heavy)
+async def give() -> bytes:
+    return VALUE
+
+
+class Stepper(Echo):
+    """Does runs; the same as in `peers/dbos_worker`."""
+
+    kind = "bench.Stepper"
+
+    @quorate.durable
+    async def steps(self, n: int) -> int:
+        for number in range(STEPS):
+            await quorate.step(f"step/{number}", give)
+        return n
+
+    @quorate.durable
+    async def writing_steps(self, n: int) -> int:
+        for number in range(STEPS):
+            await quorate.step(f"step/{number}", self.strong, n)
+        return n
+
+
+CLASSES = (Echo, Stepper, Sleeper, Counter, Heavy)
 BY_PREFIX: dict[str, type[quorate.Agent]] = {
     "echo": Echo,
+    "stepper": Stepper,
     "sleeper": Sleeper,
     "counter": Counter,
     "heavy": Heavy,

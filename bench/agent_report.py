@@ -10,6 +10,7 @@ from typing import Any
 
 from quorate.bench.delivery_report import delivery_report
 from quorate.bench.figures import spread_percent
+from quorate.bench.step_report import step_report
 from quorate.bench.tables import Row, number, small, table
 
 NOTES = (
@@ -32,6 +33,7 @@ def agent_report(found: dict[str, Any], systems: dict[str, Any]) -> list[str]:
     if lines:
         lines += [*NOTES, ""]
     lines += delivery_report(found.get("agents_delivery", ()))
+    lines += step_report(found.get("agents_runs", ()))
     if "agents_names" in found:
         lines += ["Named agents", "", *_names(found["agents_names"]), "", *NAMES_NOTE, ""]
     if "agents_moves" in found:

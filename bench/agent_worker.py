@@ -17,6 +17,7 @@ import quorate
 from quorate.bench import agent_classes as classes
 from quorate.bench.agent_orders import AgentOrders, Call
 from quorate.bench.lines import Order
+from quorate.bench.steps import STEPS, whole_runs
 from quorate.bench.watch import FAILURES_TOLD_MAX
 from quorate.bench.worker import Worker, run_worker
 
@@ -38,7 +39,7 @@ class AgentWorker(AgentOrders, Worker):
             self.agents.register(cls)
 
     def handlers(self) -> dict[str, Callable[[Order], Awaitable[Any]]]:
-        names = ("drain", "undrain", "fill_state", "moves", "stop_agents")
+        names = ("drain", "undrain", "fill_state", "moves", "stop_agents", "step_load")
         mine = {name: getattr(self, name) for name in names}
         return {**super().handlers(), **self.agent_handlers(), **mine}
 
@@ -103,6 +104,24 @@ class AgentWorker(AgentOrders, Worker):
     async def find(self, name: str) -> str:
         found = self.agents.look(name)
         return "" if found is None else found.host
+
+    async def step_load(self, order: Order) -> dict[str, Any]:
+        """Runs of `op`, or as many plain writes in a row; each caller has an agent of its own."""
+        op = order["op"]
+
+        async def run(caller: int) -> None:
+            name = f"stepper/{self.host.id}/{caller}"
+            agent: Any = self.agents.get(name)
+            if op == "put":
+                for _ in range(STEPS):
+                    await self.host.kv.put(name, classes.VALUE)
+            elif op == "strong":
+                for _ in range(STEPS):
+                    await agent.strong(caller)
+            else:
+                await getattr(agent, op)(caller)
+
+        return (await whole_runs(run, order["callers"], order["seconds"])).to_json()
 
     # --- what only we have ------------------------------------------------------------------------
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from quorate.bench.plan import Plan
-from quorate.bench.questions import about_agents
+from quorate.bench.questions import about_agents, op_of
+from quorate.bench.systems import AGENT_SYSTEMS
 
 START_S = 3.0
 """Three processes from nothing to serving, and gone again."""
@@ -37,7 +38,8 @@ def minutes(
     """Minutes for these questions, asked of so many systems that are here."""
     total_s = 0.0
     for question in questions:
-        count = len(agent_systems if about_agents(question) else systems)
+        able = [name for name in agent_systems if op_of(question) in AGENT_SYSTEMS[name].ops]
+        count = len(able if about_agents(question) else systems)
         total_s += seconds_of(plan, question, max(1, count))
     return total_s / 60
 
@@ -65,6 +67,7 @@ def seconds_of(plan: Plan, question: str, systems: int) -> float:
         "agents_failover": systems * (START_S + plan.agent_kills * KILL_OF_AGENTS_S),
         "agents_calls": each_s * (START_S + AGENT_CASES * window_s),
         "agents_state": each_s * (START_S + AGENT_CASES * window_s),
+        "agents_runs": each_s * (START_S + AGENT_CASES * window_s),
         "agents_delivery": plan.repetitions * (START_S + DELIVERY_CASES * window_s),
     }
     return sums.get(question, START_S + WINDOWS_ELSEWHERE * window_s)

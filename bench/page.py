@@ -18,6 +18,7 @@ from quorate.bench.agent_page import agent_figures
 from quorate.bench.delivery_report import delivery_figures
 from quorate.bench.group_page import group_figures
 from quorate.bench.report import LOAD_QUIET_RATIO
+from quorate.bench.step_report import step_figures
 from quorate.bench.tables import number, small
 
 SHOWN = (
@@ -77,11 +78,18 @@ def figures_of_delivery(result: dict[str, Any], path: str) -> str:
     return "\n".join(lines)
 
 
+def figures_of_steps(result: dict[str, Any], path: str) -> str:
+    """The part STEPS of the page, in Markdown."""
+    head = _head("Steps of runs", result, path)
+    return "\n".join([*head, *step_figures(result["results"]["agents_runs"])])
+
+
 PARTS: dict[str, tuple[str, Callable[[dict[str, Any], str], str]]] = {
     "GROUP": ("writes", figures_of_group),
     "STORES": ("levels", figures),
     "AGENTS": ("agents_calls", figures_of_agents),
     "DELIVERY": ("agents_delivery", figures_of_delivery),
+    "STEPS": ("agents_runs", figures_of_steps),
 }
 """Name of the part -> the question that a result must have for it, and what writes it."""
 

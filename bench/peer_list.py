@@ -11,12 +11,13 @@ import platform
 import shutil
 import subprocess
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
 from quorate.bench import machine, peer_python
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, Missing
 from quorate.bench.systems import casty as casty_system
+from quorate.bench.systems import dbos as dbos_system
 from quorate.bench.systems import ray as ray_system
 
 State = Literal["here", "first run", "missing"]
@@ -116,10 +117,21 @@ def _in_python_of_its_own(peer: peer_python.Peer) -> Found:
     return Found(peer.name, "first run", how=how)
 
 
+def _dbos(name: str) -> Found:
+    try:
+        if name == dbos_system.DbosPostgres.name:
+            dbos_system.postgres_folder()
+    except Missing as missing:
+        return Found(name, "missing", how=str(missing))
+    return replace(_in_python_of_its_own(dbos_system.PEER), name=name)
+
+
 _LAZY: dict[str, Callable[[], Found]] = {
     "etcd": _etcd,
     "casty": lambda: _in_python_of_its_own(casty_system.PEER),
     "ray": lambda: _in_python_of_its_own(ray_system.PEER),
+    "dbos-sqlite": lambda: _dbos("dbos-sqlite"),
+    "dbos-postgres": lambda: _dbos("dbos-postgres"),
 }
 
 

@@ -22,7 +22,7 @@ from typing import Any
 from quorate.bench import machine
 from quorate.bench.load import overhead_ns
 from quorate.bench.plan import Plan
-from quorate.bench.questions import QUESTIONS, Context, about_agents
+from quorate.bench.questions import QUESTIONS, Context, about_agents, op_of
 from quorate.bench.results_file import SCHEMA
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, AgentSystem, Missing, System
 
@@ -63,7 +63,8 @@ async def run(
     try:
         asked = [about_agents(question) for question in questions]
         here = await _systems_here([] if all(asked) else systems, result, say)
-        agents = await _agent_systems_here(systems if any(asked) else [], result, say)
+        ops = {op_of(question) for question in questions if about_agents(question)}
+        agents = await _agent_systems_here(systems, ops, result, say)
         rng = random.Random(SEED)
         context = Context(
             *(plan, here, agents, folder, say, rng, result["results"], result["sync_us"]),
@@ -109,13 +110,13 @@ async def _systems_here(
 
 
 async def _agent_systems_here(
-    names: list[str], result: dict[str, Any], say: Callable[[str], None]
+    names: list[str], ops: set[str], result: dict[str, Any], say: Callable[[str], None]
 ) -> list[type[AgentSystem]]:
     """The same for agents; what a system is asked for both stands in one place of the result."""
     here: list[type[AgentSystem]] = []
     for name in names:
         kind = AGENT_SYSTEMS.get(name)
-        if kind is None or not await _is_here(kind, result, say):
+        if kind is None or ops.isdisjoint(kind.ops) or not await _is_here(kind, result, say):
             continue
         here.append(kind)
         row = result["systems"].setdefault(

@@ -8,6 +8,7 @@ from quorate.bench.questions import (
     agents_failover,
     agents_moves,
     agents_names,
+    agents_runs,
     agents_state,
     catch_up,
     clients,
@@ -53,6 +54,7 @@ QUESTIONS: dict[str, Ask] = {
     "agents_calls": agents_calls.ask,
     "agents_state": agents_state.ask,
     "agents_delivery": agents_delivery.ask,
+    "agents_runs": agents_runs.ask,
     "agents_names": agents_names.ask,
     "agents_moves": agents_moves.ask,
     "agents_failover": agents_failover.ask,
@@ -70,4 +72,9 @@ def about_agents(question: str) -> bool:
     return question in TOGETHER["agents"]
 
 
-__all__ = ["QUESTIONS", "TOGETHER", "Ask", "Context", "about_agents"]
+def op_of(question: str) -> str:
+    """What a system of agents must have to be asked it."""
+    return "steps" if question == "agents_runs" else "ask"
+
+
+__all__ = ["QUESTIONS", "TOGETHER", "Ask", "Context", "about_agents", "op_of"]

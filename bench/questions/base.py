@@ -56,9 +56,13 @@ class Context:
         """The systems without variants of another."""
         return [kind for kind in self.systems if not kind.variant]
 
-    def patient_with(self, kinds: list[type[AgentSystem]]) -> list[type[AgentSystem]]:
-        """Those that this plan has the time for."""
-        return [kind for kind in kinds if self.plan.slow_peers or not kind.slow]
+    def patient_with(
+        self, kinds: list[type[AgentSystem]], op: str = "ask"
+    ) -> list[type[AgentSystem]]:
+        """Those that have `op`, and that this plan has the time for."""
+        return [
+            kind for kind in kinds if op in kind.ops and (self.plan.slow_peers or not kind.slow)
+        ]
 
     @asynccontextmanager
     async def fresh_folder(self, name: str) -> AsyncGenerator[Path]:

@@ -6,6 +6,7 @@ from quorate.bench.systems.agent_group import AgentGroup
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import Missing, System
 from quorate.bench.systems.casty import Casty
+from quorate.bench.systems.dbos import DbosPostgres, DbosSqlite
 from quorate.bench.systems.etcd import Etcd
 from quorate.bench.systems.etcd_python import EtcdPython
 from quorate.bench.systems.pysyncobj import PySyncObj, PySyncObjUnbatched
@@ -20,7 +21,7 @@ SYSTEMS: dict[str, type[System]] = {
 """In the order of the report; the first is ours."""
 
 AGENT_SYSTEMS: dict[str, type[AgentSystem]] = {
-    system.name: system for system in (AgentGroup, Casty, Ray)
+    system.name: system for system in (AgentGroup, Casty, Ray, DbosSqlite, DbosPostgres)
 }
 """The same for agents."""
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from quorate.bench.systems.agent_system import TELLS, AgentSystem
+from quorate.bench.systems.agent_system import RUNS, TELLS, AgentSystem
 from quorate.bench.systems.raft_group import START_TIMEOUT_S, RaftGroup
 
 
@@ -15,7 +15,7 @@ class AgentGroup(RaftGroup, AgentSystem):
     """Three hosts that run agents."""
 
     module: ClassVar[str] = "quorate.bench.agent_worker"
-    ops = ("ask", "strong", "eventual", "once", *TELLS)
+    ops = ("ask", "strong", "eventual", "once", *TELLS, *RUNS)
     moves = True
     drains = True
 
@@ -25,6 +25,7 @@ class AgentGroup(RaftGroup, AgentSystem):
             "agents": "in the host processes, as the callers; host.agents with its defaults",
             "agents, strong state": "put in a turn: replicated by Raft and synced by a majority",
             "agents, eventual state": "put in a turn: synced by the host's own disk, replicated",
+            "runs": "each step replicated by Raft and synced by a majority",
         }
 
     async def kill_host(self, host: str) -> None:

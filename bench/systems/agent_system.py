@@ -19,7 +19,8 @@ from quorate.bench.usage import cpu_s, memory_mb
 
 ORDER_TIMEOUT_S = 120.0
 TELLS = ("tell_at_most_once", "tell_at_least_once", "tell_exactly_once")
-OPS = ("ask", "strong", "eventual", "once", *TELLS, "stored")
+RUNS = ("put", "steps", "writing_steps")
+OPS = ("ask", "strong", "eventual", "once", *TELLS, *RUNS, "stored")
 
 
 class AgentSystem(ABC):

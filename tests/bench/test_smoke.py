@@ -93,7 +93,7 @@ def test_a_tiny_run_of_the_stores_answers_and_leaves_nothing(tmp_path: Path) -> 
 def test_a_tiny_run_of_the_agents_answers_and_leaves_nothing(tmp_path: Path) -> None:
     data, out = tmp_path / "data", tmp_path / "result.json"
     data.mkdir()
-    only = [word for name in ("calls", "moves") for word in ("--only", f"agents_{name}")]
+    only = [word for name in ("calls", "moves", "runs") for word in ("--only", f"agents_{name}")]
     done = subprocess.run(
         bench(*only, "--seconds", "0.1", "--data", str(data), "--json", str(out)),
         env=ENV,
@@ -105,6 +105,8 @@ def test_a_tiny_run_of_the_agents_answers_and_leaves_nothing(tmp_path: Path) -> 
     results = results_file.read(out)["results"]
     assert len(results["agents_calls"]) == 6
     assert all(row["ops_per_s"] > 0 and row["errors"] == 0 for row in results["agents_calls"])
+    assert [row["ops_per_s"] > 0 for row in results["agents_runs"]] == [True] * 8
+    assert "quorate: step that writes" in done.stdout
     assert {row["where"] for row in results["agents_moves"]} == {"store", "memory"}
     assert all(row["pause_ms"]["max"] > 0 for row in results["agents_moves"])
     assert list(data.iterdir()) == []

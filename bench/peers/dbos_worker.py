@@ -1,0 +1,48 @@
+# pyright: basic, reportMissingImports=false
+"""A process with DBOS in it, and the load.
+
+The law of this file: an async workflow of async steps, called directly and through no queue, with
+the defaults of DBOS.
+
+Run by the harness, in a Python of its own: `dbos_worker.py HOST DATABASE_URL`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Any
+
+import uvloop
+from dbos import DBOS
+
+from quorate.bench.lines import Order, obey
+from quorate.bench.steps import STEPS, whole_runs
+
+VALUE = os.urandom(100)
+
+
+@DBOS.step()
+async def give() -> bytes:
+    return VALUE
+
+
+@DBOS.workflow()
+async def steps(n: int) -> int:
+    for _ in range(STEPS):
+        await give()
+    return n
+
+
+async def step_load(order: Order) -> dict[str, Any]:
+    return (await whole_runs(steps, order["callers"], order["seconds"])).to_json()
+
+
+if __name__ == "__main__":
+    host, url = sys.argv[1:]
+    DBOS(config={"name": "bench", "system_database_url": url, "executor_id": host})
+    DBOS.launch()
+    try:
+        uvloop.run(obey({"step_load": step_load}, {}))
+    finally:
+        DBOS.destroy()

@@ -1,0 +1,61 @@
+"""What does a step of a durable method cost, beside a strong write and beside DBOS?
+
+The law of this file: a run is 20 steps in a row that each give 100 bytes and do nothing else; the
+writes beside it are done 20 in a row by the same generator. One caller is on the leader; many are
+shared out over all hosts.
+"""
+
+from __future__ import annotations
+
+from quorate.bench.load import Load, together
+from quorate.bench.questions.agents_calls import rows
+from quorate.bench.questions.agents_state import Case
+from quorate.bench.questions.base import Context
+from quorate.bench.systems import AgentGroup, AgentSystem
+from quorate.bench.systems.agent_system import ORDER_TIMEOUT_S
+
+WRITE = "strong write"
+OPS = {WRITE: "put", "strong turn": "strong", "step": "steps", "step that writes": "writing_steps"}
+ONE, MANY = "one caller", "48 callers"
+CALLERS = {ONE: 1, MANY: 48}
+CASES = tuple(
+    Case(f"{what}, {callers}", op, count)
+    for callers, count in CALLERS.items()
+    for what, op in OPS.items()
+)
+
+
+async def ask(context: Context) -> None:
+    """Every case at every system that has it, `repetitions` times."""
+    loads: dict[tuple[str, str], list[Load]] = {}
+    cpu: dict[tuple[str, str], list[float]] = {}
+    plan = context.plan
+    for _ in range(plan.repetitions):
+        for kind in context.patient_with(context.agent_systems, "steps"):
+            async with context.unless_lost(kind), context.running_agents(kind) as system:
+                if isinstance(system, AgentGroup):
+                    await system.make("stepper", CALLERS[MANY] // len(system.hosts))
+                for case in (case for case in CASES if case.op in kind.ops):
+                    await _load(system, case, plan.warmup_s)
+                    before = await system.cpu()
+                    load = await _load(system, case, plan.seconds)
+                    used_s = await system.cpu() - before
+                    loads.setdefault((kind.name, case.name), []).append(load)
+                    cpu.setdefault((kind.name, case.name), []).append(used_s * 1e6 / load.ops)
+                    context.say(f"runs {kind.name}: {case.name}: {load.ops_per_s:,.0f}/s")
+                    context.found["agents_runs"] = rows(context.agent_systems, CASES, loads, cpu)
+
+
+async def _load(system: AgentSystem, case: Case, seconds: float) -> Load:
+    hosts = system.hosts[: case.callers]
+    if case.callers == 1 and isinstance(system, AgentGroup):
+        hosts = (await system.leader(),)
+    answers = await system.all(
+        "step_load",
+        hosts,
+        op=case.op,
+        callers=case.callers // len(hosts),
+        seconds=seconds,
+        timeout_s=seconds + ORDER_TIMEOUT_S,
+    )
+    return together([Load.from_json(answer) for answer in answers])

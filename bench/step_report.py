@@ -1,0 +1,60 @@
+"""What a step of a run costs, beside a strong write and beside DBOS. Pure.
+
+The law of this file: the ratios are of one run; what was not measured is a dash.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Any
+
+from quorate.bench.figures import spread_percent
+from quorate.bench.questions.agents_runs import MANY, ONE, WRITE
+from quorate.bench.tables import Row, number, small, table
+
+HEAD = (
+    *("100 bytes", f"{ONE}, p50 ms", f"to a {WRITE}"),
+    *(f"{MANY}, per s", "spread %", "processor us", f"to a {WRITE}"),
+)
+NOTE = "A step is a twentieth of a run of 20, with the run's start and end."
+
+
+def step_rows(rows: Sequence[dict[str, Any]]) -> list[Row]:
+    """One line for each system and operation, as `HEAD` names its cells."""
+    cases: dict[tuple[str, ...], dict[str, Any]] = {
+        (row["system"], *row["case"].split(", ")): row for row in rows
+    }
+
+    def figure(field: str, *case: str) -> float:
+        return cases.get(case, {}).get(field) or math.nan
+
+    shown: list[Row] = []
+    lines = dict.fromkeys(case[:2] for case in cases)
+    for system, what in sorted(lines, key=lambda line: line[0] != "quorate"):
+        p50 = figure("p50_us", system, what, ONE)
+        cost = figure("cpu_us_per_op", system, what, MANY)
+        many = cases.get((system, what, MANY), {})
+        shown.append(
+            (
+                f"{system}: {what}",
+                small(p50 / 1000),
+                small(p50 / figure("p50_us", "quorate", WRITE, ONE)),
+                number(many.get("ops_per_s")),
+                number(spread_percent(many.get("ops_per_s_each", ()))),
+                small(cost),
+                small(cost / figure("cpu_us_per_op", "quorate", WRITE, MANY)),
+            )
+        )
+    return shown
+
+
+def step_report(rows: Sequence[dict[str, Any]]) -> list[str]:
+    """The lines of the question, if it was asked."""
+    return ["Steps of runs", "", *table(HEAD, step_rows(rows)), "", NOTE, ""] if rows else []
+
+
+def step_figures(rows: Sequence[dict[str, Any]]) -> list[str]:
+    """The same in Markdown, for the manual."""
+    lines = [f"| {' | '.join(HEAD)} |", f"|---|{'---:|' * (len(HEAD) - 1)}"]
+    return [*lines, *(f"| {' | '.join(row)} |" for row in step_rows(rows))]

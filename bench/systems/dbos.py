@@ -1,0 +1,175 @@
+"""DBOS: one process on a SQLite file, or three on one PostgreSQL server. Asked about runs alone.
+
+The law of this file: DBOS and its databases have their defaults, so a step is synced to one disk
+and replicated nowhere. The server is our own, and listens on a socket in its private folder only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pwd
+import shutil
+import signal
+import subprocess
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import psutil
+
+from quorate.bench import peer_python
+from quorate.bench.child import Child, ChildFailed, end_all
+from quorate.bench.systems.agent_system import AgentSystem
+from quorate.bench.systems.base import Missing
+
+PEER = peer_python.Peer("dbos", ("dbos==3.9.0", "uvloop>=0.21,<1"), ("3.11", "3.12", "3.13"))
+WORKER = Path(__file__).parent.parent / "peers" / "dbos_worker.py"
+START_TIMEOUT_S = 120.0
+STOP_WITHIN_S = 10.0
+POLL_S = 0.1
+
+
+class Dbos(AgentSystem):
+    """What is the same on both databases."""
+
+    synced = True
+    slow = True
+    ops = ("steps",)
+
+    def __init__(self) -> None:
+        self.children = {}
+
+    @classmethod
+    def check(cls) -> None:
+        peer_python.interpreter(PEER)
+
+    @classmethod
+    def agent_configuration(cls) -> dict[str, Any]:
+        python = peer_python.interpreter(PEER)
+        return {
+            "version": f"{peer_python.installed_version(python, 'dbos')}, "
+            f"{peer_python.python_version(python)}",
+            "load": f"async workflows, called directly; processes: {len(cls.hosts)}",
+        }
+
+    async def _start_hosts(self, folder: Path, url: str) -> None:
+        for host in self.hosts:  # in turn: the first makes the tables
+            self.children[host] = await Child.start(
+                host,
+                [str(peer_python.interpreter(PEER)), str(WORKER), host, url],
+                stderr=folder / f"{host}.stderr",
+                timeout_s=START_TIMEOUT_S,
+            )
+
+    async def stop(self) -> None:
+        children, self.children = list(self.children.values()), {}
+        await end_all(children)
+
+
+class DbosSqlite(Dbos):
+    """One process: SQLite has one writer at a time."""
+
+    name = "dbos-sqlite"
+    durable = "synced to one SQLite file, not replicated"
+    hosts = ("a",)
+
+    async def start(self, folder: Path) -> None:
+        await self._start_hosts(folder, f"sqlite:///{folder / 'dbos.sqlite'}")
+
+
+class DbosPostgres(Dbos):
+    """Three processes, as quorate has, and the server."""
+
+    name = "dbos-postgres"
+    durable = "synced to the log of one PostgreSQL server, not replicated"
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._server: Child | None = None
+        self._data: Path | None = None
+
+    @classmethod
+    def check(cls) -> None:
+        postgres_folder()
+        super().check()
+
+    @classmethod
+    def agent_configuration(cls) -> dict[str, Any]:
+        version = _output([str(postgres_folder() / "postgres"), "--version"]).strip()
+        return {**super().agent_configuration(), "database": f"{version}, over a Unix socket"}
+
+    async def start(self, folder: Path) -> None:
+        data = _beside_the_run(folder)
+        self._data, programs, user = data, postgres_folder(), _as_owner_of(data)
+        make = [*user, str(programs / "initdb"), "-D", str(data), "-U", "bench", "-E", "UTF8"]
+        await asyncio.to_thread(_output, make)
+        serve = [*user, str(programs / "postgres"), "-D", str(data), "-k", str(data), "-h", ""]
+        log = folder / "postgres.stderr"
+        self._server = await Child.start("postgres", serve, stderr=log, speaks=False)
+        async with asyncio.timeout(START_TIMEOUT_S):
+            while not _serves(data):
+                self._server.check_alive()
+                await asyncio.sleep(POLL_S)
+        await self._start_hosts(folder, f"postgresql://bench@/postgres?host={data}")
+
+    async def cpu(self) -> float:
+        assert self._server is not None
+        server, used_s = psutil.Process(self._server.pid), await super().cpu()
+        for process in (*server.children(), server):
+            with suppress(psutil.NoSuchProcess):  # then it counts among the server's children
+                times = process.cpu_times()
+                used_s += times.user + times.system + times.children_user + times.children_system
+        return used_s
+
+    async def stop(self) -> None:
+        await super().stop()
+        server, self._server = self._server, None
+        if server is not None:
+            if server.alive:  # its processes are in groups of their own: it has to end them
+                os.kill(server.pid, signal.SIGQUIT)
+            for _ in range(round(STOP_WITHIN_S / POLL_S)):
+                if server.alive:
+                    await asyncio.sleep(POLL_S)
+            await server.end()
+        if self._data is not None:
+            shutil.rmtree(self._data, ignore_errors=True)
+
+
+def postgres_folder() -> Path:
+    """Where the server's programs are: on PATH, or where Debian has them. Raises `Missing`."""
+    found = shutil.which("initdb") or max(
+        Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None
+    )
+    if found is None:
+        raise Missing("PostgreSQL's initdb is not on PATH: apt-get install postgresql")
+    return Path(found).resolve().parent
+
+
+def _beside_the_run(folder: Path) -> Path:
+    """A new folder on the same disk: the server's user cannot enter that of the whole run."""
+    return Path(tempfile.mkdtemp(prefix="quorate-pg-", dir=folder.resolve().parent.parent))
+
+
+def _as_owner_of(data: Path) -> list[str]:
+    """What stands before a command of PostgreSQL, which wants an unprivileged user."""
+    if os.geteuid():
+        return []
+    user = pwd.getpwnam("nobody")
+    os.chown(data, user.pw_uid, user.pw_gid)
+    ids = [f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}"]
+    return ["setpriv", *ids, "--clear-groups", "--pdeathsig", "QUIT"]
+
+
+def _serves(data: Path) -> bool:
+    with suppress(FileNotFoundError):
+        return (data / "postmaster.pid").read_text().split()[-1:] == ["ready"]
+    return False
+
+
+def _output(command: list[str]) -> str:
+    done = subprocess.run(command, capture_output=True, text=True, timeout=START_TIMEOUT_S)
+    if done.returncode:
+        raise ChildFailed(f"{' '.join(command)}: {done.stderr.strip()}")
+    return done.stdout
