@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from datetime import date, datetime
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
 
 import msgspec
@@ -20,6 +20,13 @@ from msgspec import inspect as shapes
 from quorate.core.errors import WrongType  # tidy-ok: errors lie below everything
 from quorate.core.fitting import is_model  # tidy-ok: it knows what is made of what
 
+if TYPE_CHECKING:
+    import typing_extensions
+
+    V = typing_extensions.TypeVar("V", default=Any)
+    """What `type=` says; anything where it is left out."""
+else:
+    V = TypeVar("V")
 T = TypeVar("T")
 Reader = Callable[[Any], Any]
 """Makes the declared value of a plain one. Raises ValueError, which says what does not fit and

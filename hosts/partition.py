@@ -97,6 +97,7 @@ class Partition:
         self._stopped = False
         self._reports_total = 0
         self._counts = dict.fromkeys(("partitioned", "healed"), 0)
+        self.listeners: list[Callable[[PartitionEvent], None]] = []
         self.stores: Stores | None = None
         """Set by who runs them; without stores there is nothing to reconcile."""
 
@@ -191,6 +192,8 @@ class Partition:
                 self._open_report(event, now)
             else:
                 self._note_apart(event, now)
+            for listener in self.listeners:
+                listener(event)
         self._note_positions(now)
         if self._follow_reports(now) or told:
             self._news.notify()

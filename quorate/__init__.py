@@ -101,11 +101,13 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.model.blocking import blocking
     from quorate.hosts.agents.model.durable import TakenBack, durable, request_id
     from quorate.hosts.agents.model.hooks import options, shared
+    from quorate.hosts.agents.model.published import Message, on
     from quorate.hosts.agents.runs.following import Progress
     from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.agents.runs.schedules import Schedule
     from quorate.hosts.agents.runs.steps import emit, receive, sleep, step
+    from quorate.hosts.agents.topics.topic import Topic, TopicWatch
     from quorate.hosts.backup.info import BackupInfo, Recovery
     from quorate.hosts.backup.recovering import recover
     from quorate.hosts.backup.restoring import restore
@@ -207,6 +209,8 @@ _HOMES = {
     "quorate.hosts.agents.directory.directory": ("Location",),
     "quorate.hosts.agents.model.durable": ("TakenBack", "durable", "request_id"),
     "quorate.hosts.agents.model.hooks": ("options", "shared"),
+    "quorate.hosts.agents.model.published": ("Message", "on"),
+    "quorate.hosts.agents.topics.topic": ("Topic", "TopicWatch"),
     "quorate.hosts.agents.runs.run": ("Run",),
     "quorate.hosts.agents.runs.following": ("Progress",),
     "quorate.hosts.agents.runs.schedules": ("Schedule",),
@@ -273,6 +277,7 @@ __all__ = [
     "LockLost",
     "MailboxFull",
     "MembershipRefused",
+    "Message",
     "Moved",
     "Name",
     "NameTaken",
@@ -322,6 +327,8 @@ __all__ = [
     "Timeout",
     "TlsFiles",
     "TooManySiblings",
+    "Topic",
+    "TopicWatch",
     "TxnResult",
     "Unavailable",
     "UnknownClass",
@@ -342,6 +349,7 @@ __all__ = [
     "emit",
     "exists",
     "get",
+    "on",
     "options",
     "put",
     "receive",

@@ -64,6 +64,7 @@ class Keyspace:
     def __init__(self, plane: StoreContext, definition: StoreDef) -> None:
         self.plane = plane
         self.name = definition.name
+        self.called = f"store {self.name!r}, key"
         self.definition = definition
         self.merger: Merger | None = None
         self.whole = False
@@ -103,7 +104,7 @@ class Keyspace:
 
     def what(self, key: str) -> str:
         """How error texts name the key."""
-        return f"store {self.name!r}, key {key!r:.60}"
+        return f"{self.called} {key!r:.60}"
 
     def record(self, key: str) -> StrongRecord:
         """The strong record as this host has it."""

@@ -7,7 +7,7 @@ happens is in `writes.py` and `reads.py`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar, Unpack, overload
+from typing import Any, Generic, TypeVar, Unpack, overload
 
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.events.logs import Logs
@@ -39,6 +39,7 @@ from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.fitting import check_text
 from quorate.core.retry import Retry
+from quorate.core.typed import V
 
 T = TypeVar("T")
 LOCALLY: ReadOptions = {"level": "local"}
@@ -73,7 +74,7 @@ async def _nothing(until: float) -> None:
     return None
 
 
-class Store(TypedKeys):
+class Store(TypedKeys, Generic[V]):
     """`store = host.store("carts")`. Every call ends by its `timeout` (seconds).
 
     Updates take the options of `UpdateOptions` and give a `Receipt`; reads take those of
@@ -100,7 +101,7 @@ class Store(TypedKeys):
 
     # --- updates ----------------------------------------------------------------------------------
 
-    async def put(self, key: str, value: Any, **options: Unpack[UpdateOptions]) -> Receipt:
+    async def put(self, key: str, value: V, **options: Unpack[UpdateOptions]) -> Receipt:
         """Write a value in place of all that this host (strong: the group) has under the key.
 
         Raises `UsageError`, `WrongType`, `LimitExceeded`, and `Unavailable` with its outcome."""
@@ -226,9 +227,7 @@ class Store(TypedKeys):
         self, key: str, *, type: type[T], default: Any = None, **options: Unpack[ReadOptions]
     ) -> T: ...
     @overload
-    async def get(
-        self, key: str, *, default: Any = None, **options: Unpack[ReadOptions]
-    ) -> Any: ...
+    async def get(self, key: str, *, default: Any = None, **options: Unpack[ReadOptions]) -> V: ...
     async def get(
         self,
         key: str,

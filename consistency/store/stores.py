@@ -28,6 +28,7 @@ from quorate.consistency.store.reads import Reads
 from quorate.consistency.store.request_ids import RequestIds
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Parts, Store
+from quorate.consistency.store.typed_store import TypedStore
 from quorate.consistency.store.writes import Writes
 from quorate.core.errors import ConfigError, NotCommitted, QuorateError, Unavailable, UsageError
 
@@ -56,6 +57,7 @@ class HostStores:
         self,
         name: str,
         *,
+        type: type[Any] | None = None,
         replicas: int | None = None,
         resolver: str | None = None,
         merge: Callable[[list[Any]], Any] | None = None,
@@ -77,7 +79,9 @@ class HostStores:
         )
         levels.check_flag("durable", durable, what)
         parts = self._parts_of(definition, defined=replicas is not None or resolver is not None)
-        return Store(parts, Defaults(level, policy, durable, siblings_max))  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+        defaults = Defaults(level, policy, durable, siblings_max)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+        store: Store = Store(parts, defaults)
+        return store if type is None else TypedStore(store, type)
 
     def _told(
         self, name: str, replicas: Any, resolver: Any, merge: Any, samples: list[Any] | None

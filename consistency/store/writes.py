@@ -115,7 +115,7 @@ class Writes:
             await self._forward.fetch(core, key, wanted.until, _past_of(wanted))
         await self.caught_up(key, _past_of(wanted), wanted.until)
         if wanted.request_id and await self._requests.find(core, key, wanted) is not None:
-            return await self._make_here(key, made_before, wanted)
+            return await self.make_here(key, made_before, wanted)
         view = core.view(key)
         if view.conflict:
             raise Siblings(
@@ -124,7 +124,7 @@ class Writes:
             )
         present = default if view.value is None else codec.read_value(view.value, core.what(key))
         value = codec.encode_value(applied(function, present, core.what(key)))
-        return await self._make_here(key, self._putting(key, value), wanted)
+        return await self.make_here(key, self._putting(key, value), wanted)
 
     # --- the strong level -------------------------------------------------------------------------
 
@@ -161,7 +161,7 @@ class Writes:
         core.refuse_cut_off(wanted.on_partition, key)
         degraded = wanted.on_partition == "degraded"
         if degraded and wanted.request_id and await self._requests.find(core, key, wanted):
-            return await self._make_here(key, made_before, wanted)
+            return await self.make_here(key, made_before, wanted)
         try:
             core.refuse_without_majority(key)
             left_s = plane.left(wanted.until)
@@ -304,7 +304,7 @@ class Writes:
             if receipt is not None:
                 return receipt
         await self.caught_up(key, _past_of(wanted), wanted.until)
-        return await self._make_here(key, make, wanted)
+        return await self.make_here(key, make, wanted)
 
     async def caught_up(self, key: str, past: Past, until: float) -> None:
         """A session's update comes after all that the session wrote and saw."""
@@ -316,7 +316,7 @@ class Writes:
                 "this session saw before; nothing was written"
             )
 
-    async def _make_here(self, key: str, make: Make, wanted: Wanted) -> Receipt:
+    async def make_here(self, key: str, make: Make, wanted: Wanted) -> Receipt:
         plane, session = self._plane, wanted.session
         past = _past_of(wanted)
         if not wanted.durable:

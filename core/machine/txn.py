@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.core.machine import ops
 from quorate.core.machine.compares import holds
-from quorate.core.machine.effects import OPEN_RUNS, Effects
+from quorate.core.machine.effects import OPEN_RUNS, TOLD, Effects
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import TXN_READ_BYTES_MAX
 from quorate.core.machine.results import TOO_LARGE, Result
@@ -72,6 +72,8 @@ class Transactions:
         _, ns, key, value, lease = operation
         if ns == OPEN_RUNS:
             self._fx.agent_runs = (*self._fx.agent_runs, key)
+        elif ns == TOLD:
+            self._fx.agent_told = (*self._fx.agent_told, key)
         return [self._kv.write(self._fx.revision, ns, key, value, lease)]
 
     def _delete(self, operation: list[Any]) -> Result:

@@ -76,10 +76,16 @@ class AgentEngine:
         lease = self.parts.lease
         if self._stopped:
             return
+        self._tell_handlers()
         if lease.state == "joining" and not lease.lease:
             lease.start()
         else:
             lease.tell_soon()
+
+    def _tell_handlers(self) -> None:
+        classes = self.parts.classes
+        for kind in classes.versions():
+            self.parts.topics.declared.handlers(classes.find(kind))
 
     def _on_beat(self) -> None:
         if self._stopped:
@@ -137,6 +143,7 @@ class AgentEngine:
             parts.runs_here.on_applied(changes, machine.agent_runs)
         if changes or downs or leases:
             parts.ownership.on_applied(changes, downs)
+        parts.topics.on_applied()
 
     def _clean_after(self, changes: Sequence[Change]) -> None:
         """Agents of this host that died while they were not in memory; what is not known of here is
@@ -183,11 +190,13 @@ class AgentEngine:
         parts.told.on_snapshot_installed()
         parts.runs_here.on_snapshot_installed()
         parts.ownership.on_snapshot_installed()
+        parts.topics.on_snapshot_installed()
 
     def on_leader(self, leader: str | None) -> None:
         self.parts.lease.on_leader()
         self.parts.placement.on_leader()
         self.parts.ownership.on_leader()
+        self.parts.topics.on_leader()
 
     def on_woke(self) -> None:
         """This process did not run for a while."""
@@ -227,6 +236,7 @@ class AgentEngine:
             parts.told.on_held()
             parts.runs_here.on_held()
             parts.ownership.on_held()
+            self._tell_handlers()
 
     # --- the end ----------------------------------------------------------------------------------
 
@@ -256,6 +266,7 @@ class AgentEngine:
                 parts.schedules,
                 parts.jobs_upkeep,
                 parts.timers,
+                parts.topics,
                 parts.ownership,
                 parts.restarts,
                 parts.placement,
@@ -280,8 +291,8 @@ class AgentEngine:
                 parts.migration_target,
                 parts.placement,
             ),
-            *(parts.restarts, parts.ownership, parts.states, parts.told),
             *(parts.runs_here, parts.run_collector, parts.schedules, parts.jobs_upkeep),
+            *(parts.restarts, parts.ownership, parts.states, parts.told, parts.topics),
         ):
             await part.wait_stopped()
 
@@ -305,6 +316,7 @@ class AgentEngine:
             "told": parts.told.statistics(),
             "runs": parts.runs_here.statistics(),
             "queues": parts.jobs.statistics(),
+            "topics": parts.topics.statistics(),
             "timers": parts.timers.statistics(),
             "kin": parts.ownership.statistics(),
             "health": parts.supervisor.statistics(),

@@ -47,6 +47,7 @@ from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.agents.supervision.backups import Backups
 from quorate.hosts.agents.supervision.restarts import Restarts
 from quorate.hosts.agents.supervision.supervisor import Supervisor
+from quorate.hosts.agents.topics.topics import Topics
 from quorate.hosts.queues.jobs import Jobs
 from quorate.hosts.queues.upkeep import Upkeep
 
@@ -70,6 +71,7 @@ class Parts:
         self.lease = HostLease(world, self.classes.versions)
         self.states = AgentStates(world, self.bindings)
         self.dead_letters = DeadLetters(world.settings.dead_letters_max, world.group.clock.wall)
+        self.topics: Topics = Topics(world, self._bring_up)
         self._add_activations(world)
         self._add_messaging(world)
         self._add_life(world)
@@ -97,6 +99,7 @@ class Parts:
                 drain=self.drain,
                 look_at_hosts=look_at_hosts,
             ),
+            topics=self.topics,
             reports=self._reports,
             statistics=statistics,
             jobs=self.jobs,
@@ -108,6 +111,7 @@ class Parts:
             self.ownership,
             self.runs_here,
             self.runs,
+            self.topics,
             self.calls.method_of,
         )
 
@@ -246,6 +250,9 @@ class Parts:
             classes=self.classes,
             activations=self.activations,
         )
+
+    async def _bring_up(self, kind: str, name: str) -> None:
+        await self.agents.start(kind, name, on_conflict="use_existing")
 
     def _reports(self) -> list[Any]:
         """What failovers and heals had to lose or to reconcile."""

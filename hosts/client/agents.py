@@ -29,6 +29,7 @@ from quorate.hosts.client.calls import RemoteCalls
 from quorate.hosts.client.jobs import RemoteJobs
 from quorate.hosts.client.refusing import AskedPages, refuses_the_rest
 from quorate.hosts.client.starting import Starting
+from quorate.hosts.client.topics import RemoteTopic
 from quorate.hosts.client.way import RemoteWay
 from quorate.hosts.queues.queue import Queue
 
@@ -116,6 +117,9 @@ class RemoteAgents(Agents):
             return Page(*page)
 
         return cast(AgentPages, AskedPages(read, after))
+
+    def topic(self, name: str, *, type: Any = None, **options: Any) -> RemoteTopic:
+        return RemoteTopic(self._way, name, type, **options)
 
     def watch(self, prefix: str = "", *, from_revision: int | None = None) -> Watch:
         return self._way.watch("agent", prefix, None, from_revision)

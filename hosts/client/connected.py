@@ -32,7 +32,7 @@ from quorate.hosts.client.face import Client
 from quorate.hosts.client.link import PULSE_S, Link
 from quorate.hosts.client.refusing import refusal, refusing
 from quorate.hosts.client.runs import RemoteRuns
-from quorate.hosts.client.stores import RemoteSession, RemoteStore
+from quorate.hosts.client.stores import RemoteSession, RemoteStore, RemoteTypedStore
 from quorate.hosts.client.way import RemoteWay
 
 GIVE_UP_S: Final = 2.0
@@ -169,7 +169,9 @@ class Connected(Client):
     def store(self, name: str, **options: Any) -> Store:
         if options.pop("merge", None) is not None:
             raise refusal("store(merge=)")
-        return RemoteStore(self._parts.way, name, options)
+        kind = options.pop("type", None)
+        store = RemoteStore(self._parts.way, name, options)
+        return store if kind is None else RemoteTypedStore(store, kind)
 
     def session(self, token: bytes | None = None) -> Session:
         return RemoteSession(self._parts.way, token)

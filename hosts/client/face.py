@@ -17,8 +17,10 @@ if TYPE_CHECKING:
     from quorate.core.group.leases import Leases
     from quorate.core.group.locks import Lock
     from quorate.core.group.registry import Registry
+    from quorate.core.typed import V
     from quorate.hosts.agents.api.agents import Agents
     from quorate.hosts.agents.runs.runs import Runs
+    from quorate.hosts.agents.topics.topic import Topic
     from quorate.hosts.queues.queue import Queue, QueueOptions, Work
     from quorate.hosts.queues.working import Stage
 
@@ -72,14 +74,31 @@ class Client(ABC):
         self,
         name: str,
         *,
+        type: type[V] | None = None,
         replicas: int | None = None,
         resolver: str | None = None,
         siblings_max: int = ...,
         on_partition: str = "continue",
         consistency: str = "eventual",
         durable: bool = True,
-    ) -> Store:
+    ) -> Store[V]:
         """A store of the cluster, made when first used."""
+
+    def topic(
+        self,
+        name: str,
+        *,
+        type: type[V] | None = None,
+        ttl: float | None = None,
+        messages_max: int | None = None,
+        bytes_max: int | None = None,
+    ) -> Topic[V]:
+        """A topic: `publish` and `watch`. `type`: what its values are. It keeps messages for `ttl`
+        seconds (a week), and at most `messages_max` (100,000) and `bytes_max` (64 MiB) of them;
+        left out, these stay as the cluster has them. Raises `UsageError`."""
+        return self.agents.topic(
+            name, type=type, ttl=ttl, messages_max=messages_max, bytes_max=bytes_max
+        )
 
     def queue(
         self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]

@@ -17,6 +17,7 @@ from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past, check_shape
+from quorate.consistency.store.typed_store import TypedStore
 from quorate.core import typed
 from quorate.core.errors import Timeout, Unavailable, UsageError
 from quorate.hosts.client.refusing import refuses_the_rest
@@ -153,3 +154,7 @@ class RemoteStore(Store):
 
     def __repr__(self) -> str:
         return f"<Store {self.name!r} of a client>"
+
+
+class RemoteTypedStore(TypedStore, RemoteStore):
+    """The same, with `type=`."""

@@ -52,6 +52,19 @@ async def jobs(one: Client) -> None:
     assert len(await one.agents.list("all/shops/*")) == 2
 
 
+async def topics(one: Client) -> None:
+    topic, tea = one.topic("sold", type=Item, ttl=9000), Item("tea", 2)
+    watch = topic.watch("tea.*")
+    for subject in ("tea.1", "tea.1", "salt"):
+        await topic.publish(subject, tea, consistency="strong", request_id=subject)
+    assert (await topic.publish("tea.2", tea, session=one.session())).achieved == "session"
+    assert (await anext(watch)).value == tea
+    assert (await anext(topic.watch("tea.*", after=watch.cursor))).subject == "tea.2"
+    assert ((await topic.info())["ttl"], await topic.forget("nobody")) == (9000, False)
+    await one.store("items", type=Item).put("k", tea)
+    assert await one.store("items", type=Item).get("k") == tea
+
+
 async def holding(one: Client) -> None:
     lease = await one.leases.grant(120, request_id="lease")
     await one.registry.register("web", "here", lease=lease)
@@ -207,7 +220,9 @@ async def stores(one: Client) -> None:
 
 
 @pytest.mark.parametrize("side", [0, 1], ids=["host", "client"])
-@pytest.mark.parametrize("told", [keys, jobs, holding, agents, owners, streams, runs, stores])
+@pytest.mark.parametrize(
+    "told", [keys, jobs, topics, holding, agents, owners, streams, runs, stores]
+)
 @story
 async def test_a_client_does_what_a_host_does(told, side: int) -> None:
     async with connected() as both:

@@ -16,7 +16,7 @@ from tests.tidy.source import LAYERS, Finding, Import, Source
 
 AGENT_FOLDERS = (
     *("model", "directory", "state", "activation", "messaging", "reminders", "runs", "ownership"),
-    *("supervision", "placement", "migration", "partition", "api"),
+    *("supervision", "placement", "migration", "partition", "topics", "api"),
 )
 """From the lowest to the highest."""
 
@@ -39,14 +39,14 @@ RANKS = {
     "core": 3,
     "consistency": 4,
     **{f"hosts/agents/{name}": height for height, name in enumerate(AGENT_FOLDERS, 5)},
-    "hosts/agents": 18,  # builds all of these
-    "hosts": 19,
-    "quorate": 20,
-    "chaos/lab/children": 21,  # what Toxiproxy's keeper needs of the laboratory
-    "chaos/toxiproxy": 22,  # bench delays links with it, and uses nothing else of chaos
-    "chaos": 23,
-    "bench": 23,
-    "quorate/__main__": 24,  # the command, which hands over to all of them
+    "hosts/agents": 38,  # builds all of these
+    "hosts": 39,
+    "quorate": 40,
+    "chaos/lab/children": 41,  # what Toxiproxy's keeper needs of the laboratory
+    "chaos/toxiproxy": 42,  # bench delays links with it, and uses nothing else of chaos
+    "chaos": 43,
+    "bench": 43,
+    "quorate/__main__": 44,  # the command, which hands over to all of them
 }
 """The height of each part. A part imports itself and what is strictly lower: no siblings."""
 

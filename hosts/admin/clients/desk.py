@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from quorate.core.codec import Malformed
 from quorate.core.errors import OutcomeUnknown, Overloaded, QuorateError, UsageError
-from quorate.hosts.admin.clients import agents, group, jobs, runs, stores
+from quorate.hosts.admin.clients import agents, group, jobs, runs, stores, topics
 from quorate.hosts.admin.clients.call import Call, checked
 from quorate.hosts.admin.served_host import ServedHost
 from quorate.hosts.client import frames
@@ -22,7 +22,14 @@ from quorate.hosts.client.values import pack, unpack
 
 log = logging.getLogger("quorate.admin")
 
-CALLS: Final = {**group.CALLS, **agents.CALLS, **jobs.CALLS, **runs.CALLS, **stores.CALLS}
+CALLS: Final = {
+    **group.CALLS,
+    **agents.CALLS,
+    **jobs.CALLS,
+    **runs.CALLS,
+    **stores.CALLS,
+    **topics.CALLS,
+}
 SPARE_RATIO: Final = 1.1
 """A client keeps to its limits itself, but for pulses and keepalives."""
 UNSENT_BYTES_MAX: Final = 64 << 20

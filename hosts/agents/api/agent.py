@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.agents.runs.runs_here import RunsHere
     from quorate.hosts.agents.state.agent_state import AgentState
+    from quorate.hosts.agents.topics.topics import Topics
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +40,7 @@ class AgentServices:
     ownership: Ownership
     runs: RunsHere
     all_runs: Runs
+    topics: Topics
     method_of: Callable[[str, str], Method | None]
     """(agent, name): as far as this host knows the class."""
 

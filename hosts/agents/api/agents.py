@@ -39,6 +39,7 @@ from quorate.core.group.watch import Watch
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
 from quorate.core.retry import Retry
+from quorate.core.typed import V
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
 from quorate.hosts.agents.api.pages import AgentInfo, AgentPages
 from quorate.hosts.agents.directory.directory import Location
@@ -50,6 +51,8 @@ from quorate.hosts.agents.model.classes import BUILT_IN
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.names import check_name, home_of
 from quorate.hosts.agents.model.spec import Spec, encode_meta, meta_of
+from quorate.hosts.agents.topics.topic import Topic
+from quorate.hosts.agents.topics.topics import Topics
 from quorate.hosts.queues.jobs import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
 from quorate.hosts.queues.working import Stage
@@ -118,6 +121,7 @@ class Agents:
         placement: Placement,
         migration: MigrationSource,
         remote: Asking,
+        topics: Topics,
         reports: Callable[[], list[Any]],
         statistics: Callable[[], dict[str, Any]],
         jobs: Jobs,
@@ -137,6 +141,7 @@ class Agents:
         self._placement = placement
         self._migration = migration
         self._remote = remote
+        self._topics = topics
         self._drain_timeout_s = world.settings.drain_timeout_s
         self._reports = reports
         self._queue = partial(Queue[Any], world.group, jobs)
@@ -249,6 +254,7 @@ class Agents:
             what, args, timeout = BUILT_IN, cls.as_args(self._classes, args), timeout or START_S
         until = self._until(timeout)
         kind, version, starting = await self._class_now(what, until)
+        await self._topics.declared.wait(until)
         demand = self._placement.demand(kind, version, resources, hints, needs)
         place_until = 0.0
         if place_within is not None:
@@ -710,6 +716,20 @@ class Agents:
         until = self._until(timeout)
         if not await self._lease.wait_valid(until):
             raise Timeout(f"host {self._host_id!r} may not run agents yet")
+        await self._topics.declared.wait(until)
+
+    def topic(
+        self,
+        name: str,
+        *,
+        type: type[V] | None = None,
+        ttl: float | None = None,
+        messages_max: int | None = None,
+        bytes_max: int | None = None,
+    ) -> Topic[V]:
+        """As `host.topic`, for agents."""
+        kept = {"ttl": ttl, "messages_max": messages_max, "bytes_max": bytes_max}
+        return Topic(self._topics, name, type, **kept)
 
     def statistics(self) -> dict[str, Any]:
         return self._statistics()

@@ -20,6 +20,7 @@ from quorate.hosts.agents.model.blocking import BLOCKING, PoolOptions
 from quorate.hosts.agents.model.durable import DURABLE, as_start, manner_of
 from quorate.hosts.agents.model.generators import in_pieces
 from quorate.hosts.agents.model.hooks import OPTIONS, SHARED, AgentHooks
+from quorate.hosts.agents.model.published import handled_by, handler_signature
 from quorate.hosts.agents.model.signatures import Signature, signature_of
 
 ANY: Final = "*"
@@ -242,6 +243,8 @@ def look_at(cls: object, base: Base) -> AgentClass:
             function = as_start(value)
         said: dict[str, Any] = getattr(value, OPTIONS, {})
         signature = signature_of(value, f"{kind}.{name}")
+        if handled_by(value):
+            signature = handler_signature(value, f"{kind}.{name}")
         if (reader_of := manner_of(value).reader_of) is not None:
             signature = (signature or Signature(name, (), {}, None))._replace(answer=reader_of(cls))
         method = found.methods[name] = Method(

@@ -124,14 +124,14 @@ class TurnBuffer:
         self.drafts[key] = draft
         return self._asked(asked)
 
-    def tell(self, key: str, message: bytes) -> None:
-        """Have a message to an agent leave with the commit. Raises `LimitExceeded`."""
+    def tell(self, key: str, message: bytes, namespace: str = TOLD) -> None:
+        """Have a message to an agent, or a topic, leave with the commit. Raises `LimitExceeded`."""
         if self.done:
             self._refuse(key)
         size_bytes = len(key) + len(message)
         self._admit_strong(key, size_bytes)
         self.strong_bytes += size_bytes
-        self.add_row(TOLD, key, message)
+        self.add_row(namespace, key, message)
 
     def add_row(self, namespace: str, key: str, value: bytes | None) -> None:
         """Write a row of the system's own with the turn's strong commit; None deletes."""
@@ -144,7 +144,7 @@ class TurnBuffer:
         if key not in self.strong and len(self.strong) + len(self.rows) >= STRONG_WRITES_MAX:
             raise LimitExceeded(
                 f"one turn writes at most {STRONG_WRITES_MAX} keys strongly, with what it tells "
-                "exactly once"
+                "exactly once and publishes"
             )
         if self.strong_bytes + size_bytes > STRONG_BYTES_MAX:
             raise LimitExceeded(f"one turn writes at most {STRONG_BYTES_MAX} bytes strongly")

@@ -1,0 +1,60 @@
+"""A store whose plain values are of one type: `host.store(name, type=Page)`.
+
+The law of this file: the type belongs to the handle. What is stored is as plain as ever, and a
+store without a type pays nothing for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from quorate.consistency.store.receipts import Entry, Receipt
+from quorate.consistency.store.store import Store
+from quorate.core import codec, typed
+
+
+class TypedStore(Store[Any]):
+    """Reads give the type; a value that is none of it raises `WrongType`, read or written."""
+
+    def __init__(self, untyped: Store, kind: type[Any]) -> None:
+        vars(self).update(vars(untyped))  # a host's handle, or a client's
+        self._kind, self._untyped = kind, untyped
+        self.events = self._untyped.events  # their rows are no values of the program
+
+    def _made(self, key: str, value: Any) -> Any:
+        return typed.read(value, self._kind, f"store {self.name!r}, key {key!r:.60}")
+
+    def _checked(self, key: str, value: Any) -> Any:
+        if type(value) is not self._kind:
+            self._made(key, codec.decode_value(codec.encode_value(value)))
+        return value
+
+    async def put(self, key: str, value: Any, **options: Any) -> Receipt:
+        return await super().put(key, self._checked(key, value), **options)
+
+    async def cas(self, key: str, value: Any, **options: Any) -> Receipt:
+        return await super().cas(key, self._checked(key, value), **options)
+
+    async def update(
+        self, key: str, fn: Callable[[Any], Any], *, default: Any = None, **options: Any
+    ) -> Receipt:
+        def change(value: Any) -> Any:
+            present = default if value is typed.MISSING else self._made(key, value)
+            return self._checked(key, fn(present))
+
+        return await super().update(key, change, default=typed.MISSING, **options)
+
+    async def get(self, key: str, **options: Any) -> Any:
+        kind: type[Any] = options.pop("type", None) or self._kind
+        return await self._untyped.get(key, type=kind, **options)
+
+    async def get_entry(self, key: str, **options: Any) -> Entry:
+        entry = await super().get_entry(key, **options)
+        if not entry.exists or entry.type != "register":
+            return entry
+        siblings = tuple(self._made(key, one) for one in entry.siblings)
+        return entry._replace(value=self._made(key, entry.value), siblings=siblings)
+
+    async def siblings(self, key: str, **options: Any) -> list[Any]:
+        return [self._made(key, one) for one in await super().siblings(key, **options)]

@@ -1,0 +1,68 @@
+"""What a client may ask of topics: the other end of `hosts/client/topics.py`."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any, Final, Literal
+
+from quorate.consistency.store.options import check_names
+from quorate.core import codec, tracing
+from quorate.core.errors import Compacted, Unavailable
+from quorate.hosts.admin.clients.call import Call, Served
+from quorate.hosts.admin.clients.group import CURSOR_S
+from quorate.hosts.agents.topics.topic import Topic
+
+Where = tuple[str, dict[Literal["ttl", "messages_max", "bytes_max"], Any]]
+Sent = tuple[str, bytes, tracing.Carried]
+
+
+def _topic(call: Call, where: Where) -> Topic[Any]:
+    options: Any = where[1]
+    return call.host.agents.topic(where[0], **options)
+
+
+async def publish(
+    call: Call, id_: str | None, where: Where, sent: Sent, how: dict[str, Any], token: bytes | None
+) -> Any:
+    check_names(how, ("consistency", "wait_for", "durable"), f"topic {where[0]!r:.60}")
+    subject, data, carried = sent
+    past = None if token is None else call.host.session(token or None)
+    if past is not None:
+        await past.ready(call.left_s)
+    options: Any = {**how, **call.change(id_), "session": past}
+    with tracing.resumed(carried, "publish"):
+        receipt = await _topic(call, where).publish(subject, codec.decode_value(data), **options)
+    covering = b""
+    with suppress(Unavailable):  # no session was ever used in this cluster
+        covering = receipt.token
+    return (*receipt[:-1], covering), b"" if past is None else past.token
+
+
+async def watch(call: Call, where: Where, pattern: str, after: int | str) -> None:
+    reader = _topic(call, where).watch(pattern, after=after).reader
+    while True:
+        try:
+            async with asyncio.timeout(CURSOR_S):
+                piece = (await reader.next()).encode()
+        except TimeoutError:
+            piece = None
+        except Compacted as error:
+            piece = error
+        await call.put((piece, reader.cursor))
+
+
+async def info(call: Call, where: Where) -> Any:
+    return await _topic(call, where).info(timeout=call.left_s)
+
+
+async def forget(call: Call, where: Where, listener: str) -> bool:
+    return await _topic(call, where).forget(listener, timeout=call.left_s)
+
+
+CALLS: Final = {
+    "topic.publish": Served(publish, changes=True),
+    "topic.watch": Served(watch),
+    "topic.info": Served(info),
+    "topic.forget": Served(forget, changes=True),
+}

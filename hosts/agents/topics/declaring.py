@@ -1,0 +1,135 @@
+"""What this host's program says of topics, on its way to the group: options, and handlers.
+
+The law of this file: it is written beside the callers, however long that takes, so a host without
+a majority goes on. Who needs the group anyway waits for it first. The handlers of a class are those
+of its highest version; within one version, of the host that registered it last.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final, NamedTuple
+
+from quorate.core.errors import Timeout
+from quorate.core.group.signal import Advance
+from quorate.core.machine.limits import TXN_OPS_MAX
+from quorate.hosts.agents.model.classes import AgentClass
+from quorate.hosts.agents.model.published import handled_by
+from quorate.hosts.agents.topics import rows
+from quorate.hosts.agents.topics.chores import Chores
+
+AGENT_EVENTS: Final = rows.key_of(rows.EVENTS, "agents")
+"""[revision, how many of its events] were published. There is none until somebody listens."""
+
+
+class Handler(NamedTuple):
+    """A method that gets messages."""
+
+    kind: str
+    version: int
+    method: str
+    pattern: str
+    agent: str
+    tries: int
+    delay_ms: int
+    delay_max_ms: int
+
+
+def read_handler(plain: list[Any]) -> Handler:
+    return Handler(*plain[: len(Handler._fields)])
+
+
+def _handlers_of(cls: AgentClass) -> dict[str, Handler]:
+    found: dict[str, Handler] = {}
+    for name in cls.methods:
+        for topic, pattern, agent, retry in handled_by(getattr(cls.cls, name)):
+            key = rows.key_of(rows.HANDLER, topic, rows.id_of(cls.kind, name, pattern, agent))
+            again = (retry.tries, int(retry.delay * 1000), int(retry.delay_max * 1000))
+            found[key] = Handler(cls.kind, cls.cls.version, name, pattern, agent, *again)
+    return found
+
+
+class Declared:
+    """One per host."""
+
+    def __init__(self, chores: Chores) -> None:
+        self._chores = chores
+        self._group = chores.group
+        self._options: dict[str, float] = {}
+        self._classes: dict[str, AgentClass] = {}
+        self._events_from = 0
+        self._told: set[type[Any]] = set()
+        self.news = Advance(chores.group.own_loop.create_future)
+
+    def options(self, topic: str, options: dict[str, float]) -> None:
+        for name, value in options.items():
+            key = rows.key_of(rows.OPTION, topic, name)
+            if value != self._options.get(key, rows.get(self._group.machine, key)):
+                self._options[key] = value
+                self._chores.soon(self._write)
+
+    def handlers(self, cls: AgentClass) -> None:
+        """A class that has none, and had none, costs a look."""
+        if cls.cls in self._told:
+            return
+        own = _handlers_of(cls)
+        if own or self._kept(cls.kind):
+            self._told.add(cls.cls)
+            self._classes[cls.kind] = cls
+            self._chores.soon(self._write)
+        if any(key.split("*")[1] == rows.OWN_TOPIC for key in own):
+            self.events()
+
+    def events(self) -> None:
+        """Somebody listens to the cluster's own topic, from now on."""
+        if not self.has_events:
+            self._events_from = self._group.machine.revision + 1
+            self._chores.soon(self._write)
+
+    @property
+    def has_events(self) -> bool:
+        return bool(self._events_from or rows.get(self._group.machine, AGENT_EVENTS))
+
+    async def wait(self, until: float | None = None) -> None:
+        """Until the group has it all. Raises `Timeout`, `Stopped`."""
+        while self._options or self._classes or self._events_from:
+            self._chores.check()
+            left_s = None if until is None else until - self._group.clock.monotonic()
+            try:
+                async with asyncio.timeout(left_s):
+                    await self.news.wait()
+            except TimeoutError:
+                raise Timeout(
+                    "no majority took this host's handlers and options of topics in time; "
+                    "nothing else was sent"
+                ) from None
+
+    def _kept(self, kind: str) -> dict[str, Handler]:
+        found = rows.under(self._group.machine, rows.HANDLER).items()
+        return {key: read_handler(plain) for key, plain in found if plain[0] == kind}
+
+    async def _write(self) -> None:
+        for kind, cls in list(self._classes.items()):
+            await self._write_handlers(cls)
+            if self._classes[kind] is cls:
+                del self._classes[kind]
+        while some := list(self._options.items())[:TXN_OPS_MAX]:
+            await self._chores.write([], [rows.put(*option) for option in some])
+            for key, value in some:
+                if self._options[key] == value:
+                    del self._options[key]
+        if self._events_from:
+            first = rows.put(AGENT_EVENTS, [self._events_from, 0])
+            await self._chores.write([rows.still(AGENT_EVENTS, None)], [first])
+            self._events_from = 0
+        self.news.notify()
+
+    async def _write_handlers(self, cls: AgentClass) -> None:
+        await self._group.read_point("linearizable", None)
+        own, kept = _handlers_of(cls), self._kept(cls.kind)
+        if any(handler.version > cls.cls.version for handler in kept.values()):
+            return
+        writes = [rows.put(key, list(one)) for key, one in own.items() if kept.get(key) != one]
+        writes += [rows.delete(key) for key in kept if key not in own]
+        for at in range(0, len(writes), TXN_OPS_MAX):
+            await self._chores.write([], writes[at : at + TXN_OPS_MAX])

@@ -1,0 +1,178 @@
+"""Messages that were published without the group, until they have their position in it.
+
+The law of this file: such a message is a key of a store that every host has, numbered without a
+gap in the strand of its host's present life. Watches see it from there at once. Then it is written
+into the group, once and in the order of its strand: by its host, or by any other if that takes
+long. Only after that the key is deleted.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from operator import attrgetter
+from typing import Final
+
+from quorate.consistency.replica.states import RegisterState
+from quorate.consistency.replica.writing import Update
+from quorate.core.errors import Overloaded
+from quorate.hosts.agents.topics import rows
+from quorate.hosts.agents.topics.chores import ROUND_STEPS, Chores, Work
+from quorate.hosts.agents.topics.logs import Logs
+from quorate.hosts.agents.topics.rows import Row
+
+STORE: Final = "quorate.topics"
+WAITING_MESSAGES_MAX: Final = 100_000
+WAITING_BYTES_MAX: Final = 64 << 20
+GATHER_S: Final = 0.005
+STRANDED_S: Final = 2.0
+_NUMBER: Final = attrgetter("number")
+
+
+class Strand:
+    """As far as its keys are in the store here."""
+
+    def __init__(self, placed: int) -> None:
+        self.placed = placed
+        self.waiting: list[Row] = []
+        """What follows `placed` without a gap."""
+        self.stored: dict[int, Row] = {}
+        self.size_bytes = 0
+        self.placed_before = -1
+        """When it was last looked at."""
+
+
+class Early:
+    """One per host. `declared()`: returns when the group knows this host's handlers."""
+
+    def __init__(self, chores: Chores, logs: Logs, declared: Work) -> None:
+        self._chores, self._logs, self._declared = chores, logs, declared
+        self._desk = chores.world.desk
+        self._number = 0
+        self._changed: dict[str, None] = {}
+        self.strands: dict[str, Strand] = {}
+        self._topics: dict[str, dict[str, list[Row]]] = {}
+        """What waits, by topic and strand."""
+
+    def placed(self, strand: str) -> int:
+        return rows.get(self._chores.group.machine, rows.key_of(rows.STRAND, strand), 0)
+
+    def put(self, row: Row, deps: dict[int, int] | None, floor: int, only: int | None) -> Update:
+        """Nothing waits between taking a number and using it. Raises `Overloaded`."""
+        name, number = self._chores.run, self._number + 1
+        own = self.strands.get(name)
+        if own and (len(own.stored) >= WAITING_MESSAGES_MAX or own.size_bytes > WAITING_BYTES_MAX):
+            raise Overloaded(
+                f"topic {row.topic!r}: {len(own.stored)} messages of this host with "
+                f"{own.size_bytes} bytes wait for a majority already; nothing was published"
+            )
+        row, key = row._replace(strand=name, number=number), f"{name}.{number}"
+        update = self._desk().plane.replica.put(STORE, key, row.encode(), deps=deps, floor=floor)
+        self._number = number
+        self._changed.pop(key, None)
+        self._note(name, number, row)
+        self._follow(name)
+        return update
+
+    # --- for watches ------------------------------------------------------------------------------
+
+    def ends(self, topic: str) -> dict[str, int]:
+        """strand -> the last number that waits here."""
+        return {name: found[-1].number for name, found in self._topics.get(topic, {}).items()}
+
+    def after(self, topic: str, seen: Mapping[str, int]) -> Iterator[Row]:
+        for name, found in self._topics.get(topic, {}).items():
+            for at in range(bisect_right(found, seen.get(name, 0), key=_NUMBER), len(found)):
+                yield found[at]
+
+    # --- news -------------------------------------------------------------------------------------
+
+    def on_stores_opened(self) -> None:
+        plane = self._desk().plane
+        plane.listen(STORE, "", self._on_changed)
+        if STORE in plane.replica.key_states.stores:
+            for key in plane.replica.keys(STORE):
+                self._on_changed(STORE, key)
+
+    def _on_changed(self, store: str, key: str) -> None:
+        if not self._changed:
+            self._chores.soon(self._read)
+        self._changed[key] = None
+
+    async def _read(self) -> None:
+        changed, self._changed = self._changed, {}
+        replica = self._desk().plane.replica
+        for key in changed:
+            state = replica.read(STORE, key)
+            entries = state.entries if isinstance(state, RegisterState) else []
+            data = entries[-1].value if entries else None
+            name, _, number = key.partition(".")
+            self._note(name, int(number), None if data is None else rows.decode_row(data))
+        for name in list(self.strands):
+            self._follow(name)
+
+    def _note(self, name: str, number: int, row: Row | None) -> None:
+        strand = self.strands.get(name)
+        if strand is None:
+            strand = self.strands[name] = Strand(self.placed(name))
+        if (before := strand.stored.pop(number, None)) is not None:
+            strand.size_bytes -= len(before.value)
+        if row is not None:
+            strand.stored[number] = row
+            strand.size_bytes += len(row.value)
+
+    def _follow(self, name: str) -> None:
+        strand = self.strands[name]
+        while row := strand.stored.get(strand.placed + len(strand.waiting) + 1):
+            strand.waiting.append(row)
+            self._topics.setdefault(row.topic, {}).setdefault(name, []).append(row)
+            if (log := self._logs.open.get(row.topic)) is not None:
+                log.wake(row.subject)
+        if not strand.stored and not strand.waiting:
+            del self.strands[name]
+        elif name == self._chores.run:
+            self._chores.within(GATHER_S, self._place, name)
+        else:
+            self._chores.within(STRANDED_S, self._look_after, name)
+
+    def on_placed(self, name: str) -> None:
+        """The group has more of a strand."""
+        strand = self.strands.get(name)
+        if strand is None:
+            return
+        placed = self.placed(name)
+        count, strand.placed = placed - strand.placed, placed
+        for topic in {row.topic for row in strand.waiting[:count]}:
+            of_topic = self._topics[topic]
+            found = of_topic[name]
+            del found[: bisect_right(found, placed, key=_NUMBER)]
+            if not found:
+                del of_topic[name]
+            if not of_topic:
+                del self._topics[topic]
+        del strand.waiting[:count]
+        self._follow(name)
+
+    # --- into the group ---------------------------------------------------------------------------
+
+    async def _look_after(self, name: str) -> None:
+        strand = self.strands.get(name)
+        if strand is not None:
+            if strand.placed == strand.placed_before:
+                self._chores.soon(self._place, name)
+            strand.placed_before = strand.placed
+            self._follow(name)
+
+    async def _place(self, name: str) -> None:
+        await self._declared()
+        strand = self.strands.get(name)
+        if strand is None:
+            return
+        key, mark = rows.key_of(rows.STRAND, name), strand.placed or None
+        await self._chores.advance(key, mark, ((row.number, [row]) for row in strand.waiting))
+        replica = self._desk().plane.replica
+        over = [number for number in strand.stored if number <= strand.placed]
+        for number in over[:ROUND_STEPS]:
+            replica.put(STORE, f"{name}.{number}", None)
+        if strand.waiting or len(over) > ROUND_STEPS:
+            self._chores.within(GATHER_S, self._place, name)

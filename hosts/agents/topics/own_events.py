@@ -1,0 +1,134 @@
+"""The topic "quorate": what happens to agents and hosts.
+
+The law of this file: nothing is published until somebody has listened. What the group knows, the
+leader's host publishes once, together with how far it got. What one host alone knows, it publishes
+as any program would, also without a majority.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from quorate.core import codec
+from quorate.core.errors import OutcomeUnknown
+from quorate.core.machine.records import Event
+from quorate.hosts.agents.topics import rows
+from quorate.hosts.agents.topics.chores import Chores, Step
+from quorate.hosts.agents.topics.declaring import AGENT_EVENTS, Declared
+from quorate.hosts.agents.topics.publishing import Publisher
+from quorate.hosts.agents.topics.rows import OWN_TOPIC, Row
+
+HOST_EVENTS: Final = rows.key_of(rows.EVENTS, "hosts")
+"""[term, members, those that are down], as they were published last."""
+SUBJECTS: Final = {f"agent.{what}": f"agents.{what}" for what in ("started", "moved", "stopped")}
+WAITING_EVENTS_MAX: Final = 1000
+LOOK_S: Final = 0.5
+
+
+class OwnEvents:
+    """One per host."""
+
+    def __init__(self, chores: Chores, declared: Declared, publisher: Publisher) -> None:
+        self._chores, self._declared, self._publisher = chores, declared, publisher
+        self._group = chores.group
+        self._waiting: deque[Row] = deque()
+        self._next = 0
+        """Nothing before this revision is left to be published."""
+        self._caught_up = False
+        self.unreachable: Callable[[], tuple[str, ...]] = tuple[str, ...]
+        self.active = False
+        """This host leads, and somebody has listened."""
+        self.dropped = 0
+
+    # --- of this host -----------------------------------------------------------------------------
+
+    def emit(self, subject: str, value: Any) -> None:
+        """Publish an event of this host, if anybody has listened. Returns at once."""
+        if self._chores.stopped or not self._declared.has_events:
+            return
+        if len(self._waiting) >= WAITING_EVENTS_MAX:
+            self.dropped += 1
+            return
+        self._waiting.append(self._publisher.row(OWN_TOPIC, subject, value))
+        self._chores.soon(self._send)
+
+    def give_up(self, row: Row, why: str) -> None:
+        text = f"topic {row.topic!r}: message {row.id} ({row.subject!r}) was given up: {why}"
+        self._chores.world.on_problem(text)
+        if row.topic != OWN_TOPIC:  # or it might feed on itself
+            told = {"topic": row.topic, "subject": row.subject, "id": row.id, "why": why}
+            self.emit("topics.failed", told)
+
+    async def _send(self) -> None:
+        while self._waiting:
+            try:
+                await self._publisher.publish(self._waiting[0], {})
+            except OutcomeUnknown:
+                self._chores.check()  # it is in memory, and goes on from there
+            self._waiting.popleft()
+
+    # --- of the group -----------------------------------------------------------------------------
+
+    def look(self) -> None:
+        """The leader is another, entries were skipped, or somebody began to listen."""
+        self._caught_up = False
+        self.active = self._group.leads and bool(rows.get(self._group.machine, AGENT_EVENTS))
+        if self.active:
+            self._chores.soon(self._tell_of_agents)
+            self._chores.soon(self._tell_of_hosts)
+
+    def on_agents(self, revision: int) -> None:
+        """An entry that began with this revision changed agents."""
+        if self._caught_up:
+            self._caught_up, self._next = False, revision
+        self._chores.soon(self._tell_of_agents)
+
+    def _row(self, subject: str, **value: Any) -> Row:
+        return self._publisher.row(OWN_TOPIC, subject, value)._replace(carried=None)
+
+    async def _tell_of_agents(self) -> None:
+        if not self.active or self._caught_up:
+            return
+        machine = self._group.machine
+        mark = rows.get(machine, AGENT_EVENTS)
+        first = max(mark[0], self._next, machine.events_oldest_revision)
+        events, following = machine.read_events(first)
+        if not await self._chores.advance(AGENT_EVENTS, mark, self._steps(events, mark)):
+            self._next, self._caught_up = following, following > machine.revision or not events
+        self._chores.soon(self._tell_of_agents)
+
+    def _steps(self, events: list[Event], mark: list[int]) -> Iterator[Step]:
+        counts = Counter[int]()
+        for event in events:
+            counts[event.revision] += 1
+            after = [event.revision, counts[event.revision]]
+            if event.kind in SUBJECTS and after > mark:
+                told: dict[str, Any] = {"name": event.key, "epoch": event.version}
+                if event.value:
+                    told["host"] = codec.decode_value(event.value)
+                else:
+                    told["reason"] = event.info.decode()
+                yield after, [self._row(SUBJECTS[event.kind], **told)]
+
+    async def _tell_of_hosts(self) -> None:
+        if not self.active:
+            return
+        self._chores.within(LOOK_S, self._tell_of_hosts)
+        group, members = self._group, sorted(self._chores.world.members())
+        down = [host for host in members if host in self.unreachable()]
+        mark = rows.get(group.machine, HOST_EVENTS)
+        now: list[Any] = [group.term, members, down]
+        if mark == now or not group.quorum_reachable:
+            return
+        term, were, were_down = (mark or now)[:3]
+        changes = {
+            "leader.elected": [group.host_id] if term != group.term else [],
+            "hosts.joined": [host for host in members if host not in were],
+            "hosts.down": [host for host in down if host not in were_down],
+            "hosts.up": [host for host in were_down if host in members and host not in down],
+            "hosts.left": [host for host in were if host not in members],
+        }
+        told = [self._row(subject, host=host) for subject in changes for host in changes[subject]]
+        await self._chores.advance(HOST_EVENTS, mark, [(now, [*told])])

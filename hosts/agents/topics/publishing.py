@@ -1,0 +1,139 @@
+"""How a message leaves: with a turn's commit, through the group, or from this host's disk.
+
+The law of this file: everything is checked before anything is written. Options and receipts are
+those of a store's updates, and mean what they mean there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import cached_property, partial
+from typing import Any, Final
+
+from quorate.consistency.replica.states import GROUP
+from quorate.consistency.store import options as store_options
+from quorate.consistency.store.keyspace import Wanted
+from quorate.consistency.store.receipts import Receipt, Version
+from quorate.consistency.store.store import Parts
+from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
+from quorate.consistency.store.tokens import Past
+from quorate.core import tracing
+from quorate.core.errors import NoQuorum, UsageError
+from quorate.core.machine import results
+from quorate.hosts.agents.model.published import check_word
+from quorate.hosts.agents.model.turn import Turn, current_turn
+from quorate.hosts.agents.topics import rows
+from quorate.hosts.agents.topics.chores import Chores
+from quorate.hosts.agents.topics.declaring import Declared
+from quorate.hosts.agents.topics.early import STORE, Early
+from quorate.hosts.agents.topics.rows import Row
+
+OPTIONS: Final = ("consistency", "session", "wait_for", "durable", "timeout", "request_id", "retry")
+DEFAULTS: Final = store_options.Defaults()
+ROW_BYTES: Final = 256
+"""Beside the value, about."""
+
+
+class Publisher:
+    """One per host."""
+
+    def __init__(self, chores: Chores, early: Early, declared: Declared) -> None:
+        self._chores, self._early, self._declared = chores, early, declared
+        self._group = chores.group
+        self.cluster: Callable[[], object] = lambda: self
+        """Tells the hosts of this cluster from others in the process."""
+        self.total = 0
+
+    @cached_property
+    def _store(self) -> Parts:
+        desk = self._chores.world.desk()
+        desk.store(STORE, replicas=REPLICAS_MAX_HOSTS, resolver="lww")
+        parts = desk.parts(STORE)
+        parts.core.called = "topic"
+        return parts
+
+    def row(self, topic: str, subject: str, value: Any, kind: type[Any] | None = None) -> Row:
+        """Raises `UsageError` and its kinds."""
+        subject, data = check_word(subject, "subject"), rows.encode_value(topic, value, kind)
+        chores, host = self._chores, self._group.host_id
+        return Row(topic, subject, data, chores.unique(), chores.now_ms(), host, tracing.capture())
+
+    async def publish(self, row: Row, options: Any) -> Receipt:
+        """See `Topic.publish`."""
+        store = self._store
+        plane = store.core.plane
+        if options:
+            store_options.check_names(options, OPTIONS, store.core.what(row.topic))
+        if not store.agreed:
+            until = plane.until(options.get("timeout"))
+            await store.ready(until)
+            options = {**options, "timeout": plane.left(until)}
+        wanted = store_options.wanted(store.core, DEFAULTS, row.topic, options, crdt=False)
+        self.total += 1
+        turn = self._open_turn()
+        if turn is not None:
+            return self._with_commit(turn, row, wanted)
+        if wanted.session is not None and not wanted.session.is_read:
+            await wanted.session.ready(plane.left(wanted.until))
+        way = self._strongly if wanted.level == "strong" else self._here
+        if wanted.retry is None:
+            return await way(row, wanted)
+        id_ = wanted.request_id or row.id
+
+        def attempt(left_s: float) -> Awaitable[Receipt]:
+            return way(row._replace(id=id_), wanted._replace(request_id=id_))
+
+        return await self._group.once.again(
+            attempt, timeout=plane.left(wanted.until), request_id=id_, retry=wanted.retry
+        )
+
+    def _open_turn(self) -> Turn | None:
+        """The caller's, if it has a commit in this cluster that takes more."""
+        turn = current_turn.get()
+        if turn is None or turn.closed or turn.shared or turn.committing:
+            return None
+        holder: Any = turn.activation
+        theirs: Publisher = holder.host.services.topics.publisher
+        return turn if not holder.anonymous and theirs.cluster() == self.cluster() else None
+
+    def _with_commit(self, turn: Turn, row: Row, wanted: Wanted) -> Any:
+        holder: Any = turn.activation
+        if wanted.request_id:
+            raise UsageError(
+                f"topic {row.topic!r}: what a turn publishes happens once with the turn; give "
+                "request_id= to the call of the agent"
+            )
+        if holder.degraded:
+            raise NoQuorum(f"agent {holder.name!r}: without a majority a turn cannot publish")
+        buffer = holder.state.begin(turn)
+        data = row._replace(slot=len(buffer.rows)).encode()
+        buffer.tell(rows.key_of(rows.MESSAGE, row.topic, row.id), data, rows.NAMESPACE)
+        return buffer.receipt
+
+    async def _here(self, row: Row, wanted: Wanted) -> Receipt:
+        writes = self._store.writes
+        if wanted.session is not None:
+            await writes.caught_up(row.topic, wanted.session.past, wanted.until)
+        return await writes.make_here(row.topic, partial(self._early.put, row), wanted)
+
+    async def _strongly(self, row: Row, wanted: Wanted) -> Receipt:
+        core, group = self._store.core, self._group
+        plane = core.plane
+        store_options.refuse_local_options(core.what(row.topic), wanted)
+        core.refuse_without_majority(row.topic)
+        await self._declared.wait(wanted.until)
+        sent = (row.put(self._chores.unique()), len(row.value) + ROW_BYTES)
+        left_s = plane.left(wanted.until)
+        if wanted.request_id:
+            thing = f"topic\0{row.topic}"
+            index, term, answer = await group.once.propose(thing, *sent, left_s, wanted.request_id)
+        else:
+            index, term, answer = await group.propose(*sent, left_s)
+        results.raise_for(answer, core.what(row.topic))
+        if wanted.session is not None:
+            wanted.session.saw({}, index, 0)
+        version = Version(GROUP, answer[0] * rows.SLOTS, 0)
+        held, past = plane.world.strong_holders(index), Past({}, index, 0)
+        return Receipt(
+            "strong", "strong", version, term, index, held, True, plane.epoch, past, plane.keyring
+        )

@@ -1,0 +1,209 @@
+"""From a topic to the agents whose methods want its messages; on the leader's host.
+
+The law of this file: for each agent a message becomes one that is told exactly once
+(`reminders/told.py`), written together with how far the topic was routed. A handler gets what came
+after its own row, a living agent what came after its start: so every host that routes finds the
+same. The messages of one topic to one agent are one line, and keep their order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
+from itertools import islice, takewhile
+from typing import Any, Final
+
+from quorate.core import codec
+from quorate.core.errors import QuorateError, UsageError
+from quorate.core.machine import commands
+from quorate.core.machine.commands import Command
+from quorate.core.machine.effects import TOLD, AgentChange
+from quorate.core.machine.patterns import Pattern
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.model.names import check_name
+from quorate.hosts.agents.model.published import KEY
+from quorate.hosts.agents.model.told import DEAD, Told, dead_key, waits
+from quorate.hosts.agents.topics import rows
+from quorate.hosts.agents.topics.chores import Chores, Step
+from quorate.hosts.agents.topics.declaring import Handler, read_handler
+from quorate.hosts.agents.topics.logs import Entry, Log, Logs
+from quorate.hosts.agents.topics.rows import Row
+from quorate.hosts.agents.topics.subjects import Subjects
+
+PAGE_AGENTS: Final = 500
+STARTS_AT_ONCE: Final = 64
+LOOK_S: Final = 1.0
+BEHIND_MESSAGES_MAX: Final = 10_000
+"""So many may wait for one agent that their topic keeps no longer; further ones are set aside."""
+LOOK_EVERY: Final = 1000
+LINES_KNOWN_MAX: Final = 100_000
+
+
+class Router:
+    """One per host. `start(kind, name)`: starts an agent unless it lives."""
+
+    def __init__(
+        self,
+        chores: Chores,
+        logs: Logs,
+        start: Callable[[str, str], Awaitable[object]],
+        give_up: Callable[[Row, str], None],
+    ) -> None:
+        self._chores, self._logs, self._start, self._give_up = chores, logs, start, give_up
+        self._group = chores.group
+        self._handlers: dict[str, Subjects[tuple[int, Handler]]] = {}
+        """By topic, each with the position behind which it gets messages."""
+        self._passed: dict[str, int] = {}
+        self._living: dict[str, dict[str, int]] = {}
+        """kind -> name -> life, as far as they were read."""
+        self._read_to: str | None = ""
+        """None: all agents were."""
+        self._told = Counter[str]()
+        self._behind: set[str] = set()
+        self._starting = asyncio.Semaphore(STARTS_AT_ONCE)
+
+    # --- news -------------------------------------------------------------------------------------
+
+    def forget(self) -> None:
+        """News were missed."""
+        self._handlers, self._passed, self._living, self._read_to = {}, {}, {}, ""
+
+    def on_handler(self, topic: str) -> None:
+        self._handlers.pop(topic, None)
+
+    def on_message(self, topic: str) -> None:
+        if self._of(topic):
+            self._chores.soon(self._route, topic)
+
+    def on_wanted(self, name: str) -> None:
+        lives = self._group.machine.agent(name) is not None
+        self._chores.within(LOOK_S if lives else 0, self._bring_up, name)
+
+    def on_agents(self, changes: Iterable[AgentChange]) -> None:
+        if self._read_to == "":
+            return
+        for name, record, _ in changes:
+            for living in self._living.values():
+                living.pop(name, None)
+            if record is not None:
+                self._living.setdefault(record.kind, {})[name] = record.life
+
+    def routed(self, topic: str, log: Log) -> int:
+        """No handler needs the messages up to this position any more."""
+        if not self._of(topic):
+            return log.last
+        mark = rows.get(self._group.machine, rows.key_of(rows.ROUTED, topic), [1])
+        return max(self._passed.get(topic, 0), mark[0] - 1, log.floor)
+
+    # --- routing ----------------------------------------------------------------------------------
+
+    def _of(self, topic: str) -> Subjects[tuple[int, Handler]]:
+        found = self._handlers.get(topic)
+        if found is None:
+            found = self._handlers[topic] = Subjects[tuple[int, Handler]]()
+            prefix = rows.key_of(rows.HANDLER, topic, "")
+            for record in self._group.machine.kv_rows(prefix, rows.NAMESPACE):
+                handler = read_handler(codec.loads(record.value))
+                found.add(Pattern(handler.pattern), (rows.behind(record.create_revision), handler))
+        return found
+
+    async def _route(self, topic: str) -> None:
+        log = await self._logs.of(topic)
+        if not self._group.leads:
+            return
+        if self._read_to is not None:
+            page = self._group.machine.agents(after=self._read_to, limit=PAGE_AGENTS)
+            self._read_to = page[-1].name if len(page) == PAGE_AGENTS else None
+            self.on_agents((record.name, record, "") for record in page)
+        else:
+            key = rows.key_of(rows.ROUTED, topic)
+            mark = rows.get(self._group.machine, key)
+            wrote = await self._chores.advance(key, mark, self._steps(topic, log, mark or []))
+            if not wrote and self.routed(topic, log) >= log.last:
+                return
+        self._chores.soon(self._route, topic)
+
+    def _steps(self, topic: str, log: Log, mark: list[Any]) -> Iterator[Step]:
+        quiet = True
+        for entry in log.after(self.routed(topic, log)):
+            row, body = None, b""
+            for (name, method), handler in sorted(self._targets(topic, entry).items()):
+                after = [entry.position, name, method]
+                if after <= mark:
+                    continue
+                quiet, row = False, row or log.row(entry)
+                try:
+                    check_name(name)
+                    body = body or encode_call((vars(row.message()),), {}, method)
+                except UsageError as error:
+                    self._give_up(row, f"{handler.kind}.{method}: {error}")
+                    yield after, []
+                    continue
+                again = (handler.tries, handler.delay_ms, handler.delay_max_ms)
+                told = Told(self._chores.now_ms(), row.host, "", 0, method, body, None, *again)
+                writes = self._tell(f"{name}*t{rows.id_of(topic)}*", told, entry, log)
+                if handler.agent:
+                    writes.append(rows.put(rows.key_of(rows.WANTED, name), handler.kind))
+                yield after, writes
+            if quiet:
+                self._passed[topic] = entry.position
+
+    def _targets(self, topic: str, entry: Entry) -> dict[tuple[str, str], Handler]:
+        """By (agent, method): one that wants a message for two reasons gets it once."""
+        found: dict[tuple[str, str], Handler] = {}
+        for since, handler in self._of(topic).of(entry.subject):
+            if since >= entry.position:
+                continue
+            if handler.agent:
+                before, _, after = handler.pattern.partition("*")
+                key = entry.subject.removeprefix(before).removesuffix(after)
+                found[handler.agent.replace(KEY, key), handler.method] = handler
+                continue
+            for name, life in self._living.get(handler.kind, {}).items():
+                if rows.behind(life) < entry.position:
+                    found.setdefault((name, handler.method), handler)
+        return found
+
+    def _tell(self, line: str, told: Told, entry: Entry, log: Log) -> list[Command]:
+        key = f"{line}{entry.position:016x}{rows.id_of(told.method)}"
+        writes: list[Command] = []
+        if self._is_behind(line, log.floor):
+            told = told._replace(why=f"it is {BEHIND_MESSAGES_MAX} messages behind its topic")
+            writes.append(commands.put(dead_key(told, key), codec.dumps([0, b""]), ns=DEAD))
+        return [*writes, commands.put(key, codec.dumps([0, told.encode()]), ns=TOLD)]
+
+    def _is_behind(self, line: str, floor: int) -> bool:
+        """Counted now and then: it costs a look at every message."""
+        if len(self._told) >= LINES_KNOWN_MAX:
+            self._told.clear()
+        self._told[line] += 1
+        if not self._told[line] % LOOK_EVERY and line not in self._behind:
+            kept = f"{line}{floor + 1:016x}"
+            older = takewhile(lambda one: one.key < kept, self._group.machine.kv_rows(line, TOLD))
+            waiting = (one for one in older if waits(one.value))
+            if any(islice(waiting, BEHIND_MESSAGES_MAX, None)):
+                self._behind.add(line)
+                self._chores.within(LOOK_S, self._count_again, line)
+        return line in self._behind
+
+    async def _count_again(self, line: str) -> None:
+        self._behind.discard(line)
+        self._told[line] = LOOK_EVERY - 1
+
+    async def _bring_up(self, name: str) -> None:
+        """For as long as messages wait for it, also when it stops in between."""
+        machine, key = self._group.machine, rows.key_of(rows.WANTED, name)
+        wanted = machine.kv_get(key, rows.NAMESPACE)
+        if wanted is None or not self._group.leads:
+            return
+        if not any(waits(one.value) for one in machine.kv_rows(f"{name}*t", TOLD)):
+            same = commands.compare(key, "mod", "=", wanted.mod_revision, rows.NAMESPACE)
+            await self._chores.write([same], [rows.delete(key)])
+            return
+        if machine.agent(name) is None:
+            async with self._starting:
+                with suppress(QuorateError):  # in the end its messages are dead letters
+                    await self._start(codec.loads(wanted.value), name)
+        self._chores.within(LOOK_S, self._bring_up, name)

@@ -1,0 +1,54 @@
+"""Who wants which subjects: asked for one, it looks at nobody else. Pure.
+
+The law of this file: a pattern is found by how it begins, and then by how it ends. Only patterns
+that differ in nothing but what stands between stars are compared one by one.
+"""
+
+from __future__ import annotations
+
+from typing import Generic, TypeVar
+
+from quorate.core.machine.patterns import Pattern
+from quorate.core.prefixes import Prefixes
+
+T = TypeVar("T")
+
+
+def _end_of(pattern: Pattern) -> str:
+    return pattern.text.rpartition("*")[2][::-1]
+
+
+class Subjects(Generic[T]):
+    """Things by their pattern; false while there is none."""
+
+    def __init__(self) -> None:
+        self._beginnings = Prefixes[str]()
+        self._ends: dict[str, Prefixes[tuple[Pattern, T]]] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._ends)
+
+    def add(self, pattern: Pattern, thing: T) -> None:
+        beginning = pattern.literal_prefix
+        self._beginnings.add(beginning, beginning)
+        self._ends.setdefault(beginning, Prefixes()).add(_end_of(pattern), (pattern, thing))
+
+    def remove(self, pattern: Pattern, thing: T) -> None:
+        """What was added."""
+        beginning = pattern.literal_prefix
+        ends = self._ends[beginning]
+        ends.remove(_end_of(pattern), (pattern, thing))
+        if not ends:
+            del self._ends[beginning]
+            self._beginnings.remove(beginning, beginning)
+
+    def of(self, subject: str) -> list[T]:
+        return [
+            thing
+            for beginning in self._beginnings.of(subject)
+            for pattern, thing in self._ends[beginning].of(subject[::-1])
+            if pattern.matches(subject)
+        ]
+
+    def all(self) -> list[T]:
+        return [thing for ends in self._ends.values() for _, thing in ends.all()]

@@ -1,0 +1,152 @@
+"""The topics of one host: the parts, and which of them hears what.
+
+The law of this file: an entry that has no row of a topic costs one look. Every host follows what
+its own watches read; the rest is the work of the leader's host.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from quorate.core import codec
+from quorate.core.errors import InvariantBroken
+from quorate.core.group.leases import Lease
+from quorate.core.machine.effects import EVENT_FIELDS
+from quorate.hosts.agents.model.environment import AgentWorld
+from quorate.hosts.agents.topics import rows
+from quorate.hosts.agents.topics.chores import Chores
+from quorate.hosts.agents.topics.declaring import Declared
+from quorate.hosts.agents.topics.early import Early
+from quorate.hosts.agents.topics.groups import Member, Share, Sharing
+from quorate.hosts.agents.topics.logs import Logs
+from quorate.hosts.agents.topics.own_events import OwnEvents
+from quorate.hosts.agents.topics.publishing import Publisher
+from quorate.hosts.agents.topics.retention import Retention
+from quorate.hosts.agents.topics.routing import Router
+from quorate.hosts.agents.topics.watching import Place, Reader
+
+
+def _no_session() -> Awaitable[Lease]:
+    raise InvariantBroken("topics are used before they are connected to their host")
+
+
+class Topics:
+    """`start(kind, name)`: starts an agent unless it lives. `emit(subject, value)` publishes an
+    event of this host on the topic "quorate"."""
+
+    def __init__(self, world: AgentWorld, start: Callable[[str, str], Awaitable[object]]) -> None:
+        self._group = world.group
+        self.chores = chores = Chores(world)
+        self.logs = Logs(chores)
+        self.declared = Declared(chores)
+        self.early = Early(chores, self.logs, self.declared.wait)
+        self.publisher = Publisher(chores, self.early, self.declared)
+        self.events = OwnEvents(chores, self.declared, self.publisher)
+        self.emit = self.events.emit
+        self._router = Router(chores, self.logs, start, self.events.give_up)
+        self._retention = Retention(chores, self.logs, self._router)
+        self._shares: dict[tuple[str, str], Share] = {}
+        self.session: Callable[[], Awaitable[Lease]] = _no_session
+
+    def reader(self, topic: str, pattern: str, place: Place | None, group: str) -> Reader | Member:
+        """`place` None: from now on."""
+        self.chores.check()
+        if topic == rows.OWN_TOPIC:
+            self.declared.events()
+        place = place or (rows.behind(self._group.machine.revision), self.early.ends(topic))
+        if not group:
+            parts = (self.chores, self.logs, self.early)
+            return Reader(*parts, topic=topic, pattern=pattern, place=place)
+        key = (topic, rows.id_of(group, pattern))
+        if key not in self._shares:
+            host = Sharing(self.chores, self.logs, self.session, self.events.give_up)
+            self._shares[key] = Share(host, topic, group, pattern)
+        return Member(self._shares[key], place[0])
+
+    # --- news -------------------------------------------------------------------------------------
+
+    def on_applied(self) -> None:
+        machine = self._group.machine
+        events = machine.entry_events
+        if machine.agent_changes:
+            self._router.on_agents(machine.agent_changes)
+            if self.events.active:
+                self.events.on_agents(events[0])
+        if rows.NAMESPACE not in events[2::EVENT_FIELDS]:
+            return
+        grown: dict[str, None] = {}
+        for at in range(0, len(events), EVENT_FIELDS):
+            revision, _, namespace, key, value = events[at : at + 5]
+            if namespace != rows.NAMESPACE or "*" not in key:
+                continue
+            kind, name, *rest = key.split("*")
+            if kind != rows.MESSAGE:
+                self._on_row(kind, name, rest, value)
+            elif value is not None:
+                grown[name] = None
+                if (log := self.logs.open.get(name)) is not None:
+                    log.on_message(revision, key, value)
+        if self._group.leads:
+            for topic in grown:
+                self._look_after(topic)
+
+    def _on_row(self, kind: str, name: str, rest: list[str], value: bytes | None) -> None:
+        if kind == rows.STRAND:
+            self.early.on_placed(name)
+        elif kind == rows.FLOOR and value is not None and name in self.logs.open:
+            self.logs.open[name].on_floor(codec.loads(value))
+        elif kind == rows.HANDLER:
+            self._router.on_handler(name)
+        elif kind == rows.CLAIM and (share := self._shares.get((name, rest[0]))):
+            share.on_claim()
+        elif kind == rows.GROUP and not value and (share := self._shares.get((name, rest[0]))):
+            share.on_forgotten()
+        elif kind == rows.EVENTS and not self.events.active:
+            self.events.look()
+        elif kind == rows.OPTION and self._group.leads:
+            self._retention.look_later(name)
+        elif kind == rows.WANTED and value and self._group.leads:
+            self._router.on_wanted(name)
+
+    def _look_after(self, topic: str) -> None:
+        self._router.on_message(topic)
+        self._retention.look_later(topic)
+
+    def on_leader(self) -> None:
+        self._router.forget()
+        self.events.look()
+        if self._group.leads:
+            for topic in rows.topics_of(self._group.machine):
+                self._look_after(topic)
+            for key in rows.under(self._group.machine, rows.WANTED):
+                self._router.on_wanted(key.partition("*")[2])
+
+    def on_snapshot_installed(self) -> None:
+        self.logs.forget()
+        for strand in list(self.early.strands):
+            self.early.on_placed(strand)
+        for share in self._shares.values():
+            share.on_forgotten()
+        self.on_leader()
+
+    # --- the end ----------------------------------------------------------------------------------
+
+    def stop(self) -> None:
+        """Whoever waits gets `Stopped`. Safe to call twice."""
+        self.chores.stop()
+        self.logs.forget()
+        self.declared.news.stop()
+        for share in self._shares.values():
+            share.stop()
+
+    async def wait_stopped(self) -> None:
+        await self.chores.wait_stopped()
+
+    def statistics(self) -> dict[str, Any]:
+        return {
+            "publishes_total": self.publisher.total,
+            "without_position": sum(len(one.waiting) for one in self.early.strands.values()),
+            "in_order": sum(len(log.entries) for log in self.logs.open.values()),
+            "events_dropped_total": self.events.dropped,
+        }

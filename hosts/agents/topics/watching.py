@@ -1,0 +1,105 @@
+"""Reading a topic: every message once, from a cursor on.
+
+The law of this file: a reader owns nothing but its cursor: a position, and how far it has read
+ahead in strands whose messages had none yet. It reads ahead only at the end of the log, and passes
+over those messages when they come again. What was dropped unread is an error, never a gap.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from typing import Final
+
+from quorate.core.errors import Compacted, UsageError
+from quorate.core.group.signal import Advance
+from quorate.core.machine.patterns import Pattern
+from quorate.hosts.agents.topics import rows
+from quorate.hosts.agents.topics.chores import Chores
+from quorate.hosts.agents.topics.early import Early
+from quorate.hosts.agents.topics.logs import Log, Logs, Waiter
+from quorate.hosts.agents.topics.rows import Row
+
+CURSOR: Final = re.compile(r"[0-9]{1,19}(\.[0-9a-f]{16}-[0-9]{1,19}){0,1000}")
+BEHIND_S: Final = 0.05
+BREATH_MESSAGES: Final = 256
+Place = tuple[int, dict[str, int]]
+
+
+def place_of(cursor: object) -> Place:
+    """Raises `UsageError`."""
+    if type(cursor) not in (int, str) or not CURSOR.fullmatch(str(cursor)):
+        raise UsageError(f"after= takes the cursor of a topic's watch, or 0, not {cursor!r:.60}")
+    position, *ahead = str(cursor).split(".")
+    return int(position), {one[:16]: int(one[17:]) for one in ahead}
+
+
+class Reader:
+    """A watch without a group."""
+
+    def __init__(
+        self, chores: Chores, logs: Logs, early: Early, *, topic: str, pattern: str, place: Place
+    ) -> None:
+        self._group, self._logs, self._early = chores.group, logs, early
+        self._topic, self._pattern = topic, Pattern(pattern)
+        self._position, self._ahead = place
+        self._news = Advance(chores.group.own_loop.create_future)
+        self._waiter: Waiter | None = None
+        self._count = 0
+
+    @property
+    def cursor(self) -> str:
+        position = max(self._position, self._waiter.upto if self._waiter else 0)
+        return str(position) + "".join(f".{name}-{at}" for name, at in self._ahead.items())
+
+    async def next(self) -> Row:
+        """Cancelled, it has taken nothing. Raises `Compacted`, `Stopped`."""
+        self._count += 1
+        if not self._count % BREATH_MESSAGES:
+            await asyncio.sleep(0)
+        while True:
+            log = await self._logs.of(self._topic)
+            if (row := self._next_placed(log)) is not None:
+                return row
+            if self._position < log.last:
+                await asyncio.sleep(0)
+            elif self._position > rows.behind(self._group.machine.revision):
+                await asyncio.sleep(BEHIND_S)  # what is early here was read on another host
+            elif (row := self._next_early()) is not None:
+                return row
+            else:
+                waiter = self._waiter = Waiter(log, self._pattern, self._news.notify)
+                try:
+                    await self._news.wait()
+                finally:
+                    self._position, self._waiter = max(self._position, waiter.end()), None
+
+    def _next_placed(self, log: Log) -> Row | None:
+        before, self._position = self._position, max(self._position, log.floor, 1)
+        if 0 < before < log.floor:
+            raise Compacted(
+                f"topic {self._topic!r} has dropped messages behind this cursor; the watch goes "
+                "on with the oldest that is kept"
+            )
+        for entry in log.after(self._position):
+            self._position = entry.position
+            if self._pattern.matches(entry.subject):
+                row = log.row(entry)
+                if not row.strand or row.number > self._ahead.get(row.strand, 0):
+                    return row
+        return None
+
+    def _next_early(self) -> Row | None:
+        early = self._early
+        self._ahead = {name: at for name, at in self._ahead.items() if at > early.placed(name)}
+        for row in early.after(self._topic, self._ahead):
+            self._ahead[row.strand] = row.number
+            if self._pattern.matches(row.subject):
+                return row
+        return None
+
+    async def done(self) -> None:
+        """Nobody else waits for that."""
+
+    def leave(self) -> None:
+        """It holds nothing."""

@@ -1,0 +1,98 @@
+"""`client.topic(name)`.
+
+The law of this file: it hands calls to the `Topic` of a member, whose docstrings say what they do.
+The handle's options go along until one call was answered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import Any, cast
+
+from quorate.consistency.store.receipts import Receipt
+from quorate.core import tracing
+from quorate.core.errors import UsageError
+from quorate.hosts.agents.model.published import check_word
+from quorate.hosts.agents.topics import rows
+from quorate.hosts.agents.topics.topic import Topic, TopicWatch, check_options
+from quorate.hosts.agents.topics.watching import Reader, place_of
+from quorate.hosts.client.following import Following
+from quorate.hosts.client.refusing import refusal
+from quorate.hosts.client.stores import Minted, RemoteSession
+from quorate.hosts.client.way import RemoteWay
+
+
+class RemoteTopic(Topic[Any]):
+    """See the law above."""
+
+    def __init__(self, way: RemoteWay, name: str, kind: Any, **options: float | None) -> None:
+        self.name = check_word(name, "topic")
+        self._way, self._kind = way, kind
+        self._options = check_options(name, options)
+
+    @property
+    def _where(self) -> tuple[str, dict[str, float]]:
+        return self.name, self._options
+
+    async def _answer(self, asked: Awaitable[Any]) -> Any:
+        answer = await asked
+        self._options = {}
+        return answer
+
+    async def publish(self, subject: str, value: Any, **update: Any) -> Receipt:
+        message = (subject, rows.encode_value(self.name, value, self._kind), tracing.capture())
+        session, seconds = (
+            update.pop("session", None),
+            self._way.seconds(update.pop("timeout", None)),
+        )
+        again = {name: update.pop(name, None) for name in ("request_id", "retry")}
+
+        def send(left_s: float, token: bytes | None) -> Awaitable[Any]:
+            call = (self._where, message, update, token)
+            return self._answer(self._way.order("topic.publish", *call, timeout=left_s, **again))
+
+        if session is None:
+            *fields, token = (await send(seconds, None))[0]
+        elif isinstance(session, RemoteSession):
+            *fields, token = await session.take_turn(send, seconds)
+        else:
+            raise UsageError("session= takes what client.session() or client.session(token) gives")
+        return Receipt._make((*fields, Minted(token)))
+
+    def watch(
+        self, pattern: str = "*", *, after: int | str | None = None, group: str = ""
+    ) -> TopicWatch[Any]:
+        if group:
+            raise refusal("topic.watch(group=)")
+        link, asked = self._way.link, (self._where, check_word(pattern, "pattern"))
+        cursor = rows.behind(link.revision) if after is None else after
+        place_of(cursor)
+        following = Following(link, "topic.watch", *asked, cursor=cast(Any, cursor))
+        return TopicWatch(RemoteReader(following), self._kind)
+
+    async def info(self, *, timeout: float | None = None) -> dict[str, Any]:
+        seconds = self._way.seconds(timeout)
+        return await self._answer(self._way.link.read("topic.info", seconds, self._where))
+
+    async def forget(self, listener: str, *, timeout: float | None = None) -> bool:
+        call = ("topic.forget", self._way.seconds(timeout), self._where, listener)
+        return await self._answer(self._way.link.change(*call))
+
+    def __repr__(self) -> str:
+        return f"<Topic {self.name!r} of a client>"
+
+
+class RemoteReader(Reader):
+    """Its rows come from a member, and now and then a cursor alone."""
+
+    def __init__(self, following: Following) -> None:
+        self._following = following
+
+    @property
+    def cursor(self) -> str:
+        return str(self._following.cursor)
+
+    async def next(self) -> rows.Row:
+        while True:
+            if (data := await anext(self._following)) is not None:
+                return rows.decode_row(data)

@@ -1,0 +1,24 @@
+"""What topics need of the parts of their host that know nothing of agents.
+
+The law of this file: it connects, and decides nothing.
+"""
+
+from __future__ import annotations
+
+from quorate.hosts.partition_view import PartitionEvent
+from quorate.hosts.runtime import Runtime
+
+
+def connect_topics(runtime: Runtime) -> None:
+    """Before the host starts."""
+    topics = runtime.agents.parts.topics
+
+    def on_partition(event: PartitionEvent) -> None:
+        told = {"host": runtime.host_id, "peers": list(event.peers), "state": event.status.state}
+        topics.emit("partition.healed" if event.kind == "healed" else "partition.began", told)
+
+    topics.session = runtime.leases.session
+    topics.publisher.cluster = lambda: runtime.folder.journal.group
+    topics.events.unreachable = lambda: runtime.partition.status().unreachable
+    runtime.stores.when_opened.append(topics.early.on_stores_opened)
+    runtime.partition.listeners.append(on_partition)

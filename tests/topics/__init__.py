@@ -1,0 +1,1 @@
+"""Topics, on whole hosts in virtual time."""

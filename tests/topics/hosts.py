@@ -1,0 +1,60 @@
+"""Three hosts in virtual time, for stories of topics."""
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass
+
+from quorate.chaos.virtual.cluster import VirtualCluster
+from tests.stories import FAST, run_story
+
+
+@dataclass
+class Order:
+    cents: int
+
+
+def story(*classes, **settings):
+    """Makes a test of `async def test(cluster, a, b, c)`; a leads."""
+
+    def make(told):
+        async def whole():
+            async with VirtualCluster.local(3, **FAST, **settings) as cluster:
+                leader = await cluster.leader()
+                hosts = sorted(cluster.hosts.values(), key=lambda host: host is not leader)
+                for host in hosts:
+                    for cls in classes:
+                        host.agents.register(cls)
+                        await host.agents.ready()
+                await told(cluster, *hosts)
+                assert not [one for h in hosts for one in h.stores.problems if "topics: " in one]
+
+        return lambda: run_story(whole())
+
+    return make
+
+
+async def read(watch, quiet_s=0.5):
+    """All messages, until none comes for a while."""
+    found = []
+    with suppress(TimeoutError):
+        while True:
+            async with asyncio.timeout(quiet_s):
+                found.append(await anext(watch))
+    return found
+
+
+async def values(watch, quiet_s=0.5):
+    return [message.value for message in await read(watch, quiet_s)]
+
+
+async def publish(topic, many, subject="n", consistency="strong"):
+    await asyncio.gather(*(topic.publish(subject, one, consistency=consistency) for one in many))
+
+
+def cut_off(cluster, host):
+    for link in cluster.world.network.of(host.id):
+        cluster.world.network.block(link, 0.1)
+
+
+def heal(cluster):
+    cluster.world.network.heal()
