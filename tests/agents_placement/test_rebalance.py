@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from quorate.hosts.agents.placement.choose import HostPool
@@ -327,15 +327,18 @@ def test_it_comes_to_rest(place: Place) -> None:
 
 @given(st.integers(2, 8), st.integers(20, 300), st.integers(0, 1000))
 @settings(max_examples=40, deadline=None)
+@example(6, 75, 194)  # one of the old hosts is below the new share, too
 def test_one_more_host_moves_no_more_than_its_share(number: int, agents: int, salt: int) -> None:
     place = Place(hosts(number))
     for name, view in place_all(names(agents, str(salt)), place.pool, Counts()).items():
         place.put(view.id, name)
     place.settle()
     place.change([*hosts(number), host("new")])
-    moves = place.settle()
-    assert len(moves) <= agents / (number + 1) + 1
-    assert {move.target for move in moves} <= {"new"}
+    share = agents / (number + 1)
+    lacks = {one.id: share - place.counts.agents.get(one.lease, 0) for one in place.pool.hosts}
+    targets = [move.target for move in place.settle()]
+    assert all(targets.count(target) < lacks[target] + 1 for target in targets)
+    assert all(targets.count(target) <= targets.count("new") for target in targets)
 
 
 @given(places())
