@@ -105,8 +105,9 @@ def test_what_is_sent_to_it_reaches_a_run_that_sleeps_for_days() -> None:
             await run.send("approved", True)
             assert await run is True
             assert DONE["plan"] == 2
+            await run.send("approved", True)
             with pytest.raises(Refused, match="is done already"):
-                await run.send("approved", True)
+                await run.send("approved", False)
 
     run_story(story())
 

@@ -123,7 +123,7 @@ class Run(Awaitable[R], Generic[R]):
 
     async def send(self, name: str, value: Any = None, **change: Unpack[Change]) -> None:
         """What `quorate.receive(name)` in the run gets; kept until then. With a `request_id`, once.
-        Raises `NotFound`, `Refused` if the run has ended, `Unavailable`."""
+        Raises `NotFound`, `Refused` if the run has ended without it, `Unavailable`."""
         group = self._group
         data = codec.dumps([check_name(name), encoded(value, f"{name!r} for run {self.id!r}")])
         named = group.once.name(change.get("request_id"), change.get("retry"))
@@ -132,9 +132,12 @@ class Run(Awaitable[R], Generic[R]):
         def changes(run: RunRow) -> Changes | None:
             if group.machine.kv_get(key, MAIL) is not None:
                 return None
+            sent = group.machine.kv_rows(f"{self.id}*", MAIL)
             if run.status in OVER:
+                if any(row.value == data for row in sent):  # a program that starts again
+                    return None
                 raise Refused(f"run {self.id!r} is {run.status} already; {name!r} was not sent")
-            if sum(1 for _ in group.machine.kv_rows(f"{self.id}*", MAIL)) >= MESSAGES_MAX:
+            if sum(1 for _ in sent) >= MESSAGES_MAX:
                 raise Refused(f"run {self.id!r} was sent {MESSAGES_MAX} messages already")
             new = commands.compare(key, "exists", "=", False, ns=MAIL)
             return [new], [commands.put(key, data, ns=MAIL), waking(self.id, run)]
