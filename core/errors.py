@@ -240,6 +240,15 @@ class MailboxFull(Overloaded):
     """The agent's mailbox holds as many messages as it may; this one was not taken."""
 
 
+class BreakerOpen(NotCommitted):
+    """A breaker rests, so the block was not entered. `retry_after`: the seconds until its next
+    probe, at most."""
+
+    def __init__(self, text: str, *, retry_after: float = 0.0) -> None:
+        super().__init__(text)
+        self.retry_after = retry_after
+
+
 class Moved(NotCommitted):
     """The agent is not where it was called; nothing was done there. `host` and `epoch` say where it
     is, as far as that place knows."""

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from quorate.core.errors import (
         AgentError,
         AgentNotFound,
+        BreakerOpen,
         Cancelled,
         CircularAsk,
         ClusterAtCapacity,
@@ -74,6 +75,8 @@ if TYPE_CHECKING:
         WrongType,
     )
     from quorate.core.group.elections import Election, Leader, Leadership
+    from quorate.core.group.guards.breaker import Breaker
+    from quorate.core.group.guards.limit import Budget, Limit
     from quorate.core.group.kv import KV, Deleted, Receipt, Record, TxnResult
     from quorate.core.group.leases import Lease
     from quorate.core.group.locks import Lock
@@ -115,7 +118,7 @@ if TYPE_CHECKING:
     from quorate.hosts.client.face import Client
     from quorate.hosts.cluster import Cluster
     from quorate.hosts.config import Settings, TlsFiles
-    from quorate.hosts.host import Host
+    from quorate.hosts.host import Host, host_of
     from quorate.hosts.program import run
     from quorate.hosts.queues.job import Job
     from quorate.hosts.queues.queue import Queue
@@ -137,6 +140,7 @@ _HOMES = {
         "JobLost",
         "AgentError",
         "AgentNotFound",
+        "BreakerOpen",
         "Cancelled",
         "CircularAsk",
         "ClusterAtCapacity",
@@ -185,6 +189,8 @@ _HOMES = {
         "WrongType",
     ),
     "quorate.core.group.elections": ("Election", "Leader", "Leadership"),
+    "quorate.core.group.guards.breaker": ("Breaker",),
+    "quorate.core.group.guards.limit": ("Budget", "Limit"),
     "quorate.core.group.kv": ("KV", "Deleted", "Receipt", "Record", "TxnResult"),
     "quorate.core.group.leases": ("Lease",),
     "quorate.core.group.locks": ("Lock",),
@@ -229,7 +235,7 @@ _HOMES = {
     "quorate.hosts.client.face": ("Client",),
     "quorate.hosts.cluster": ("Cluster",),
     "quorate.hosts.config": ("Settings", "TlsFiles"),
-    "quorate.hosts.host": ("Host",),
+    "quorate.hosts.host": ("Host", "host_of"),
     "quorate.hosts.program": ("run",),
 }
 _HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
@@ -241,6 +247,9 @@ __all__ = [
     "AgentNotFound",
     "BackupInfo",
     "Bounded",
+    "Breaker",
+    "BreakerOpen",
+    "Budget",
     "Cache",
     "Cancelled",
     "Child",
@@ -271,6 +280,7 @@ __all__ = [
     "Leadership",
     "Lease",
     "LeaseExpired",
+    "Limit",
     "LimitExceeded",
     "Location",
     "Lock",
@@ -350,6 +360,7 @@ __all__ = [
     "exists",
     "get",
     "on",
+    "host_of",
     "options",
     "put",
     "receive",

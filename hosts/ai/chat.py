@@ -93,6 +93,8 @@ class Chat(Agent):
     when_long: ClassVar[str] = "summarise"
     requests_max: ClassVar[int] = 50
     """To the model, for one answer."""
+    budget: ClassVar[str | Mapping[str, Any] | None] = None
+    """A limit of tokens: its name, or the keywords of `host.limit`."""
 
     kind = "quorate.ai:Chat"
     consistency = "strong"
@@ -148,7 +150,7 @@ class Chat(Agent):
         if covers := conversation.too_many(len(text), settings.context_chars_max):
             note = await self._shorten(conversation, covers, settings, usage)
             conversation = await self._read(await step("shorten", self._append, note))
-        result = await durability.durable(agent, stream=True).run(
+        result = await durability.durable(agent, stream=True, budget=settings.budget).run(
             text,
             message_history=conversation.context(),
             deps=self,
@@ -189,7 +191,8 @@ class Chat(Agent):
             name="summary",
             instructions=SUMMARISE.format(settings.context_chars_max // 20),
         )
-        told = await durability.durable(writer).run(conversation.text_before(covers), usage=usage)
+        kept = durability.durable(writer, budget=settings.budget)
+        told = await kept.run(conversation.text_before(covers), usage=usage)
         return conversation.note(covers, told.output)
 
     async def _keep(self, run: str, event: Event) -> None:

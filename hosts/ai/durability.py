@@ -13,6 +13,7 @@ from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, 
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, TypeVar
 
@@ -31,9 +32,11 @@ from pydantic_ai.messages import (
 from pydantic_ai.models import ModelRequestContext
 
 from quorate.core.errors import StepsChanged, UsageError
+from quorate.core.group.guards.limit import Limit
 from quorate.core.retry import Retry, retry_of
 from quorate.hosts.agents.model.durable import fitting_id
 from quorate.hosts.agents.runs.steps import current_run, emit, last_step, sleep, step
+from quorate.hosts.ai.budget import guess, within
 
 D = TypeVar("D")
 R = TypeVar("R")
@@ -49,6 +52,9 @@ class _Place:
 
     name: str
     counts: Counter[str] = field(default_factory=Counter[str])
+    budget: Limit | None = None
+    tokens: int = 0
+    """What the next request is guessed to take of it."""
 
     def next(self, what: str) -> str:
         self.counts[what] += 1
@@ -59,8 +65,8 @@ _place: ContextVar[_Place] = ContextVar("quorate_ai_place")
 
 
 @contextmanager
-def _at(name: str) -> Generator[None, None, None]:
-    token = _place.set(_Place(name))
+def _at(name: str, budget: Limit | None = None) -> Generator[None, None, None]:
+    token = _place.set(_Place(name, budget=budget))
     try:
         yield
     finally:
@@ -90,9 +96,10 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
         if isinstance(operation_id, engine.EventStreamHandlerId):
             return await body()  # the handler is ours, and only cares for tokens
         what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
-        own = _place.get().next(
-            "model" if isinstance(operation_id, engine.ModelRequestId) else what
-        )
+        place, asks = _place.get(), isinstance(operation_id, engine.ModelRequestId)
+        own = place.next("model" if asks else what)
+        if asks and place.budget is not None:  # inside the step: one that is replayed takes nothing
+            body = partial(within, place.budget, place.tokens, body)
         left = config.tries
 
         async def attempt() -> object:
@@ -178,15 +185,20 @@ class _Durability(engine.BaseDurabilityCapability[Any]):
         key = {"Idempotency-Key": f"{self._key}-{ctx.run_step}"}
         settings["extra_headers"] = {**key, **settings.get("extra_headers", {})}
         request_context.model_settings = settings
+        if (place := _place.get()).budget is not None:
+            place.tokens = guess(request_context)
         return await super().before_model_request(ctx, request_context)
 
 
 class _DurableAgent(WrapperAgent[D, R]):
-    def __init__(self, wrapped: AbstractAgent[D, R], retry: Retry, *, stream: bool) -> None:
+    def __init__(
+        self, wrapped: AbstractAgent[D, R], retry: Retry, *, stream: bool, budget: Limit | None
+    ) -> None:
         super().__init__(wrapped)
         self._label = fitting_id(wrapped.name or "agent")  # now: later it is guessed by who calls
         self._tries = retry
         self._stream = stream
+        self._budget = budget
 
     @asynccontextmanager
     async def iter(self, *args: Any, **given: Any) -> AsyncGenerator[Any, None]:
@@ -196,7 +208,7 @@ class _DurableAgent(WrapperAgent[D, R]):
             async with self.wrapped.iter(*args, **given) as plain:
                 yield plain
             return
-        with run.section(self._label) as name, _at(name):
+        with run.section(self._label) as name, _at(name, self._budget):
             key = blake2b(f"{run.id}*{name}".encode(), digest_size=16).hexdigest()
             ours = _Durability(key, self._tries, stream=self._stream)
             given["capabilities"] = [*(given.get("capabilities") or ()), ours]
@@ -206,10 +218,17 @@ class _DurableAgent(WrapperAgent[D, R]):
 
 
 def durable(
-    agent: AbstractAgent[D, R], *, stream: bool = False, retry: Retry | int = TRIES
+    agent: AbstractAgent[D, R],
+    *,
+    stream: bool = False,
+    retry: Retry | int = TRIES,
+    budget: Limit | None = None,
 ) -> AbstractAgent[D, R]:
     """The agent, with each request to its model and each call of a tool as a step, when it runs in
     a method that is marked `@quorate.durable`.
 
-    `stream`: its tokens are the pieces of the run. `retry`: of a request whose failure may pass."""
-    return _DurableAgent(agent, retry_of(retry) or Retry(1), stream=stream)
+    `stream`: its tokens are the pieces of the run. `retry`: of a request whose failure may pass.
+    `budget`: a limit of tokens, which each of those requests takes from."""
+    if budget is not None and type(budget) is not Limit:
+        raise UsageError(f"budget= is what host.limit() gives, not {budget!r:.60}")
+    return _DurableAgent(agent, retry_of(retry) or Retry(1), stream=stream, budget=budget)

@@ -19,8 +19,10 @@ from pydantic_ai.models import Model, infer_model
 from pydantic_ai.toolsets import AbstractToolset, FunctionToolset
 
 from quorate.core.errors import UsageError
+from quorate.core.group.guards.limit import Limit
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.ai.tools import AgentTools, as_tool
+from quorate.hosts.host import host_of
 
 WHEN_LONG: Final = ("summarise", "cut", "refuse")
 _MODELS: WeakKeyDictionary[object, dict[str, Model]] = WeakKeyDictionary()
@@ -41,6 +43,7 @@ class Settings:
     context_chars_max: int
     when_long: str
     requests_max: int
+    budget: Limit | None
 
 
 def settings_of(chat: Agent) -> Settings:
@@ -65,6 +68,16 @@ def settings_of(chat: Agent) -> Settings:
     need("approve_within_s", (int, float), "seconds above 0", lambda value: 0 < value < 1e9)
     for name in ("context_chars_max", "requests_max"):
         need(name, int, "a number above 0", lambda value: value > 0)
+    if isinstance(given["budget"], str):
+        given["budget"] = {"name": given["budget"]}
+    if given["budget"] is not None:
+        need(
+            "budget",
+            Mapping,
+            "the name of a limit, or a dictionary of name, amount and per",
+            lambda value: {"name"} <= set(value) <= {"name", "amount", "per"},
+        )
+        given["budget"] = host_of(chat).limit(**given["budget"])
     return Settings(**given)
 
 

@@ -16,6 +16,9 @@ from quorate.consistency.store.store import Store
 from quorate.core.errors import ConfigError, QuorateError, UsageError
 from quorate.core.group.claims import Claims
 from quorate.core.group.elections import Election
+from quorate.core.group.guards.breaker import Breaker, Failures
+from quorate.core.group.guards.guards import Guards
+from quorate.core.group.guards.limit import Limit
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import TTL_MIN_S, Leases
 from quorate.core.group.locks import Lock
@@ -74,6 +77,7 @@ class _Parts:
         # A lease for each claim: a member that was left may hand in its acquire after another
         # has handed in the release, and then only the lease's end keeps it from holding.
         self.claims = Claims(way, self.leases, ttl_s)
+        self.guards = Guards(way, self.leases)
         self.owners = OwnerLeases(way, "(a client)", ttl_s)
         self.runs = RemoteRuns(way)
         self.calls = RemoteCalls(way, self.runs)
@@ -85,6 +89,7 @@ class _Parts:
             await self.calls.stop()
             if self.link.connection is None:  # nobody to tell: its leases run out
                 await self.link.close()
+            await self.guards.stop(give_up=True)
             await self.owners.leave(GIVE_UP_S)
             with suppress(QuorateError):
                 await self.leases.revoke_session(timeout=GIVE_UP_S)
@@ -165,6 +170,19 @@ class Connected(Client):
 
     def election(self, name: str) -> Election:
         return Election(self._parts.claims, name)
+
+    def limit(self, name: str, amount: float | None = None, *, per: float | None = None) -> Limit:
+        return Limit(self._parts.guards, name, amount, per)
+
+    def breaker(
+        self,
+        name: str,
+        *,
+        failures: int | None = None,
+        rest: float | None = None,
+        on: Failures = Exception,
+    ) -> Breaker:
+        return Breaker(self._parts.guards, name, failures=failures, rest=rest, on=on)
 
     def store(self, name: str, **options: Any) -> Store:
         if options.pop("merge", None) is not None:

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from quorate.consistency.store.session import Session
     from quorate.consistency.store.store import Store
     from quorate.core.group.elections import Election
+    from quorate.core.group.guards.breaker import Breaker, Failures
+    from quorate.core.group.guards.limit import Limit
     from quorate.core.group.kv import KV
     from quorate.core.group.leases import Leases
     from quorate.core.group.locks import Lock
@@ -68,6 +70,21 @@ class Client(ABC):
     @abstractmethod
     def election(self, name: str) -> Election:
         """An election: `campaign`, `leader`, `observe`."""
+
+    @abstractmethod
+    def limit(self, name: str, amount: float | None = None, *, per: float | None = None) -> Limit:
+        """A budget of the whole cluster: `amount` in any `per` seconds."""
+
+    @abstractmethod
+    def breaker(
+        self,
+        name: str,
+        *,
+        failures: int | None = None,
+        rest: float | None = None,
+        on: Failures = Exception,
+    ) -> Breaker:
+        """A circuit breaker of the whole cluster, to be entered with `async with`."""
 
     @abstractmethod
     def store(

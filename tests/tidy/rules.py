@@ -127,6 +127,11 @@ SHELLS: dict[str, str] = {
             *("own_loop", "submitter", "subscriptions", "undoing", "watch"),
         )
     },
+    **{f"core/group/{name}.py": _CALLERS for name in ("rows",)},
+    **{
+        f"core/group/guards/{name}.py": _CALLERS
+        for name in ("breaker", "circuit", "errand", "guards", "limit", "purse")
+    },
     "consistency/strong.py": _CALLERS,
     "consistency/store/context.py": _CALLERS,
     "consistency/store/listing.py": _CALLERS,

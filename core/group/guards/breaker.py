@@ -1,0 +1,75 @@
+"""Breakers as they are called: `async with host.breaker("search", failures=5, rest=30): ...`.
+
+The law of this file: it says which ends of a block are failures; `circuit.py` counts them. No error
+of the block is swallowed or replaced.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from traceback import format_exception_only
+from typing import Any, Final, Self
+
+from quorate.core.errors import BreakerOpen, UsageError
+from quorate.core.group.guards.circuit import Circuit, Passage, State
+from quorate.core.group.guards.errand import Options
+from quorate.core.group.guards.guards import Guards
+from quorate.core.group.rows import check_name, check_number
+from quorate.core.machine import check_parts
+
+FAILURES_MAX: Final = 1_000_000
+REST_MIN_S: Final = 0.1
+REST_MAX_S: Final = 86_400.0
+REASON_CHARS_MAX: Final = 200
+Failures = type[BaseException] | tuple[type[BaseException], ...]
+
+
+class Breaker:
+    """One circuit breaker for the cluster. Any number of tasks may be inside one handle; entering
+    raises `BreakerOpen` while it rests."""
+
+    def __init__(
+        self, guards: Guards, name: str, *, failures: int | None, rest: float | None, on: Failures
+    ) -> None:
+        self._guards = guards
+        self.name = check_name("breaker", name)
+        self._options: Options = {}
+        if failures is not None:
+            check_parts.integer("number of failures", failures, 1, FAILURES_MAX)
+            self._options["failures"] = failures
+        if rest is not None:
+            self._options["rest"] = check_number("rest", rest, REST_MIN_S, REST_MAX_S)
+        kinds: tuple[Any, ...] = on if isinstance(on, tuple) else (on,)
+        if not all(isinstance(one, type) and issubclass(one, BaseException) for one in kinds):
+            raise UsageError(f"on= is a class of exceptions, or a tuple of them, not {on!r:.60}")
+        self._on = on
+        self._inside: dict[object, list[tuple[Circuit, Passage]]] = {}
+
+    async def state(self, *, timeout: float | None = None) -> State:
+        """`closed`, `open`, or `half_open`: the next caller is the probe."""
+        return await self._guards.circuit(self.name, self._options).state(timeout)
+
+    async def reset(self) -> None:
+        """Close it now, everywhere. Raises `Unavailable`."""
+        await self._guards.circuit(self.name, self._options).reset()
+
+    async def __aenter__(self) -> Self:
+        circuit = self._guards.circuit(self.name, self._options)
+        passage = await circuit.admit()
+        self._inside.setdefault(asyncio.current_task(), []).append((circuit, passage))
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        task: object = asyncio.current_task()
+        if task not in self._inside:  # a generator that another task goes on with
+            task = next(iter(self._inside))
+        circuit, passage = self._inside[task].pop()
+        if not self._inside[task]:
+            del self._inside[task]
+        if isinstance(error, BreakerOpen):
+            return  # of another breaker: nothing was tried
+        if isinstance(error, self._on):
+            reason = format_exception_only(error)[0].strip()[:REASON_CHARS_MAX]
+            circuit.on_ended(passage, reason.encode(errors="replace").decode())
+        elif error is None or isinstance(error, Exception):
+            circuit.on_ended(passage, None)

@@ -1,0 +1,215 @@
+"""One process's part of a breaker: whom it lets through, and what it has to tell the others.
+
+The law of this file: a call reads the local copy of the rows and waits for no write, unless it
+wants to be the probe. `state` is `[failures in a row, the last reason, open]`; `rest` is there
+while nobody may probe, and who begins the next rest is the probe, so a probe that dies blocks
+nothing. A process that the group does not answer goes by what it has seen itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final, Literal, NamedTuple
+
+from quorate.core.errors import BreakerOpen, LeaseExpired, QuorateError, Unavailable
+from quorate.core.group.guards.errand import Errand, Options
+from quorate.core.group.rows import AGAIN_S, BREAKERS, Row, Rows, may_pass
+from quorate.core.group.way import Way
+
+STATE: Final = "state"
+REST: Final = "rest"
+USUAL: Final[Options] = {"failures": 5, "rest": 30.0}
+LOOK_S: Final = 0.25
+"""A client waits so long for its host's copy."""
+State = Literal["closed", "open", "half_open"]
+
+
+class Passage(NamedTuple):
+    """A call that was let through. It says nothing once the breaker was open since (`spell`)."""
+
+    spell: int
+    probe: bool
+
+
+class News(NamedTuple):
+    """What the group was not told yet: a success, then so many failures."""
+
+    success: bool = False
+    failures: int = 0
+    verdict: Literal["", "open", "close"] = ""
+
+
+NOTHING: Final = News()
+
+
+class Circuit(Errand):
+    """See the law above."""
+
+    def __init__(self, way: Way, name: str) -> None:
+        super().__init__(way, Rows(way, BREAKERS, name, f"breaker {name!r}"))
+        self._found: dict[str, Row] = {}
+        self._rest_seen = (0, 0.0)
+        """The lease of the rest, and since when it is known here."""
+        self._news = NOTHING
+        self._news_at = 0.0
+        self._telling = False
+        self._streak = 0
+        self._reason = ""
+        self._spell = 0
+        self._own: bool | None = None
+        """Whether it is open, while this process knows better than the rows."""
+        self._own_rest_until = 0.0
+
+    @property
+    def idle(self) -> bool:
+        return super().idle and self._own is None
+
+    def name_options(self, options: Options) -> bool:
+        news = super().name_options(options)
+        if news:
+            self._begin()
+        return news
+
+    def wind_down(self) -> None:
+        """All that it has to say is on its way."""
+
+    # --- how it is --------------------------------------------------------------------------------
+
+    def _option(self, name: str) -> float:
+        return self._options(self._found).get(name, USUAL[name])
+
+    def _shared(self) -> tuple[int, str, bool]:
+        row = self._found.get(STATE)
+        return (0, "", False) if row is None else (row.fields[0], row.fields[1], row.fields[2])
+
+    def _see(self, found: dict[str, Row]) -> None:
+        was_open = self._shared()[2]
+        self._found = found
+        self._spell += self._shared()[2] != was_open
+        if REST in found and found[REST].lease != self._rest_seen[0]:
+            self._rest_seen = found[REST].lease, self._now()
+
+    def _is_open(self) -> bool:
+        return self._shared()[2] if self._own is None else self._own
+
+    def _rest_left_s(self) -> float:
+        """At most. A new leader begins all leases anew, so this process counts too."""
+        shared = self._rest_seen[1] + self._option("rest") if REST in self._found else 0.0
+        return max(shared, self._own_rest_until) - self._now()
+
+    async def state(self, timeout: float | None) -> State:
+        self._see(await self.rows.read(timeout=timeout))
+        if not self._is_open():
+            return "closed"
+        return "open" if self._rest_left_s() > 0 else "half_open"
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    async def admit(self) -> Passage:
+        """Raises `BreakerOpen`."""
+        with suppress(Unavailable):
+            self._see(await self.rows.read("local", LOOK_S))
+        if not self._is_open():
+            return Passage(self._spell, probe=False)
+        if self._rest_left_s() <= 0:
+            self._own_rest_until = self._now() + self._option("rest")
+            if await self._may_probe():
+                return Passage(self._spell, probe=True)
+        left_s = max(0.0, self._rest_left_s())
+        raise BreakerOpen(
+            f"{self.rows.what} is open, for {left_s:.1f} s at most until the next probe; the last "
+            f"failure: {self._reason if self._own else self._shared()[1]}",
+            retry_after=left_s,
+        )
+
+    async def _may_probe(self) -> bool:
+        if self._own is None:
+            with suppress(Unavailable):
+                return await self._rest(self._shared()[1])
+        return True
+
+    def on_ended(self, passage: Passage, failure: str | None) -> None:
+        """`failure`: None for a success."""
+        if passage.spell != self._spell:
+            return
+        if self._news == NOTHING and not self._telling:
+            self._streak = self._shared()[0]
+        if failure is not None:
+            self._streak, self._reason = self._streak + 1, failure
+            if passage.probe or self._streak >= self._option("failures"):
+                self._become(is_open=True)
+            else:
+                self._tell(self._news._replace(failures=self._news.failures + 1))
+        elif passage.probe:
+            self._become(is_open=False)
+        elif self._streak:
+            self._streak = 0
+            self._tell(News(success=True, verdict=self._news.verdict))
+
+    def _become(self, *, is_open: bool) -> None:
+        self._own, self._streak, self._spell = is_open, 0, self._spell + 1
+        self._own_rest_until = self._now() + self._option("rest") if is_open else 0.0
+        self._tell(News(verdict="open" if is_open else "close"))
+
+    async def reset(self) -> None:
+        await self.rows.write(self.rows.delete(STATE), self.rows.delete(REST))
+        self._become(is_open=False)
+
+    # --- telling the others -----------------------------------------------------------------------
+
+    def _tell(self, news: News) -> None:
+        self._news, self._news_at = news, self._now()
+        self._begin()
+
+    async def _run(self) -> None:
+        while self._news != NOTHING or self._untold or self._own is not None:
+            try:
+                self._see(await self._read())
+                if self._now() > self._news_at + self._option("rest") + self._way.seconds(None):
+                    self._news = NOTHING  # of a cut that is long over
+                if self._news == NOTHING:
+                    self._own = None
+                else:
+                    await self._hand_in()
+            except QuorateError as error:
+                if not may_pass(self._way, error):
+                    return
+                await asyncio.sleep(AGAIN_S)
+
+    async def _hand_in(self) -> None:
+        news, self._news, self._telling, done = self._news, NOTHING, True, False
+        try:
+            done = await self._write(news)
+            self._see(await self.rows.read("local"))
+        except QuorateError as error:  # no failure is counted twice
+            done = done or (error.outcome == "unknown" and not news.verdict)
+            raise
+        finally:
+            self._telling, later = False, self._news
+            if not done and not later.verdict:
+                failures = later.failures + (0 if later.success else news.failures)
+                self._news = News(news.success or later.success, failures, news.verdict)
+
+    async def _write(self, news: News) -> bool:
+        """False if somebody else was faster."""
+        count, _, is_open = self._shared()
+        if is_open and not news.verdict:
+            return True
+        count = news.failures + (0 if news.success or news.verdict else count)
+        if news.verdict == "open" or count >= self._option("failures"):
+            return await self._rest(self._reason)
+        rows = self.rows
+        state = rows.put(STATE, count, self._reason, False) if count else rows.delete(STATE)
+        same = rows.same(STATE, self._found.get(STATE))
+        return await rows.write(state, rows.delete(REST), given=[same])
+
+    async def _rest(self, reason: str) -> bool:
+        """Begin a rest, unless the state has changed since it was seen."""
+        rows = self.rows
+        same, state = rows.same(STATE, self._found.get(STATE)), rows.put(STATE, 0, reason, True)
+        lease = await rows.timer(self._option("rest"))
+        try:
+            return await rows.write(state, rows.put(REST, lease=lease), given=[same])
+        except LeaseExpired:  # it is over already
+            return await rows.write(state, given=[same])

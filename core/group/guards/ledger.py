@@ -1,0 +1,62 @@
+"""The arithmetic of a limit. Pure.
+
+The law of this file: a slice is a row `[size, life_s]` that only ever shrinks. It may be spent once
+it fits beside all rows that were created before it, for a short time from before it was written,
+and it counts for a whole period longer. So of the slices that are spent in any one period the
+youngest has counted all others. A row with `life_s` 0 is a place in line, and counts like a slice.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from quorate.core.group.lease_hold import DRIFT_RATIO
+from quorate.core.group.rows import Row
+
+PARTS: Final = 1_000_000
+"""Sizes are whole millionths, so that sums are exact."""
+SLICES: Final = 20
+"""A slice is open for this fraction of the period, with that fraction of the amount to spare."""
+OPEN_MIN_S: Final = 0.1
+
+
+def open_s(per_s: float, trip_s: float) -> float:
+    """For how long a slice may be spent; `trip_s`: what it took to get the last one."""
+    return max(OPEN_MIN_S, per_s / SLICES) + 2 * trip_s
+
+
+def life_s(per_s: float, open_for_s: float) -> float:
+    """For how long it counts, by anybody's clock."""
+    return (per_s + open_for_s) * (1 + DRIFT_RATIO)
+
+
+def wish(amount: int, first: int, waiting: int, spent: int) -> int:
+    """The size to ask for: what is `waiting`, or twice what was just `spent`."""
+    return max(first, min(max(waiting, 2 * spent), amount // SLICES))
+
+
+class Ledger:
+    """The slices that count, as one process knows them. A new leader begins all leases anew, so a
+    slice is also over when it has been seen here for its whole life."""
+
+    def __init__(self) -> None:
+        self._rows: dict[str, Row] = {}
+        self._ends: dict[int, float] = {}
+        self.next_end = inf
+
+    def on_read(self, rows: dict[str, Row], now: float) -> None:
+        ends = self._ends = {
+            row.lease: self._ends.get(row.lease, now + (row.fields[1] or inf))
+            for row in rows.values()
+        }
+        self._rows = {part: row for part, row in rows.items() if ends[row.lease] > now}
+        self.next_end = min((end for end in ends.values() if end > now), default=inf)
+
+    def has(self, part: str) -> bool:
+        return part in self._rows
+
+    def ahead(self, part: str) -> int:
+        """What was taken or asked for before this row; everything, if it is not there."""
+        created = self._rows[part].created if part in self._rows else inf
+        return sum(row.fields[0] for row in self._rows.values() if row.created < created)

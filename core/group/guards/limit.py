@@ -1,0 +1,103 @@
+"""Limits as they are called: `await host.limit("api", 100, per=60).take()`.
+
+The law of this file: handles check what they are given and keep nothing; `purse.py` spends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Generator
+from typing import Any, Final, Self
+
+from quorate.core.errors import QuorateError, Timeout, UsageError
+from quorate.core.group.guards.errand import Options
+from quorate.core.group.guards.guards import Guards
+from quorate.core.group.guards.ledger import PARTS
+from quorate.core.group.guards.purse import Purse, Slice
+from quorate.core.group.rows import check_name, check_number
+
+AMOUNTS_MAX: Final = 1e12
+PER_MIN_S: Final = 0.1
+PER_MAX_S: Final = 86_400.0
+
+
+class Limit:
+    """One budget for the cluster: in no `per` seconds is more than `amount` taken."""
+
+    def __init__(self, guards: Guards, name: str, amount: float | None, per: float | None) -> None:
+        self._guards = guards
+        self.name = check_name("limit", name)
+        self._options: Options = {}
+        if amount is not None:
+            self._options["amount"] = check_number("amount", amount, 1 / PARTS, AMOUNTS_MAX)
+        if per is not None:
+            self._options["per"] = check_number("per", per, PER_MIN_S, PER_MAX_S)
+
+    def take(self, amount: float = 1, *, timeout: float | None = None, wait: bool = True) -> Budget:
+        """So much of it: await the result, or enter it and set `used`.
+
+        Waits until there is enough, also while the group does not answer; `timeout` in seconds
+        ends that with `Timeout`. `wait=False`: `Overloaded` if there is not enough now. Raises
+        `LimitExceeded` for more than the whole amount. After an error nothing was taken."""
+        seconds = None if timeout is None and wait else self._guards.way.seconds(timeout)
+        return Budget(self, check_number("amount", amount, 0, AMOUNTS_MAX), seconds, wait)
+
+    async def _take(self, size: int, seconds: float | None, wait: bool) -> tuple[Purse, Slice]:
+        purse = self._guards.purse(self.name, self._options)
+        if (paid := purse.take_nowait(size)) is not None:
+            return purse, paid
+        try:
+            async with asyncio.timeout(seconds):
+                return purse, await purse.take(size, wait=wait)
+        except TimeoutError as error:
+            if isinstance(error, QuorateError):
+                raise
+            why = f" ({purse.trouble})" if purse.trouble else ""
+            raise Timeout(
+                f"limit {self.name!r}: {size / PARTS:.15g} was not free within {seconds:g} s{why}"
+            ) from None
+
+
+def _size(amount: float) -> int:
+    return round(amount * PARTS) or int(amount > 0)
+
+
+class Budget:
+    """What `Limit.take` gives."""
+
+    __slots__ = ("_begun", "_limit", "_paid", "_seconds", "_size", "_used", "_wait")
+
+    def __init__(self, limit: Limit, amount: float, seconds: float | None, wait: bool) -> None:
+        self._limit = limit
+        self._used = amount
+        self._size = _size(amount)
+        self._seconds = seconds
+        self._wait = wait
+        self._begun = False
+
+    @property
+    def used(self) -> float:
+        """What was taken, until it is set. At the end of the block less goes back, and more is
+        charged to those who take later."""
+        return self._used
+
+    @used.setter
+    def used(self, amount: float) -> None:
+        self._used = check_number("used", amount, 0, AMOUNTS_MAX)
+
+    async def _take(self) -> None:
+        if self._begun:
+            raise UsageError("this budget was taken already: call take() for another")
+        self._begun = True
+        self._paid = await self._limit._take(self._size, self._seconds, self._wait)  # pyright: ignore[reportPrivateUsage]
+
+    def __await__(self) -> Generator[Any, None, None]:
+        return self._take().__await__()
+
+    async def __aenter__(self) -> Self:
+        await self._take()
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        purse, paid = self._paid
+        purse.correct(paid, _size(self._used) - self._size)

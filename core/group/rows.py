@@ -1,0 +1,146 @@
+"""The rows that one limit, breaker or barrier has in the group.
+
+The law of this file: a key is `name NUL part`, a value `[FORMAT, ...]`, and only commands of the
+first release are used. No clock is ever compared with another host's: a row that is to last for a
+time hangs on a lease that nobody renews.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from math import ceil
+from typing import Any, Final, NamedTuple, cast
+
+from quorate.core import codec
+from quorate.core.errors import (
+    Compacted,
+    Overloaded,
+    QuorateError,
+    RemovedFromCluster,
+    Unavailable,
+    Unreadable,
+    UsageError,
+)
+from quorate.core.group.kv import RANGE_KEYS_MAX
+from quorate.core.group.txn import size_bytes
+from quorate.core.group.watch import Watch
+from quorate.core.group.way import Way
+from quorate.core.machine import check_parts, commands, results
+from quorate.core.machine.commands import Command
+from quorate.core.machine.machine import Machine
+
+LIMITS: Final = "quorate.limits"
+BREAKERS: Final = "quorate.breakers"
+BARRIERS: Final = "quorate.barriers"
+FORMAT: Final = 1
+NAME_BYTES_MAX: Final = 300
+AGAIN_S: Final = 0.1
+"""Between two tries while the group does not answer."""
+
+
+class Row(NamedTuple):
+    """`created` and `written` are revisions."""
+
+    fields: list[Any]
+    created: int
+    written: int
+    lease: int
+
+
+def check_name(kind: str, name: str) -> str:
+    """Raises `UsageError`."""
+    check_parts.text(f"name of a {kind}", name, NAME_BYTES_MAX)
+    if "\0" in name:
+        raise UsageError(f"the name of a {kind} must not contain the character NUL")
+    return name
+
+
+def check_number(what: str, value: float, low: float, high: float) -> float:
+    """Raises `UsageError`."""
+    if type(value) not in (int, float) or not low <= value <= high:
+        raise UsageError(f"{what} is a number from {low:g} to {high:g}, not {value!r:.60}")
+    return value
+
+
+def may_pass(way: Way, error: QuorateError) -> bool:
+    """Whether asking again can help."""
+    over = way.stopped or isinstance(error, RemovedFromCluster)
+    return isinstance(error, Unavailable) and not over
+
+
+class Rows:
+    """`what`: the thing, as errors call it."""
+
+    def __init__(self, way: Way, namespace: str, name: str, what: str) -> None:
+        self._way = way
+        self._namespace = namespace
+        self.prefix = f"{name}\0"
+        self.what = what
+        self.revision = 0
+        """Of the last read."""
+
+    async def read(
+        self, level: str = "linearizable", timeout: float | None = None
+    ) -> dict[str, Row]:
+        """All of them at one revision, by part."""
+        found, more, self.revision = await self._way.read(
+            level, timeout, Machine.kv_page, self.prefix, "", self._namespace, RANGE_KEYS_MAX
+        )
+        if more:
+            raise Overloaded(f"{self.what} has more than {RANGE_KEYS_MAX} rows")
+        skip = len(self.prefix)
+        return {
+            one.key[skip:]: Row(
+                self.fields(one.value), one.create_revision, one.mod_revision, one.lease
+            )
+            for one in found
+        }
+
+    def fields(self, value: bytes) -> list[Any]:
+        """Raises `Unreadable`."""
+        row = codec.read_value(value, "a row of", self.what)
+        if type(row) is not list or row[:1] != [FORMAT]:
+            raise Unreadable(f"{self.what} was written by a later release: install that one", value)
+        return cast("list[Any]", row)[1:]
+
+    def watch(self) -> Watch:
+        """What changed since the last read."""
+        return self._way.watch("kv", self.prefix, self._namespace, self.revision + 1)
+
+    async def wait_changed(self, seconds: float) -> None:
+        """Until the last read is out of date, for so long at most."""
+        with suppress(TimeoutError, Compacted):
+            async with asyncio.timeout(seconds):
+                await self.watch().take_page()
+
+    def put(self, part: str, *fields: Any, lease: int = 0) -> Command:
+        value = codec.encode_value([FORMAT, *fields])
+        return commands.put(self.prefix + part, value, lease, self._namespace)
+
+    def delete(self, part: str) -> Command:
+        return commands.delete(self.prefix + part, self._namespace)
+
+    def same(self, part: str, row: Row | None) -> Command:
+        """Holds while it is as it was read."""
+        written = 0 if row is None else row.written
+        return commands.compare(self.prefix + part, "mod", "=", written, self._namespace)
+
+    def not_on(self, part: str, lease: int) -> Command:
+        """Holds unless it hangs on the lease."""
+        return commands.compare(self.prefix + part, "lease", "!=", lease, self._namespace)
+
+    async def write(self, *writes: Command, given: Sequence[Command] = ()) -> bool:
+        """All or nothing; False if what is `given` did not hold."""
+        command = commands.txn(given, writes)
+        _, _, answer = await self._way.propose(command, size_bytes(command), None)
+        return bool(results.raise_for(answer, self.what)[1])
+
+    async def timer(self, seconds: float) -> int:
+        """A lease that ends by itself, no sooner than so long after this call."""
+        lease = self._way.new_id()
+        command = commands.lease_grant(ceil(seconds * 1000), lease)
+        _, _, answer = await self._way.propose(command, 32, None)
+        results.raise_for(answer, self.what)
+        return lease

@@ -1,0 +1,56 @@
+"""What a request to a model takes of a limit, in tokens.
+
+The law of this file: a guess is taken before the request leaves, and corrected to what the provider
+counted. A request that failed keeps its guess, unless the provider turned it away.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from pydantic_ai.exceptions import ModelHTTPError
+from pydantic_ai.models import ModelRequestContext
+
+from quorate.core.group.guards.limit import Limit
+
+CHARS_PER_TOKEN: Final = 3
+"""Fewer than English has: a guess that is too high costs nothing in the end."""
+OUTPUT_TOKENS: Final = 1000
+"""Where `max_tokens` is not set."""
+FILE_TOKENS: Final = 1500
+
+
+def guess(request: ModelRequestContext) -> int:
+    """Tokens in and out."""
+    asked, messages = request.model_request_parameters, request.messages
+    chars = _chars(getattr(messages[-1], "instructions", "")) if messages else 0
+    for tool in (*asked.function_tools, *asked.output_tools):
+        chars += _chars([tool.name, tool.description, tool.parameters_json_schema])
+    for message in messages:
+        for part in message.parts:
+            chars += _chars([getattr(part, "content", ""), getattr(part, "args", "")])
+    settings: dict[str, Any] = {**(request.model.settings or {}), **(request.model_settings or {})}
+    return chars // CHARS_PER_TOKEN + (settings.get("max_tokens") or OUTPUT_TOKENS)
+
+
+def _chars(content: Any) -> int:
+    if type(content) in (list, tuple):
+        return sum(map(_chars, content))
+    if hasattr(content, "vendor_metadata"):  # a picture, a document
+        return FILE_TOKENS * CHARS_PER_TOKEN
+    return 0 if content is None else len(str(content))
+
+
+async def within(limit: Limit, tokens: int, request: Callable[[], Awaitable[Any]]) -> object:
+    """`request` gives the response in plain values, as its step keeps it."""
+    async with limit.take(tokens) as budget:
+        try:
+            kept = await request()
+        except ModelHTTPError as error:
+            if error.status_code < 500:
+                budget.used = 0
+            raise
+        usage = kept.get("response", kept).get("usage", {})
+        budget.used = usage.get("input_tokens", 0) + usage.get("output_tokens", 0) or tokens
+        return kept

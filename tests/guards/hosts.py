@@ -1,0 +1,31 @@
+"""Three hosts in virtual time, and what stories do to them."""
+
+import asyncio
+import inspect
+
+from quorate.chaos.virtual.cluster import VirtualCluster
+from tests.stories import FAST, run_story
+
+
+def story(test):
+    """An `async def` test, which gets those of `cluster`, `a`, `b` and `c` that it names."""
+
+    async def told():
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            known = {"cluster": cluster, **cluster.hosts}
+            await test(*(known[name] for name in inspect.signature(test).parameters))
+
+    return lambda: run_story(told())
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+def cut_off(cluster, host):
+    for link in cluster.world.network.of(host.id):
+        cluster.world.network.block(link, 0.1)
+
+
+def heal(cluster):
+    cluster.world.network.heal()
