@@ -15,7 +15,7 @@ applied and a retry is safe but pointless.
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal
 
 Outcome = Literal["not_applied", "unknown", "applied"]
 
@@ -93,13 +93,18 @@ class Refused(QuorateError):
     """The group decided, and the decision was no. Nothing was applied."""
 
 
-class NameTaken(Refused):
-    """A name is registered already and the conflict policy was `fail`. `holder` is the present
-    registration."""
+class Held(Refused):
+    """Somebody else has it. `holder` says who: of a lock or an election a `Holder`, or None if that
+    one has left since."""
 
-    def __init__(self, text: str, holder: object = None) -> None:
+    def __init__(self, text: str, holder: Any = None) -> None:
         super().__init__(text)
         self.holder = holder
+
+
+class NameTaken(Held):
+    """A name is registered already and the conflict policy was `fail`. `holder` is the present
+    registration."""
 
 
 class Siblings(Refused):
@@ -139,13 +144,9 @@ class OwnerDead(Refused):
     """An owner that was named does not live (any more), so what it is to own was not started."""
 
 
-class StillHeld(Refused):
+class StillHeld(Held):
     """The agent cannot be taken from its host: the host's lease lives. `holder` is the agent's
     present record."""
-
-    def __init__(self, text: str, holder: object = None) -> None:
-        super().__init__(text)
-        self.holder = holder
 
 
 class LockLost(Refused):

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
         CorruptStorage,
         Fenced,
         ForgedToken,
+        Held,
         InvariantBroken,
         JobFailed,
         JobLost,
@@ -74,21 +75,26 @@ if TYPE_CHECKING:
         WrongDataFolder,
         WrongType,
     )
+    from quorate.core.group.barriers import Barrier
     from quorate.core.group.elections import Election, Leader, Leadership
     from quorate.core.group.guards.breaker import Breaker
     from quorate.core.group.guards.limit import Budget, Limit
+    from quorate.core.group.holders import Holder
     from quorate.core.group.kv import KV, Deleted, Receipt, Record, TxnResult
     from quorate.core.group.leases import Lease
     from quorate.core.group.locks import Lock
     from quorate.core.group.registry import Name, Registry
+    from quorate.core.group.sequences import Numbers
     from quorate.core.group.txn import (
         Else,
         If,
         Then,
+        count,
         created,
         delete,
         exists,
         get,
+        get_prefix,
         put,
         revision,
         value,
@@ -149,6 +155,7 @@ _HOMES = {
         "CorruptStorage",
         "Fenced",
         "ForgedToken",
+        "Held",
         "InvariantBroken",
         "LeaseExpired",
         "LimitExceeded",
@@ -191,6 +198,9 @@ _HOMES = {
     "quorate.core.group.elections": ("Election", "Leader", "Leadership"),
     "quorate.core.group.guards.breaker": ("Breaker",),
     "quorate.core.group.guards.limit": ("Budget", "Limit"),
+    "quorate.core.group.barriers": ("Barrier",),
+    "quorate.core.group.holders": ("Holder",),
+    "quorate.core.group.sequences": ("Numbers",),
     "quorate.core.group.kv": ("KV", "Deleted", "Receipt", "Record", "TxnResult"),
     "quorate.core.group.leases": ("Lease",),
     "quorate.core.group.locks": ("Lock",),
@@ -199,10 +209,12 @@ _HOMES = {
         "Else",
         "If",
         "Then",
+        "count",
         "created",
         "delete",
         "exists",
         "get",
+        "get_prefix",
         "put",
         "revision",
         "value",
@@ -246,6 +258,7 @@ __all__ = [
     "AgentError",
     "AgentNotFound",
     "BackupInfo",
+    "Barrier",
     "Bounded",
     "Breaker",
     "BreakerOpen",
@@ -270,6 +283,8 @@ __all__ = [
     "EventLog",
     "Fenced",
     "ForgedToken",
+    "Held",
+    "Holder",
     "Host",
     "If",
     "InvariantBroken",
@@ -296,6 +311,7 @@ __all__ = [
     "NotCommitted",
     "NotFound",
     "NotLeader",
+    "Numbers",
     "OutcomeUnknown",
     "Overloaded",
     "OwnerDead",
@@ -353,14 +369,16 @@ __all__ = [
     "blocking",
     "bounded",
     "connect",
+    "count",
     "created",
     "delete",
     "durable",
     "emit",
     "exists",
     "get",
-    "on",
+    "get_prefix",
     "host_of",
+    "on",
     "options",
     "put",
     "receive",

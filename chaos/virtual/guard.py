@@ -1,5 +1,5 @@
 """What must never be, whatever a program does: a name with two activations, a lock or an
-election with two holders.
+election with more holders than it allows.
 
 The law: it looks and changes nothing; only what its own host still believes in counts.
 """
@@ -22,17 +22,18 @@ class Guard:
     def __init__(self, world: World) -> None:
         self._world = world
         self._claims: dict[tuple[str, str], list[Any]] = {}
-        self._tokens: dict[tuple[str, str], int] = {}
+        self._tokens: dict[tuple[str, str], tuple[int, int]] = {}
+        """The highest, and that of the last one who held alone."""
 
     def changes(self) -> tuple[Change, ...]:
         kind: Any = Claim
-        enter = kind._enter
+        enter = kind._hold
 
         async def entered(claim: Any) -> None:
             await enter(claim)
             self._on_held(claim)
 
-        return ((Claim, "_enter", entered),)
+        return ((Claim, "_hold", entered),)
 
     def begin(self) -> None:
         """Look from now on."""
@@ -67,17 +68,19 @@ class Guard:
         if claim.lost:
             return
         key, token = (claim.kind, claim.name), claim._token
-        if token <= self._tokens.get(key, 0):
+        highest, alone = self._tokens.get(key, (0, 0))
+        before = highest if claim._slots == 1 else alone
+        if token <= before:
             self._world.find(
-                f"{claim.kind} {claim.name} was given with token {token}, after token "
-                f"{self._tokens[key]}"
+                f"{claim.kind} {claim.name} was given with token {token}, after token {before}"
             )
-        self._tokens[key] = token
-        self._claims.setdefault(key, []).append(claim)
+        self._tokens[key] = max(highest, token), token if claim._slots == 1 else alone
+        if claim not in self._claims.setdefault(key, []):
+            self._claims[key].append(claim)
 
     def _look_at_claims(self) -> None:
         for (kind, name), claims in self._claims.items():
             claims[:] = [one for one in claims if not one.lost and not one._group.stopped]
-            if len(claims) > 1:
+            if any(len(claims) > one._slots for one in claims):
                 tokens = " and ".join(str(one._token) for one in claims)
                 self._world.find(f"{kind} {name} has {len(claims)} holders, with tokens {tokens}")

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, Unpack
 from quorate.core import codec
 from quorate.core.errors import LockLost
 from quorate.core.group.claims import Claim, Claims
+from quorate.core.group.holders import Holder, holding
 from quorate.core.group.kv import Level
 from quorate.core.group.lines import proclaimed
 from quorate.core.group.once import Change
@@ -68,8 +69,6 @@ class Leadership(Claim):
 
     async def resign(self) -> None:
         """Give up the leadership now; the block may go on without it."""
-        if self._lease is not None:
-            self._lease.no_longer(self._on_lost)
         await self._wait_released(self._give_up())
 
 
@@ -88,14 +87,21 @@ class Election:
         ttl: float | None = None,
         timeout: float | None = None,
         wait: bool = True,
+        holder: str | None = None,
     ) -> Leadership:
         """Stand for election, proclaiming `value`; enter the result with `async with`.
 
         `ttl` in seconds: an own lease, None: the host's session lease. `timeout`: how long to
-        stand in line in seconds, None: without end."""
+        stand in line in seconds, None: without end. `holder`: the name that others are told."""
         encoded = b"" if value is None else codec.encode_value(value)
         return Leadership(
-            self._claims, self.name, ttl=ttl, timeout=timeout, value=encoded, wait=wait
+            self._claims,
+            self.name,
+            ttl=ttl,
+            timeout=timeout,
+            value=encoded,
+            wait=wait,
+            holder=holder,
         )
 
     async def leader(
@@ -104,6 +110,13 @@ class Election:
         """Who leads now."""
         record = await self._group.read(level, timeout, Machine.election, self.name)
         return leader_of(self.name, record)
+
+    async def holders(
+        self, *, level: Level = "linearizable", timeout: float | None = None
+    ) -> list[Holder]:
+        """Who leads now, by name: one, or none."""
+        record = await self._group.read(level, timeout, Machine.election, self.name)
+        return list(holding(record).values())
 
     async def observe(self) -> AsyncIterator[Leader]:
         """The present leader, then every change this host sees; raises `Stopped` when the host

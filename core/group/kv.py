@@ -15,6 +15,7 @@ from quorate.core.errors import LimitExceeded, UsageError, WrongType
 from quorate.core.fitting import check_text
 from quorate.core.group import txn as dsl
 from quorate.core.group.kv_answers import Deleted, Receipt, Record, TxnResult, record_of
+from quorate.core.group.sequences import Numbers
 from quorate.core.group.submitter import Applied
 from quorate.core.group.updates import change
 from quorate.core.group.watch import Watch, first_revision
@@ -229,6 +230,11 @@ class KV:
         )
         return int(done.value)
 
+    def sequence(self, key: str, *, block: int = 100) -> Numbers:
+        """Numbers that nobody else gets, `block` of them for one `increment`: keep the handle."""
+        check_text(key)
+        return Numbers(self._group, lambda by, s: self.increment(key, by, timeout=s), block)
+
     async def txn(
         self,
         *parts: dsl.If | dsl.Then | dsl.Else,
@@ -240,6 +246,9 @@ class KV:
         command, then, otherwise = dsl.transaction(self._ns, parts)
         size_bytes = dsl.size_bytes(command)
         if request_id is None and retry is None:
+            if commands.is_new(command):
+                commands.validate(command)
+                timeout = await self._group.once.prepare(timeout)
             index, term, answer = await self._group.propose(command, size_bytes, timeout)
         else:
             index, term, answer = await self._group.once.propose(
@@ -261,13 +270,18 @@ class KV:
         found: list[Any] = []
         parts = then if succeeded else otherwise
         for part, row in zip(parts, answer[2], strict=True):
-            if isinstance(part, dsl.Get):
+            if isinstance(part, dsl.Get | dsl.GetPrefix):
                 try:
                     results.raise_for(row, f"transaction: get {part.key!r}")
                 except LimitExceeded as error:
-                    if not all(isinstance(one, dsl.Get) for one in parts):
+                    if not all(isinstance(one, dsl.Get | dsl.GetPrefix) for one in parts):
                         error.outcome = "applied"  # only this answer did not fit
                     raise
+            if isinstance(part, dsl.GetPrefix):
+                after = row[-1][0] if len(row) == part.limit else None
+                records = (record_of(KvRecord(*one)) for one in row)
+                found.append(Page(records, after, receipt.revision + 1))
+            elif isinstance(part, dsl.Get):
                 found.append(None if row is None else record_of(_row(part.key, row)))
             else:
                 found.append(row[0] if isinstance(part, dsl.Put) else row[0] > 0)

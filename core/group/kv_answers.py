@@ -48,7 +48,7 @@ class TxnResult(NamedTuple):
     """Whether `Then` was done (else `Else` was)."""
     results: list[Any]
     """One per operation: put -> its version, delete -> whether the key existed, get -> `Record` or
-    None."""
+    None, get_prefix -> a `Page` of them."""
     receipt: Receipt
 
 

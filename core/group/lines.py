@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple, Protocol
 
 from quorate.core.errors import Stopped
 from quorate.core.group.watch import Watched
+from quorate.core.machine import owners
 from quorate.core.machine.records import ElectionRecord
 
 Kind = Literal["lock", "election"]
@@ -50,12 +51,14 @@ async def wait_granted(group: Watched, place: Place, lease: Losable | None) -> i
         elif lease.lost:
             return None
         else:
-            await _news(group, place.owner, lease)
+            await _news(group, place, lease)
 
 
-async def _news(group: Watched, owner: bytes, lease: Losable) -> None:
-    """Return when something happened to this claim, or to what it stands on."""
-    with group.subscriptions.of_owner(owner) as news:
+async def _news(group: Watched, place: Place, lease: Losable) -> None:
+    """Return when something happened to this claim, or to what it stands on. No event names one
+    that comes to hold beside the head of the line."""
+    waits, alone = group.subscriptions, owners.told_by(place.owner)[0] == 1
+    with waits.of_owner(place.owner) if alone else waits.under(place.kind, place.name) as news:
 
         def on_lost(why: str) -> None:
             news.wake()

@@ -191,6 +191,13 @@ class Named:
             raise OutcomeUnknown(str(error), request_id=request_id) from error
         return index, term, first
 
+    async def prepare(self, timeout: float | None) -> float:
+        """`begin`, for a new command that has no request id; the seconds that are left for it."""
+        seconds = self._way.seconds(timeout)
+        until = self._clock.monotonic() + seconds
+        await self.begin(seconds)
+        return max(0.0, until - self._clock.monotonic())
+
     async def begin(self, left_s: float) -> None:
         """What must be so before a request id is sent; a member sees to it."""
 
@@ -246,9 +253,9 @@ class Once(Named):
         behind = self.behind()
         if behind:
             raise NotCommitted(
-                f"request_id= and retry= need a release that knows them on every member, and "
-                f"{', '.join(behind)} did not say so: start or upgrade it, or call without them. "
-                "Nothing was changed"
+                f"count(), request_id= and retry= need a release that knows them on every member, "
+                f"and {', '.join(behind)} did not say so: start or upgrade it, or call without "
+                "them. Nothing was changed"
             )
         self.become_able()
         await self._group.propose(commands.turn_requests(0), ONCE_OVERHEAD_BYTES, left_s)

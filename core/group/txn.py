@@ -16,6 +16,7 @@ from zlib import crc32
 
 from quorate.core import codec
 from quorate.core.errors import UsageError
+from quorate.core.fitting import check_text
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command, Operator, Target
 
@@ -77,7 +78,7 @@ class Subject:
 def _number(operand: Any) -> int:
     if type(operand) is not int:
         raise UsageError(
-            f"versions and revisions are compared with an int, not {type(operand).__name__}"
+            f"versions, revisions and counts are compared with an int, not {type(operand).__name__}"
         )
     return operand
 
@@ -105,6 +106,11 @@ def value(key: str) -> Subject:
     """The key's value; `== None` holds for a key that does not exist (and for no stored value: a
     stored None is not a missing key)."""
     return Subject(key, "value", _encoded)
+
+
+def count(prefix: str) -> Subject:
+    """How many keys begin with `prefix`; compared with 0 to 1000."""
+    return Subject(prefix, "count", _number)
 
 
 def exists(key: str) -> Compare:
@@ -144,7 +150,27 @@ class Delete:
         return commands.delete(self.key, ns)
 
 
-Operation = Put | Get | Delete
+@dataclass(frozen=True, slots=True)
+class GetPrefix:
+    """Read the first keys that begin with `key`, as `Get` reads one."""
+
+    key: str
+    limit: int
+
+    def to_command(self, ns: str) -> Command:
+        return commands.range_(self.key, _behind(self.key), ns, keys_max=self.limit)
+
+
+def _behind(prefix: str) -> str | None:
+    """The first text behind all that begin with `prefix`; None if there is none."""
+    prefix = prefix.rstrip("\U0010ffff")
+    if not prefix:
+        return None
+    following = ord(prefix[-1]) + 1
+    return prefix[:-1] + chr(0xE000 if following == 0xD800 else following)  # no surrogate
+
+
+Operation = Put | Get | GetPrefix | Delete
 
 
 def put(key: str, value: Any, *, lease: int = 0) -> Put:
@@ -155,6 +181,12 @@ def put(key: str, value: Any, *, lease: int = 0) -> Put:
 def get(key: str) -> Get:
     """For `Then` and `Else`: read; the record is in the transaction's results."""
     return Get(key)
+
+
+def get_prefix(prefix: str, *, limit: int = 1000) -> GetPrefix:
+    """For `Then` and `Else`: read the first `limit` (1000 at most) keys that begin with `prefix`;
+    a `Page` of records is in the results, with `after` set if it is full."""
+    return GetPrefix(check_text(prefix, "a prefix"), limit)
 
 
 def delete(key: str) -> Delete:
@@ -173,9 +205,10 @@ class _Part:
         self.parts: tuple[Any, ...] = parts
 
     def _check(self, part: Any) -> None:
-        if not isinstance(part, Put | Get | Delete):
+        if not isinstance(part, Operation):
             raise UsageError(
-                f"{type(self).__name__} takes put(...), get(...) and delete(...), not {part!r}"
+                f"{type(self).__name__} takes put(...), get(...), get_prefix(...) and "
+                f"delete(...), not {part!r}"
             )
 
     def to_commands(self, ns: str) -> list[Command]:

@@ -7,6 +7,8 @@ and nothing is left standing because one answer was lost.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Coroutine
+from typing import Any
 
 from quorate.core.errors import QuorateError, RemovedFromCluster, Unavailable
 from quorate.core.group.way import Way
@@ -26,7 +28,11 @@ class Undoing:
 
     def soon(self, command: Command) -> asyncio.Task[None]:
         """Have it applied, in a task that ends with the group's answer, whatever that is."""
-        task = self._group.own_loop.create_task(self._until_answered(command), "undo")
+        return self.run(self._until_answered(command))
+
+    def run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """The same for what takes more than one command."""
+        task = self._group.own_loop.create_task(work, "undo")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task

@@ -108,6 +108,16 @@ def _compare(compare: Any) -> None:
         _int(f"compared {target}", operand)
 
 
+def _txn_compare(compare: Any) -> None:
+    if type(compare) not in (list, tuple) or len(compare) != 5 or compare[2] != "count":
+        _compare(compare)
+        return
+    ns, prefix, _, operator, operand = compare
+    _text("prefix", prefix, _KEY_BYTES_MAX, 0)
+    _int("compared count", operand, 0, limits.TXN_RANGE_KEYS_MAX)
+    _compare((ns, "any", "version", operator, operand))
+
+
 _TXN_CHECKS: Final[dict[int, Check]] = {
     ops.PUT: _put,
     ops.GET: _get,
@@ -127,7 +137,7 @@ def _txn(command: Sequence[Any]) -> None:
                 f"{limits.TXN_OPS_MAX} at most: split it"
             )
     for compare in compares:
-        _compare(compare)
+        _txn_compare(compare)
     for operation in (*then, *otherwise):
         _txn_operation(operation)
 

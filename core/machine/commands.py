@@ -20,7 +20,7 @@ from quorate.core.machine.checks import CHECKS
 
 COMMAND_VERSION: Final = 4
 """Raised with every new operation, argument, limit or meaning. 2: put_stamped. 3: agents, whose
-commands are made in `agent_commands.py`. 4: request ids."""
+commands are made in `agent_commands.py`. 4: request ids, the compare `count`."""
 RELEASED_VERSION: Final = 3
 """What every host knows. A later version is proposed when all members are known to know it."""
 
@@ -28,7 +28,7 @@ Command = tuple[Any, ...]
 """`(op, *arguments)`"""
 
 Policy = Literal["fail", "use_existing", "replace"]
-Target = Literal["version", "value", "create", "mod", "lease", "exists"]
+Target = Literal["version", "value", "create", "mod", "lease", "exists", "count"]
 Operator = Literal["=", "!=", "<", ">"]
 
 
@@ -121,7 +121,7 @@ def compare(
     key: str, target: Target, operator: Operator, operand: int | bytes | bool | None, ns: str = ""
 ) -> Command:
     """One condition of a transaction. A missing key has version, create, mod and lease 0 and the
-    value None.
+    value None. `count` is of the keys that begin with `key`.
     """
     return (ns, key, target, operator, operand)
 
@@ -219,6 +219,12 @@ def turn_requests(generation: int) -> Command:
 
 
 # --- checking, encoding, decoding -----------------------------------------------------------------
+
+
+def is_new(command: Sequence[Any]) -> bool:
+    """Whether a valid command of a program is one that `RELEASED_VERSION` does not have."""
+    counts = command[0] == ops.TXN and any(one[2] == "count" for one in command[1])
+    return counts or command[0] == ops.ONCE
 
 
 def validate(command: Command) -> None:

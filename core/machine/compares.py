@@ -1,4 +1,4 @@
-"""Does a compare hold for a record? One pure function.
+"""Does a compare hold for a record? Pure.
 
 The law of this file: a missing key has version, create, mod and lease 0; its value equals only
 None.
@@ -30,6 +30,11 @@ def holds(record: KvRecord | None, target: str, operator: str, operand: Any) -> 
             "mod": kept.mod_revision,
             "lease": kept.lease,
         }[target]
+    return compared(present, operator, operand)
+
+
+def compared(present: Any, operator: str, operand: Any) -> bool:
+    """Whether `present operator operand` is true."""
     if operator == "=":
         return present == operand
     if operator == "!=":

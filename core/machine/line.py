@@ -7,6 +7,7 @@ kept: the bytes of a line are its parts, joined.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from quorate.core import codec
@@ -38,6 +39,11 @@ class Line:
     def waiters(self) -> tuple[Claimant, ...]:
         """Those who wait, first come first."""
         return tuple(self._waiting.values())
+
+    def claimants(self) -> Iterator[Claimant]:
+        """Everybody, from the head on."""
+        yield self.holder
+        yield from self._waiting.values()
 
     def is_held_by(self, lease: int, owner: bytes) -> bool:
         return self.holder.lease == lease and self.holder.owner == owner

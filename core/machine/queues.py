@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from quorate.core.machine import owners
 from quorate.core.machine.attachments import Attachments
 from quorate.core.machine.effects import Effects
 from quorate.core.machine.limits import LINES_KEPT, LINES_KEPT_WAITERS_MIN, QUEUE_WAITERS_MAX
@@ -169,7 +170,7 @@ class Queues:
         line = self.get(name)
         if line is None:
             return None
-        if line.is_held_by(lease, owner):
+        if any(one[:2] == (lease, owner) for one in owners.holding(line.claimants())):
             return line.token
         return 0 if line.waits(lease, owner) else None
 

@@ -11,10 +11,10 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.machine import ops
-from quorate.core.machine.compares import holds
+from quorate.core.machine.compares import compared, holds
 from quorate.core.machine.effects import OPEN_RUNS, TOLD, Effects
 from quorate.core.machine.kv import KvSpace, stored_key
-from quorate.core.machine.limits import TXN_READ_BYTES_MAX
+from quorate.core.machine.limits import SCAN_PAGE_RECORDS, TXN_READ_BYTES_MAX
 from quorate.core.machine.results import TOO_LARGE, Result
 from quorate.core.machine.store import KV
 
@@ -42,7 +42,9 @@ class Transactions:
         """
         _, _, compares, then, otherwise = command
         held = all(
-            holds(self._kv.record(ns, key), target, operator, operand)
+            compared(self._count(ns, key, operand + 1), operator, operand)
+            if target == "count"
+            else holds(self._kv.record(ns, key), target, operator, operand)
             for ns, key, target, operator, operand in compares
         )
         branch = then if held else otherwise
@@ -56,6 +58,18 @@ class Transactions:
         if len(fx.events) == before:
             fx.revision -= 1  # it only read
         return [fx.revision, held, results]
+
+    def _count(self, ns: str, prefix: str, enough: int) -> int:
+        """Keys with the prefix; no more are looked at than decide the compare."""
+        count, start = 0, ""
+        while count < enough:
+            limit = min(enough - count, SCAN_PAGE_RECORDS)
+            page = self._kv.range_prefix(ns, prefix, start, limit)
+            count += len(page)
+            if len(page) < limit:
+                break
+            start = page[-1].key + "\0"
+        return count
 
     def _lease_refusal(self, branch: list[list[Any]]) -> Result | None:
         wanted: dict[int, int] = {}

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, cast
 from quorate.core import codec
 from quorate.core.errors import QuorateError
 from quorate.core.group import txn
+from quorate.core.group.holders import holding
 from quorate.core.group.kv import Record as KvRecord
 from quorate.core.group.kv import record_of
 from quorate.core.machine.records import ElectionRecord, LockRecord
@@ -294,12 +295,14 @@ def _text(owner: bytes) -> object:
 
 
 def _lock(lock: LockRecord) -> dict[str, Any]:
+    holders = [one.name for one in holding(lock).values()]
     return {
         "name": lock.name,
         "token": lock.token,
         "owner": _text(lock.owner),
         "lease": lock.lease,
-        "waiting": len(lock.waiters),
+        "waiting": 1 + len(lock.waiters) - len(holders),
+        "holders": holders,
     }
 
 
@@ -311,4 +314,5 @@ def _election(election: ElectionRecord) -> dict[str, Any]:
         "owner": _text(election.owner),
         "lease": election.lease,
         "candidates": len(election.candidates),
+        "holders": [one.name for one in holding(election).values()],
     }

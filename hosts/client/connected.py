@@ -7,6 +7,7 @@ keeps for it stands on leases which it renews itself.
 from __future__ import annotations
 
 import asyncio
+import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -14,6 +15,7 @@ from typing import Any, Final
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.core.errors import ConfigError, QuorateError, UsageError
+from quorate.core.group.barriers import Barrier
 from quorate.core.group.claims import Claims
 from quorate.core.group.elections import Election
 from quorate.core.group.guards.breaker import Breaker, Failures
@@ -21,7 +23,7 @@ from quorate.core.group.guards.guards import Guards
 from quorate.core.group.guards.limit import Limit
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import TTL_MIN_S, Leases
-from quorate.core.group.locks import Lock
+from quorate.core.group.locks import Lock, check_slots, slots_of_lock
 from quorate.core.group.registry import Registry
 from quorate.core.group.way import TIMEOUT_MAX_S
 from quorate.hosts.agents.api.agents import Agents
@@ -76,7 +78,7 @@ class _Parts:
         self.registry = Registry(way, self.leases)
         # A lease for each claim: a member that was left may hand in its acquire after another
         # has handed in the release, and then only the lease's end keeps it from holding.
-        self.claims = Claims(way, self.leases, ttl_s)
+        self.claims = Claims(way, self.leases, ttl_s, name=f"{os.uname().nodename}:{os.getpid()}")
         self.guards = Guards(way, self.leases)
         self.owners = OwnerLeases(way, "(a client)", ttl_s)
         self.runs = RemoteRuns(way)
@@ -161,12 +163,32 @@ class Connected(Client):
         self,
         name: str,
         *,
+        shared: bool = False,
         ttl: float | None = None,
         timeout: float | None = None,
         wait: bool = True,
+        holder: str | None = None,
     ) -> Lock:
-        seconds = self._parts.way.seconds(timeout)
-        return Lock(self._parts.claims, name, ttl=ttl, timeout=seconds, wait=wait)
+        claims, slots = self._parts.claims, slots_of_lock(shared)
+        seconds = claims.group.seconds(timeout)
+        return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
+
+    def semaphore(
+        self,
+        name: str,
+        slots: int,
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        wait: bool = True,
+        holder: str | None = None,
+    ) -> Lock:
+        claims, slots = self._parts.claims, check_slots(slots)
+        seconds = claims.group.seconds(timeout)
+        return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
+
+    def barrier(self, name: str, parties: int, *, ttl: float | None = None) -> Barrier:
+        return Barrier(self._parts.claims, name, parties, ttl)
 
     def election(self, name: str) -> Election:
         return Election(self._parts.claims, name)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Self, Unpack
 if TYPE_CHECKING:
     from quorate.consistency.store.session import Session
     from quorate.consistency.store.store import Store
+    from quorate.core.group.barriers import Barrier
     from quorate.core.group.elections import Election
     from quorate.core.group.guards.breaker import Breaker, Failures
     from quorate.core.group.guards.limit import Limit
@@ -61,11 +62,30 @@ class Client(ABC):
         self,
         name: str,
         *,
+        shared: bool = False,
         ttl: float | None = None,
         timeout: float | None = None,
         wait: bool = True,
+        holder: str | None = None,
     ) -> Lock:
         """A lock, to be taken with `async with`; the body is cancelled when it is lost."""
+
+    @abstractmethod
+    def semaphore(
+        self,
+        name: str,
+        slots: int,
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        wait: bool = True,
+        holder: str | None = None,
+    ) -> Lock:
+        """A lock that `slots` callers may hold at once."""
+
+    @abstractmethod
+    def barrier(self, name: str, parties: int, *, ttl: float | None = None) -> Barrier:
+        """Where callers wait until `parties` are there."""
 
     @abstractmethod
     def election(self, name: str) -> Election:

@@ -29,7 +29,7 @@ RECORDS: Final[dict[str, Any]] = {
     for kind in (
         *(records.KvRecord, records.Registration, records.ElectionRecord, records.Claimant),
         *(records.AgentRecord, records.Event, AgentInfo, Location, Progress, Schedule),
-        *(Bounded, Entry, Version, Past),
+        *(Bounded, Entry, Version, Past, records.LockRecord),
     )
 }
 DETAILS: Final = ("outcome", "holder", "values", "oldest_revision", "leader", "data")

@@ -127,7 +127,7 @@ SHELLS: dict[str, str] = {
             *("own_loop", "submitter", "subscriptions", "undoing", "watch"),
         )
     },
-    **{f"core/group/{name}.py": _CALLERS for name in ("rows",)},
+    **{f"core/group/{name}.py": _CALLERS for name in ("barriers", "rows", "sequences")},
     **{
         f"core/group/guards/{name}.py": _CALLERS
         for name in ("breaker", "circuit", "errand", "guards", "limit", "purse")

@@ -23,7 +23,7 @@ from quorate.core.machine.watches import Space
 from quorate.hosts.admin.clients.call import Call, Served, checked
 from quorate.hosts.agents.ownership import owner_leases
 
-OF_KEYS: Final = (ops.PUT, ops.DELETE, ops.DELETE_PREFIX, ops.COMPARE_AND_SET, ops.GET)
+OF_KEYS: Final = (ops.PUT, ops.DELETE, ops.DELETE_PREFIX, ops.COMPARE_AND_SET, ops.GET, ops.RANGE)
 OTHERS: Final = (
     *(ops.LEASE_GRANT, ops.LEASE_REVOKE, ops.LOCK_ACQUIRE, ops.LOCK_RELEASE),
     *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM),
@@ -35,6 +35,7 @@ READS: Final[dict[str, tuple[Callable[..., Any], int | None]]] = {
     "name": (Machine.name, None),
     "names_page": (Machine.names_page, None),
     "names_count": (Machine.names_count, None),
+    "lock": (Machine.lock, None),
     "election": (Machine.election, None),
     "knows_request": (Machine.knows_request, None),
 }
@@ -83,7 +84,7 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
         raise UsageError("a command begins with its number")
     commands.validate(command)
     _check_allowed(command)
-    if command[0] == ops.ONCE:
+    if commands.is_new(command):
         await call.host.group.once.begin(call.left_s)
     return await call.host.group.propose(command, call.size_bytes, call.left_s)
 

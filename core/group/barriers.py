@@ -1,0 +1,198 @@
+"""Barriers: `await host.barrier("epoch-7", 8).wait(timeout=30)`.
+
+The law of this file: a party is a row `[parties]` on a lease of its own. Whoever finds enough of
+them writes the row `round`, `[the revision of the last, their leases]`, and a party goes on only
+when it has read its lease there. Rounds are read from the history, so a slow party misses none, and
+the last who leaves takes the row away.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, TypeVar
+
+from quorate.core.errors import (
+    Compacted,
+    LeaseExpired,
+    OutcomeUnknown,
+    QuorateError,
+    Refused,
+    Timeout,
+    UsageError,
+)
+from quorate.core.group.claims import RELEASE_WAIT_S, Claims
+from quorate.core.group.leases import Lease
+from quorate.core.group.rows import AGAIN_S, BARRIERS, Row, Rows, check_name, may_pass
+from quorate.core.group.watch import Watch
+from quorate.core.machine import check_parts
+from quorate.core.machine.limits import TXN_OPS_MAX
+
+T = TypeVar("T")
+PARTIES_MAX: Final = 1024
+PARTY_BYTES_MAX: Final = 128
+TTL_S: Final = 10.0
+ROUND: Final = "round"
+KIND: Final = "barrier"
+
+
+def waiting_in(found: dict[str, Row]) -> list[tuple[str, Row]]:
+    """The parties that no round has let through, first come first."""
+    through = found[ROUND].fields[0] if ROUND in found else 0
+    rows = [(part, row) for part, row in found.items() if part != ROUND and row.written > through]
+    return sorted(rows, key=lambda one: one[1].written)
+
+
+class Barrier:
+    """Lets callers through `parties` at a time, round after round, as `asyncio.Barrier` does."""
+
+    def __init__(self, claims: Claims, name: str, parties: int, ttl: float | None) -> None:
+        check_parts.integer("number of parties", parties, 1, PARTIES_MAX)
+        self.name = check_name(KIND, name)
+        self.parties = parties
+        self._claims = claims
+        self._way = claims.group
+        self._ttl_s = TTL_S if ttl is None else ttl
+        self._rows = Rows(self._way, BARRIERS, name, f"barrier {name!r}")
+
+    async def waiting(self, *, timeout: float | None = None) -> int:
+        """How many wait now."""
+        return len(waiting_in(await self._rows.read(timeout=timeout)))
+
+    async def wait(self, *, timeout: float | None = None, party: str | None = None) -> int:
+        """Return when all are there, with this caller's place among them: 0 for the first.
+
+        `timeout` in seconds, None: without end; after `Timeout` the caller no longer counts.
+        `party`: who comes again under this name replaces its earlier wait, which raises `Refused`.
+        Raises `UsageError` if others wait for another number of parties, and `OutcomeUnknown` where
+        a caller was away so long that it cannot learn whether its round was full."""
+        if party is not None:
+            check_parts.text("party", party, PARTY_BYTES_MAX)
+        try:
+            async with asyncio.timeout(None if timeout is None else self._way.seconds(timeout)):
+                while True:
+                    place, leaving = await self._attend(party)
+                    if place is not None:
+                        break
+        except TimeoutError as error:
+            if isinstance(error, QuorateError):
+                raise
+            raise Timeout(
+                f"{self._rows.what}: not all {self.parties} came within {timeout:g} s"
+            ) from None
+        await asyncio.wait([leaving], timeout=RELEASE_WAIT_S)
+        return place
+
+    async def _attend(self, party: str | None) -> tuple[int | None, asyncio.Task[None]]:
+        """Wait as long as one lease lives: the place, if any, and what clears up."""
+        claims, rows = self._claims, self._rows
+        await claims.wait_left(KIND, self.name)  # who comes again must not meet itself
+        waiting = waiting_in(await self._patiently(rows.read))
+        changes = rows.watch()
+        self._check_parties(waiting)
+        lease = await self._patiently(lambda: claims.leases.grant(self._ttl_s))
+        part = f"#{lease.id:x}" if party is None else f"={party}"
+        place = None
+        try:
+            if await self._arrive(part, lease):
+                await self._patiently(self._let_through)
+                place = await self._wait_named(changes, part, lease.id)
+        finally:
+            leaving = claims.leases.undoing.run(self._clear(claims.leases.drop(lease)))
+            if place is None:
+                claims.leave(KIND, self.name, leaving)
+        return place, leaving
+
+    async def _patiently(self, ask: Callable[[], Awaitable[T]]) -> T:
+        while True:
+            try:
+                return await ask()
+            except QuorateError as error:
+                if not may_pass(self._way, error):
+                    raise
+            await asyncio.sleep(AGAIN_S)
+
+    def _check_parties(self, waiting: list[tuple[str, Row]]) -> None:
+        if waiting and (parties := waiting[0][1].fields[0]) != self.parties:
+            raise UsageError(
+                f"{self._rows.what}: others wait for {parties} parties, not for {self.parties}"
+            )
+
+    async def _arrive(self, part: str, lease: Lease) -> bool:
+        """False if the lease ended before the row was ever there."""
+        rows, unsure = self._rows, False
+
+        async def put() -> None:
+            nonlocal unsure
+            row = rows.put(part, self.parties, lease=lease.id)
+            try:
+                await rows.write(row, given=[rows.not_on(part, lease.id)])
+            except QuorateError as error:
+                unsure |= error.outcome == "unknown"
+                raise
+
+        try:
+            await self._patiently(put)
+        except LeaseExpired as error:
+            if unsure:
+                raise self._unknown() from error
+            return False
+        return True
+
+    async def _let_through(self) -> None:
+        """Write every round that is full. Its first parties are compared too: that the row `round`
+        is absent does not say that nothing has happened."""
+        rows = self._rows
+        while True:
+            found = await rows.read()
+            full = self._full_round(waiting_in(found))
+            if not full:
+                return
+            given = [rows.same(ROUND, found.get(ROUND))]
+            given += [rows.same(part, row) for part, row in full[: TXN_OPS_MAX - 1]]
+            leases = [row.lease for _, row in full]
+            await rows.write(rows.put(ROUND, full[-1][1].written, leases), given=given)
+
+    def _full_round(self, waiting: list[tuple[str, Row]]) -> list[tuple[str, Row]]:
+        alike = [one for one in waiting if one[1].fields[0] == self.parties]
+        if alike:
+            self._check_parties(waiting)
+        return alike[: self.parties] if len(alike) >= self.parties else []
+
+    async def _wait_named(self, changes: Watch, part: str, lease: int) -> int | None:
+        """The place in the round that names this lease; None if its row went before any did."""
+        rows, there = self._rows, False
+        own, round_ = rows.prefix + part, rows.prefix + ROUND
+        while True:
+            try:
+                page = await changes.take_page()
+            except Compacted as error:
+                found = await self._patiently(rows.read)
+                changes, there = rows.watch(), True
+                if ROUND in found and lease in found[ROUND].fields[1]:
+                    return found[ROUND].fields[1].index(lease)
+                if any(row.lease == lease for _, row in waiting_in(found)):
+                    continue
+                raise self._unknown() from error
+            for event in page:
+                if event.key == round_ and event.value:
+                    if lease in (leases := rows.fields(event.value)[1]):
+                        return leases.index(lease)
+                elif event.key == own and event.lease == lease:
+                    if not event.value:
+                        return None
+                    there = True
+                elif event.key == own and there:
+                    raise Refused(f"{rows.what}: another call waits as {part[1:]!r} now")
+
+    def _unknown(self) -> OutcomeUnknown:
+        return OutcomeUnknown(f"{self._rows.what}: away too long to learn whether all had come")
+
+    async def _clear(self, dropped: asyncio.Task[None]) -> None:
+        rows = self._rows
+        await dropped
+        with suppress(QuorateError):
+            found = await rows.read("local")
+            if list(found) == [ROUND]:
+                await rows.write(rows.delete(ROUND), given=[rows.same(ROUND, found[ROUND])])

@@ -1,0 +1,47 @@
+"""Sequences: numbers that nobody else gets, without a write for each.
+
+The law of this file: a number is given only from a block whose increment was answered. A block
+whose answer was lost, or whose handle is dropped, is a gap.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from quorate.core.errors import QuorateError, Timeout
+from quorate.core.group.way import Way
+from quorate.core.machine import check_parts
+
+BLOCK_NUMBERS_MAX: Final = 1_000_000_000
+
+
+class Numbers:
+    """What `kv.sequence` gives. `add(by, seconds)`: the increment of its key."""
+
+    def __init__(self, way: Way, add: Callable[[int, float], Awaitable[int]], block: int) -> None:
+        check_parts.integer("block", block, 1, BLOCK_NUMBERS_MAX)
+        self._way = way
+        self._add = add
+        self._block = block
+        self._given = self._last = 0
+        self._fetching = asyncio.Lock()
+
+    async def next(self, *, timeout: float | None = None) -> int:
+        """A number from 1 on, higher than all that this handle gave. Raises `Unavailable` and
+        `WrongType`; calling again is always safe."""
+        self._way.own_loop.check()
+        if self._given == self._last:
+            seconds = self._way.seconds(timeout)
+            try:
+                async with asyncio.timeout(seconds), self._fetching:
+                    if self._given == self._last:
+                        self._last = await self._add(self._block, seconds)
+                        self._given = self._last - self._block
+            except TimeoutError as error:
+                if isinstance(error, QuorateError):
+                    raise
+                raise Timeout(f"the sequence got no numbers within {seconds:g} s") from None
+        self._given += 1
+        return self._given

@@ -1,0 +1,1 @@
+"""Shared locks, semaphores, barriers, sequences, ranges in transactions."""
