@@ -12,6 +12,7 @@ from quorate.core.errors import LimitExceeded
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth, ServerTls, SharedSecret
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.links import Links
+from quorate.hosts.agents.model.environment import AgentSettings
 from quorate.hosts.config import Settings
 
 SMALL = frozenset(
@@ -60,3 +61,15 @@ def admin_tls_of(settings: Settings) -> ServerTls | None:
     """The certificate of the admin API."""
     files = settings.admin_tls
     return None if files is None else ServerTls(cert=files.certificate, key=files.key)
+
+
+def agent_settings_of(settings: Settings) -> AgentSettings:
+    """What the agents of a host go by."""
+    return AgentSettings(
+        lease_s=settings.agent_lease_s,
+        timeout_s=settings.timeout_s,
+        labels=dict(settings.labels),
+        capacity=dict(settings.capacity),
+        calls_pending_max=settings.calls_pending_max,
+        drain_timeout_s=settings.drain_timeout_s,
+    )

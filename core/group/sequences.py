@@ -25,7 +25,8 @@ class Numbers:
         self._way = way
         self._add = add
         self._block = block
-        self._given = self._last = 0
+        self._given: int = 0
+        self._last: int = 0
         self._fetching = asyncio.Lock()
 
     async def next(self, *, timeout: float | None = None) -> int:

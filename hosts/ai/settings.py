@@ -77,7 +77,7 @@ def settings_of(chat: Agent) -> Settings:
             "the name of a limit, or a dictionary of name, amount and per",
             lambda value: {"name"} <= set(value) <= {"name", "amount", "per"},
         )
-        given["budget"] = host_of(chat).limit(**given["budget"])
+        given["budget"] = host_of(chat).limit(**cast(Any, given["budget"]))
     return Settings(**given)
 
 

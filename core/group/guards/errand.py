@@ -45,7 +45,8 @@ class Errand(ABC):
         return True
 
     def _options(self, found: dict[str, Row]) -> Options:
-        return (found[OPTIONS].fields[0] if OPTIONS in found else {}) | self._untold
+        kept: Options = found[OPTIONS].fields[0] if OPTIONS in found else {}
+        return kept | self._untold
 
     async def _read(self) -> dict[str, Row]:
         """The rows as they are now, with the options that were named here."""
