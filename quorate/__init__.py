@@ -103,6 +103,7 @@ if TYPE_CHECKING:
     from quorate.core.group.watch import Event, Watch
     from quorate.core.pages import Page, Pages
     from quorate.core.retry import Retry
+    from quorate.core.tracing import carry, correlation_id, trace_headers, traced
     from quorate.hosts.agents.api.agent import Agent
     from quorate.hosts.agents.api.pool import Pool
     from quorate.hosts.agents.api.supervisor import Child, Supervisor
@@ -111,6 +112,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.model.durable import TakenBack, durable, request_id
     from quorate.hosts.agents.model.hooks import options, shared
     from quorate.hosts.agents.model.published import Message, on
+    from quorate.hosts.agents.model.timing import Goal, within
     from quorate.hosts.agents.runs.following import Progress
     from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
@@ -223,6 +225,8 @@ _HOMES = {
     "quorate.core.group.watch": ("Event", "Watch"),
     "quorate.core.pages": ("Page", "Pages"),
     "quorate.core.retry": ("Retry",),
+    "quorate.core.tracing": ("carry", "correlation_id", "trace_headers", "traced"),
+    "quorate.hosts.agents.model.timing": ("Goal", "within"),
     "quorate.hosts.agents.api.agent": ("Agent",),
     "quorate.hosts.agents.directory.directory": ("Location",),
     "quorate.hosts.agents.model.durable": ("TakenBack", "durable", "request_id"),
@@ -283,6 +287,7 @@ __all__ = [
     "EventLog",
     "Fenced",
     "ForgedToken",
+    "Goal",
     "Held",
     "Holder",
     "Host",
@@ -368,7 +373,9 @@ __all__ = [
     "__version__",
     "blocking",
     "bounded",
+    "carry",
     "connect",
+    "correlation_id",
     "count",
     "created",
     "delete",
@@ -391,8 +398,11 @@ __all__ = [
     "shared",
     "sleep",
     "step",
+    "trace_headers",
+    "traced",
     "value",
     "version",
+    "within",
 ]
 
 

@@ -76,6 +76,11 @@ class Event(NamedTuple):
         """Wall time of the stamp, milliseconds since 1970."""
         return self.stamp >> 16
 
+    @property
+    def traceparent(self) -> str:
+        """Of the trace in which it was appended, or empty."""
+        return getattr(self, "_traceparent", "")
+
     def happened_before(self, other: Event) -> bool:
         """Whether the other one's author had seen this one."""
         if self.strand == other.strand:
@@ -83,9 +88,29 @@ class Event(NamedTuple):
         return other.seen.get(self.strand, 0) >= self.number
 
 
+class _Traced(Event):
+    """The trace is no field: programs unpack events."""
+
+    def _replace(self, **changes: Any) -> Any:  # pyright: ignore[reportIncompatibleMethodOverride]
+        return in_trace(Event(*self)._replace(**changes), self.traceparent)
+
+    def __repr__(self) -> str:
+        return repr(Event(*self))
+
+
+def in_trace(event: Event, traceparent: object) -> Event:
+    if not traceparent or not isinstance(traceparent, str):
+        return event
+    made = _Traced(*event)
+    vars(made)["_traceparent"] = traceparent
+    return made
+
+
 def to_row(event: Event) -> list[Any]:
     """What is kept under the event's key."""
     seen = [part for pair in sorted(event.seen.items()) for part in pair]
+    if type(event) is _Traced:  # behind the last pair, where the first release overlooks it
+        seen.append(event.traceparent)
     return [
         *(FORMAT, event.stamp, event.host, event.actor, event.value),
         *(event.correlation_id, event.by, event.event_id, seen),
@@ -109,10 +134,11 @@ def from_row(log: str, strand: str, number: int, row: Any) -> Event | None:
         return None
     flat = cast("list[Any]", seen)
     vector = dict(zip(flat[::2], flat[1::2], strict=False))
-    return Event(
+    event = Event(
         *(log, strand, number, stamp, host, actor, value),
         *(correlation_id, by, event_id, vector),
     )
+    return in_trace(event, flat[-1]) if len(flat) % 2 else event
 
 
 # --- versions -------------------------------------------------------------------------------------

@@ -22,7 +22,7 @@ from quorate.consistency.events.port import LogPort
 from quorate.consistency.events.reading import How, Reading
 from quorate.consistency.events.rebuilding import Rebuilding
 from quorate.consistency.events.strong import StrongStrand
-from quorate.core import codec
+from quorate.core import codec, tracing
 from quorate.core.errors import Stopped, UsageError
 from quorate.core.retry import Retry
 
@@ -143,11 +143,12 @@ class EventLog:
             raise UsageError(f"consistency is strong, session or eventual, not {level!r}")
         made = Event(
             *(self.name, STRONG, 0, 0, self._port.host, self._port.actor, event),
-            named.check_text("correlation_id", correlation_id),
+            named.check_text("correlation_id", correlation_id) or tracing.checked_id() or None,
             named.check_text("by", by),
             named.check_text("event_id", event_id),
             dict(self._seen),
         )
+        made = named.in_trace(made, tracing.trace()[0])
         if level == "strong":
             return await self._append_strong(made, expected_version, timeout, options)
         if expected_version is not None:

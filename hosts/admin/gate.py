@@ -27,6 +27,7 @@ from quorate.hosts.admin.operation import SAFE, Operation
 from quorate.hosts.admin.port import AdminPort
 from quorate.hosts.admin.problems import plain, problem
 from quorate.hosts.admin.trace import TRACE
+from quorate.hosts.admin.traced import traced
 
 log = logging.getLogger("quorate.admin")
 
@@ -76,6 +77,11 @@ def guard(token: str | None, operations: Mapping[str, Operation]) -> Any:
         unclear = _unclear(request)
         if unclear is not None:
             return refuse(plain(400, "BadRequest", unclear))
+        return await traced(request, lambda: attend(request, handler, operation))
+
+    async def attend(
+        request: web.Request, handler: Next, operation: Operation | None
+    ) -> web.StreamResponse:
         if operation is None or not operation.order:
             return await answer(request, handler, operation)
         end: object = "no answer was given"

@@ -3,7 +3,7 @@
 The law of this file: one registry per host, never the global one, and nothing is counted here: a
 scrape reads `status()` and `statistics()` and forgets. A nested dictionary becomes one name joined
 by underscores; a dictionary by host, link or table becomes a label; `*_total` is a counter, every
-other number a gauge; text is left out.
+other number a gauge; text is left out. The methods of agents are histograms.
 """
 
 from __future__ import annotations
@@ -15,7 +15,12 @@ from typing import Any, cast
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
-from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.metrics_core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    Metric,
+)
 from prometheus_client.registry import Collector
 
 from quorate.hosts.admin.port import AdminPort
@@ -67,8 +72,28 @@ class _HostCollector(Collector):
     def collect(self) -> Iterable[Metric]:
         status = self._port.status()
         samples = list(_status_samples(status))
-        samples += flatten("quorate", {**self._port.statistics(), "admin": self._counts()})
-        return families(samples, host=str(status["host"]))
+        statistics, host = self._port.statistics(), str(status["host"])
+        samples += flatten("quorate", {**statistics, "admin": self._counts()})
+        latency = HistogramMetricFamily(
+            "quorate_method_seconds",
+            "from the mailbox to the end of the turn",
+            labels=("host", "class", "method"),
+        )
+        for row in statistics.get("agents", {}).get("methods", ()):
+            labels = (host, row["kind"], row["method"])
+            latency.add_metric(labels, list(row["buckets"].items()), row["sum_s"])
+            samples += _method_samples(row)
+        return families(samples, host=host) + ([latency] if latency.samples else [])
+
+
+def _method_samples(row: Mapping[str, Any]) -> Iterator[Sample]:
+    labels = (("class", row["kind"]), ("method", row["method"]))
+    yield "quorate_method_failed_total", labels, float(row["failed"])
+    if goal := row.get("goal"):
+        yield "quorate_method_late_total", labels, float(row["late"])
+        yield "quorate_method_goal_seconds", labels, goal["ms"] / 1000
+        yield "quorate_method_goal_ratio", labels, float(goal["ratio"])
+        yield "quorate_method_goal_met", labels, float(goal["met"])
 
 
 def _status_samples(status: Mapping[str, Any]) -> Iterator[Sample]:

@@ -49,6 +49,7 @@ from quorate.hosts.admin.listener import Listener, bind, descriptors_for
 from quorate.hosts.admin.operation import Operation
 from quorate.hosts.admin.port import AdminPort
 from quorate.hosts.admin.trace import TRACE, Trace
+from quorate.hosts.admin.traced import name_trace
 
 log = logging.getLogger("quorate.admin")
 
@@ -93,6 +94,7 @@ def application(
     """All routes behind the gate; no socket yet."""
     named = {operation.identifier: operation for operation in OPERATIONS}
     app = web.Application(middlewares=[guard(token, named)], client_max_size=asked.BODY_BYTES_MAX)
+    app.on_response_prepare.append(name_trace)
     app[asked.PORT] = port
     trace = app[TRACE] = Trace()
     guests = app[GUESTS] = Guests(connections_max, monotonic)

@@ -14,6 +14,7 @@ from quorate.core.clock import SystemClock, Timer
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
 from quorate.hosts.agents.model.classes import ANY
 from quorate.hosts.agents.model.environment import AgentWorld
+from quorate.hosts.agents.model.seen import label_log_records
 from quorate.hosts.agents.parts import Parts
 from quorate.hosts.agents.supervision.watchdog import Blocked, Watchdog
 
@@ -56,6 +57,7 @@ class AgentEngine:
         if self._started or self._stopped:
             return
         self._started = True
+        label_log_records()
         self.parts.hosts.look()
         self.parts.placement.start()
         if isinstance(self._group.clock, SystemClock):  # not in virtual time
@@ -73,6 +75,7 @@ class AgentEngine:
 
     def _on_class(self) -> None:
         """There is something to run: take part, or tell that there is more."""
+        self.parts.goals.on_class()
         lease = self.parts.lease
         if self._stopped:
             return
@@ -102,6 +105,7 @@ class AgentEngine:
             parts.outbox.look_at_links()
             parts.terms.sweep()
             parts.streams.sweep()
+            parts.reminders.on_beat()
             parts.told.on_beat()
             parts.run_collector.on_beat()
         parts.schedules.on_beat()
@@ -111,6 +115,7 @@ class AgentEngine:
         parts.placement.on_beat()
         parts.states.on_beat(now)
         parts.supervisor.on_beat(now)
+        parts.goals.on_beat(now)
         self._look_at_hosts()
         self._beat = self._group.scheduler.call_later(BEAT_S, self._on_beat)
 
@@ -305,6 +310,7 @@ class AgentEngine:
             "residents": parts.activations.statistics(),
             "pools": parts.activations.pools.statistics(),
             "calls": parts.calls.statistics(),
+            "methods": parts.goals.statistics(),
             "incoming": parts.inbox.statistics(),
             "outbox": parts.outbox.statistics(),
             "dead_letters_total": parts.dead_letters.total,

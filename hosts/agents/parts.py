@@ -45,6 +45,7 @@ from quorate.hosts.agents.runs.runs_here import RunsHere
 from quorate.hosts.agents.runs.schedules import Schedules
 from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.agents.supervision.backups import Backups
+from quorate.hosts.agents.supervision.goals import Goals
 from quorate.hosts.agents.supervision.restarts import Restarts
 from quorate.hosts.agents.supervision.supervisor import Supervisor
 from quorate.hosts.agents.topics.topics import Topics
@@ -96,6 +97,7 @@ class Parts:
                 lease=self.lease,
                 activations=self.activations,
                 supervisor=self.supervisor,
+                goals=self.goals,
                 drain=self.drain,
                 look_at_hosts=look_at_hosts,
             ),
@@ -197,6 +199,7 @@ class Parts:
             vouch=self.calls.on_left,
         )
         self.backups = Backups(world)
+        self.goals = Goals(world, self.classes)
         self.supervisor = Supervisor(world, self.activations.here, self.restarts, self.backups)
         self.activations.gates.append(self.restarts.check)
         self.activations.needed_by += [self.timers.has, self.runs_here.has]

@@ -53,7 +53,12 @@ class LogLines(logging.Formatter):
     """One record is one line, and its traceback."""
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        record.message = line(record.message)
+        known = " ".join(
+            f"{name}={value}"
+            for name in ("agent", "host", "correlation_id", "trace_id")
+            if (value := getattr(record, f"quorate_{name}", ""))
+        )
+        record.message = line(f"{record.message} [{known}]" if known else record.message)
         return super().formatMessage(record)
 
     def format(self, record: logging.LogRecord) -> str:

@@ -244,6 +244,7 @@ HOMES: dict[str, tuple[str, ...]] = {
         *("hosts/client/dial.py", "tests/client/"),
     ),
     "pydantic_ai": ("hosts/ai/", "tests/"),
+    "opentelemetry": ("core/spans.py", "tests/"),
     "matplotlib": ("bench/plots/",),
     "prometheus_client": ("hosts/admin/",),
     "psutil": ("hosts/agents/placement/", "bench/", "tests/"),

@@ -28,6 +28,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.fitting import is_simple
+from quorate.core.tracing import CARRIED, in_use
 from quorate.hosts.agents.activation.meter import Meter
 from quorate.hosts.agents.activation.pace import Pace
 from quorate.hosts.agents.activation.pools import Pools
@@ -40,6 +41,7 @@ from quorate.hosts.agents.model.generators import STREAM
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.lifecycle import Happening, Status, next_status
 from quorate.hosts.agents.model.message import Message, Sender, Work
+from quorate.hosts.agents.model.seen import belong_to, working
 from quorate.hosts.agents.model.spec import Spec, meta_of
 from quorate.hosts.agents.model.turn import Turn, current_turn
 
@@ -242,6 +244,7 @@ class Activation:
         """Put a message into the mailbox. Raises `MailboxFull`, `CircularAsk`, `Fenced`."""
         if self.status not in TAKES:
             raise Fenced(f"agent {self.name!r} is {self.status.value} on this host")
+        message.came_at = self.host.now()
         if message.chain and self.name in message.chain and self._reenter(message):
             return
         if len(self.queue) >= self.queue_max and message.kind != "call":
@@ -316,6 +319,7 @@ class Activation:
 
     async def _live(self) -> None:
         host = self.host
+        belong_to(self)
         try:
             await self._come_up()
         except BaseException as error:
@@ -352,9 +356,11 @@ class Activation:
                 continue
             entered = False
             message = queue.popleft()
-            if message.ended or self._is_late(message):
-                continue
             method = None if message.work is not None else self.cls.methods.get(message.method)
+            if message.ended or self._is_late(message):
+                if method is not None and method.durable is None:
+                    method.timing.add(at - message.came_at, False)
+                continue
             if method is None and message.work is None:
                 try:
                     self.cls.method(message.method)
@@ -450,7 +456,11 @@ class Activation:
         running = self.host.running
         running[self] = None
         current_turn.set(turn)
-        work, meter = self._run(turn, message, method), self.meter
+        if message.options is None and not in_use():
+            work = self._run(turn, message, method)
+        else:
+            work = self._run_seen(turn, message, method)
+        meter = self.meter
         try:
             ok, value = True, await (work if meter is None else meter.drive(work))
         except BaseException as error:  # whatever a method raises ends its turn, and not the agent
@@ -476,6 +486,8 @@ class Activation:
         if at > pace.until and pace.asked:
             pace.closed = True
         self.busy_s += at - began
+        if message.timing is not None:
+            message.timing.add(at - message.came_at, ok)
         self._end(message, ok, value)
         if self._still is not None:
             self._look_still()
@@ -504,6 +516,21 @@ class Activation:
         mine = task is not None and (task is self._pump or task in self.shared_turns.values())
         return mine and task is not None and not task.cancelling()
 
+    async def _run_seen(self, turn: Turn, message: Message, method: Method | None) -> Any:
+        """With what the message brought, and with nothing that an earlier turn has set."""
+        options = message.options or {}
+        carried, id_ = options.get(CARRIED), str(options.get("request_id", ""))
+        if not (carried or id_ or in_use()):
+            return await self._run(turn, message, method)
+        kind = "server" if message.kind == "ask" else "consumer"
+        with working(self, "" if method is None else method.name, carried, id_, kind):
+            try:
+                return await self._run(turn, message, method)
+            except asyncio.CancelledError:
+                if turn.stopped is None or turn.shared:
+                    raise
+                raise turn.stopped from None  # its span says why
+
     async def _run(self, turn: Turn, message: Message, method: Method | None) -> Any:
         """The method, then the commit. Returns the answer."""
         once = None
@@ -516,6 +543,8 @@ class Activation:
             assert message.work is not None
             value: Any = await message.work(self.agent)
         else:
+            if method.durable is None:
+                message.timing = method.timing
             if message.body is not None:
                 message.args, message.kwargs = decode_call(message.body)
                 message.body = None
@@ -575,7 +604,9 @@ class Activation:
 
     async def _shared(self, turn: Turn, message: Message, method: Method) -> None:
         current_turn.set(turn)
-        now, pace = self.host.now, self._pace
+        if message.chain:  # it may have been begun by the task of who asks
+            belong_to(self)
+        now, pace, ok = self.host.now, self._pace, False
         try:
             at = now()
             if at > pace.ask_at or pace.closed or self._at_gate:
@@ -588,8 +619,9 @@ class Activation:
             if message.ended or self._is_late(message):
                 return
             turn.started_at = at
-            work, meter = self._run(turn, message, method), self.meter
-            value = await (work if meter is None else meter.drive(work))
+            run = self._run if message.options is None and not in_use() else self._run_seen
+            work, meter = run(turn, message, method), self.meter
+            ok, value = True, await (work if meter is None else meter.drive(work))
             self._end(message, True, value)
         except BaseException as error:  # whatever a method raises ends its turn, and not the host
             if turn.stopped is not None:
@@ -604,6 +636,8 @@ class Activation:
             turn.close()
             self.shared_turns.pop(turn, None)
             at = self.last_active = now()
+            if message.timing is not None:
+                message.timing.add(at - message.came_at, ok)
             if at > pace.until and pace.asked:
                 pace.closed = True
             if self._still is not None:

@@ -30,6 +30,7 @@ from quorate.hosts.agents.model.failures import as_agent_error
 from quorate.hosts.agents.model.lifecycle import Happening, Status
 from quorate.hosts.agents.model.message import Message, Work
 from quorate.hosts.agents.model.names import home_of
+from quorate.hosts.agents.model.seen import belong_to
 from quorate.hosts.agents.model.spec import spec_of
 
 if TYPE_CHECKING:
@@ -295,6 +296,7 @@ class Activations:
     async def _last_words(self, activation: Activation, reason: str) -> None:
         await activation.wait_ended()
         if "on_stop" in activation.cls.overrides:
+            belong_to(activation)
             try:
                 async with asyncio.timeout(ON_STOP_TIMEOUT_S):
                     await activation.agent.on_stop(reason)

@@ -22,6 +22,7 @@ from quorate.core.errors import (
 from quorate.core.group.requests import Reply, answer
 from quorate.hosts.agents.model.failures import as_agent_error
 from quorate.hosts.agents.model.lifecycle import Status
+from quorate.hosts.agents.supervision.goals import Goals
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -58,6 +59,7 @@ class Asking:
         lease: HostLease,
         activations: Activations,
         supervisor: Supervisor,
+        goals: Goals,
         drain: Drain,
         look_at_hosts: Callable[[], None],
     ) -> None:
@@ -71,6 +73,7 @@ class Asking:
         self._lease = lease
         self._activations = activations
         self._supervisor = supervisor
+        self._goals = goals
         self._drain = drain
         self._look_at_hosts = look_at_hosts
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -117,6 +120,8 @@ class Asking:
         if activation is not None:
             shown = activation.describe()
             shown["health"] = self._supervisor.of(activation)
+            if goals := self._goals.of(activation.cls):
+                shown["goals"] = goals
             shown["queued"] = [
                 {
                     "method": m.method,

@@ -21,6 +21,7 @@ from quorate.core.errors import (
     Stopped,
     Timeout,
 )
+from quorate.core.tracing import along, in_use
 from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.giving_up import GivingUp, end_asks, nobody_heard
@@ -209,9 +210,8 @@ class Calls:
         if options is not None and KNOWN in options:
             options, known = taken_out(options, args, kwargs)
         args, kwargs = wire.isolated_call(args, kwargs, method)
-        message = make(
-            self, target, kind, method, args=args, kwargs=kwargs, options=options or None
-        )
+        options = (along(options) if in_use() else options) or None
+        message = make(self, target, kind, method, args=args, kwargs=kwargs, options=options)
         message.known = known
         turn = current_turn.get()
         if turn is None:

@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from quorate.core import tracing
 from quorate.core.errors import (
     NoQuorum,
     Overloaded,
@@ -109,7 +110,7 @@ class Guaranteed:
                 turn.on_closed.append(partial(self._start, turn, starts))
             return
         args, kwargs = wire.isolated_call(args, kwargs, method)
-        sent = {name: options[name] for name in SENT if name in options}
+        sent = tracing.along({name: options[name] for name in SENT if name in options}) or {}
         if starts is not None:
             sent[KNOWN] = Known(None, starts)
         if options["delivery"] == "exactly_once":
@@ -143,6 +144,7 @@ class Guaranteed:
             *(int(self._group.clock.wall() * 1000), self._world.host_id, holder.name),
             *(holder.epoch, method, body, level),
             *(retry.tries, int(retry.delay * 1000), int(retry.delay_max * 1000)),
+            carried=tracing.capture(),
         )
         holder.state.begin(turn).tell(key, told.encode())
 
@@ -209,6 +211,7 @@ class Guaranteed:
 
     async def _send(self, key: tuple[str, str]) -> None:
         """Everything of a line, one after the other."""
+        tracing.clear()  # each letter has its own
         line = self._lines[key]
         while line:
             await self._until_acknowledged(line[0])

@@ -22,6 +22,7 @@ from quorate.hosts.agents.model.generators import in_pieces
 from quorate.hosts.agents.model.hooks import OPTIONS, SHARED, AgentHooks
 from quorate.hosts.agents.model.published import handled_by, handler_signature
 from quorate.hosts.agents.model.signatures import Signature, signature_of
+from quorate.hosts.agents.model.timing import Timing
 
 ANY: Final = "*"
 """In place of a class: whoever may start agents may name any class that can be imported."""
@@ -67,6 +68,8 @@ class Method:
     """Whether it answers in pieces."""
     durable: Callable[..., Any] | None = None
     """Its body, if it is made of steps: what is called then starts a run of it."""
+    timing: Timing = field(default_factory=Timing, compare=False)
+    """Of its calls on this host; of its runs, if it is durable."""
 
     @property
     def answers_once(self) -> bool:
@@ -168,6 +171,9 @@ class Classes:
                     f"and not {options.concurrency}: say it in one place, or use another pool"
                 )
 
+    def all(self) -> list[AgentClass]:
+        return list(self._by_kind.values())
+
     def get(self, kind: str) -> AgentClass | None:
         return self._by_kind.get(kind)
 
@@ -257,6 +263,7 @@ def look_at(cls: object, base: Base) -> AgentClass:
             signature,
             streams,
             durable,
+            Timing(said.get("goal")),
         )
         if said or streams:
             found.terms[name] = method

@@ -19,8 +19,8 @@ from quorate.hosts.agents.model.turn import current_turn
 F = TypeVar("F", bound=Callable[..., Any])
 DURABLE: Final = "__quorate_durable__"
 request_id: ContextVar[str] = ContextVar("quorate_request_id", default="")
-"""Of the step at hand: the same each time that it is tried. For services that take an idempotency
-key."""
+"""Of the call, step or job at hand: the same each time that it is tried; empty for a call that has
+none. For services that take an idempotency key."""
 MANNER: Final = "__quorate_manner__"
 PLAIN_ID_BYTES_MAX: Final = 160
 

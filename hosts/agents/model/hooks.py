@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Any, ClassVar, Literal, TypeVar
 
 from quorate.core.errors import UsageError
+from quorate.hosts.agents.model.timing import Goal
 
 F = TypeVar("F", bound=Callable[..., Any])
 SHARED = "__quorate_shared__"
@@ -29,16 +30,20 @@ def shared(method: F) -> F:
     return method
 
 
-def options(*, timeout: float | None = None, on_cancel: OnCancel | None = None) -> Callable[[F], F]:
+def options(
+    *, timeout: float | None = None, on_cancel: OnCancel | None = None, goal: Goal | None = None
+) -> Callable[[F], F]:
     """Say something of every call of a method. `timeout`: how many seconds it may take; callers
     who name none wait so long. `on_cancel`: "stop" rolls the turn back when its caller gives up,
     with what it asked in turn; "finish" lets it go on to its end, whatever the caller says.
-    Raises `UsageError`."""
+    `goal`: how fast it is meant to be, see `quorate.within`. Raises `UsageError`."""
     if timeout is not None and not 0 < timeout < math.inf:
         raise UsageError(f"timeout= must be seconds above 0, not {timeout!r}")
     if on_cancel not in (None, "stop", "finish"):
         raise UsageError(f'on_cancel={on_cancel!r}: use one of "stop", "finish"')
-    said = {"timeout": timeout, "on_cancel": on_cancel}
+    if goal is not None and type(goal) is not Goal:
+        raise UsageError(f"goal= takes quorate.within(ms=...), not {goal!r:.60}")
+    said = {"timeout": timeout, "on_cancel": on_cancel, "goal": goal}
 
     def mark(method: F) -> F:
         before: dict[str, Any] = getattr(method, OPTIONS, {})

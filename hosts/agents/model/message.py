@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, Protocol
 
 from quorate.core.errors import QuorateError
+from quorate.hosts.agents.model.timing import Timing
 
 NOBODY: tuple[str, ...] = ()
 NO_ARGUMENTS: dict[str, Any] = {}
@@ -43,6 +44,7 @@ class Message:
     __slots__ = (
         "args",
         "body",
+        "came_at",
         "chain",
         "deadline",
         "degraded",
@@ -60,6 +62,7 @@ class Message:
         "sender",
         "stops",
         "times_back",
+        "timing",
         "work",
     )
 
@@ -97,6 +100,10 @@ class Message:
         self.origin: Origin | None = None
         self.id = 0
         """The number under which `origin` waits for the answer."""
+        self.came_at = 0.0
+        """When it reached the mailbox (monotonic)."""
+        self.timing: Timing | None = None
+        """Where its end is counted."""
         self.hops = 0
         self.times_back = 0
         """How often it came back untouched."""

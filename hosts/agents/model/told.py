@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.machine.stamped import read_stamped
+from quorate.core.tracing import Carried
 
 DEAD: Final = "quorate.dead"
 """The namespace of those that were set aside: when, and the key."""
@@ -33,6 +34,7 @@ class Told(NamedTuple):
     delay_max_ms: int
     why: str = ""
     """It was set aside as a dead letter."""
+    carried: Carried = None
 
     def encode(self) -> bytes:
         return codec.dumps(list(self))

@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.machine.records import Reminder
+from quorate.hosts.agents.model.durable import fitting_id
+from quorate.hosts.agents.model.seen import working
 from quorate.hosts.agents.model.turn import Mark, current_turn
-from quorate.hosts.agents.reminders import due
+from quorate.hosts.agents.reminders import carried, due
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.host import open_turn
 from quorate.hosts.agents.reminders.schedule import Delivery, Key
@@ -79,6 +81,7 @@ class Reminders(Deliveries):
         present = self._shown(activation.name, id_, turn.marks)
         if present is not None and due.stands_already(present, wanted, encoded, at=at is not None):
             return
+        carried.keep(self._group, activation, turn, Reminder(id_, *wanted, encoded))
         _mark(turn.marks, ["remind", id_, wanted.due_ms, wanted.period_ms, encoded])
         turn.on_closed.append(lambda: self._load_again((activation.name,)))
 
@@ -138,6 +141,16 @@ class Reminders(Deliveries):
         if mine:
             self._load_again(mine)
 
+    def on_beat(self) -> None:
+        """Now and then."""
+        group = self._group
+        if (
+            group.leads
+            and not self._tasks
+            and group.machine.kv_range(ns=carried.NAMESPACE, limit=1)
+        ):
+            self._spawn(carried.forget_old(group), "forget what reminders carried")
+
     # --- firing -----------------------------------------------------------------------------------
 
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
@@ -162,7 +175,10 @@ class Reminders(Deliveries):
         token = current_firing.set(fired)
         try:
             data = codec.read_value(row.data, "reminder", row.id) if row.data else None
-            await agent.on_reminder(row.id, data)
+            holder = turn.activation
+            id_ = fitting_id(f"{holder.name}/{holder.life}/{row.id}/{row.due_ms}")
+            with working(holder, "on_reminder", carried.kept(self._group, holder, row), id_):
+                await agent.on_reminder(row.id, data)
         finally:
             current_firing.reset(token)
 

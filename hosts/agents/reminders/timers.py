@@ -12,8 +12,9 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import clock
+from quorate.core import clock, tracing
 from quorate.core.errors import Fenced, LimitExceeded, QuorateError, UsageError
+from quorate.hosts.agents.model.seen import working
 from quorate.hosts.agents.reminders.retries import said
 
 if TYPE_CHECKING:
@@ -30,7 +31,10 @@ Work = Callable[[], Awaitable[object] | object]
 class Timer:
     """One timer: `cancel()` ends it, and no turn of it begins after that."""
 
-    __slots__ = ("_timers", "activation", "at", "every_s", "over", "planned", "turns", "work")
+    __slots__ = (
+        *("_timers", "activation", "at", "carried", "every_s"),
+        *("over", "planned", "turns", "work"),
+    )
 
     def __init__(
         self, timers: Timers, activation: Activation, work: Work, at: float, every_s: float | None
@@ -38,6 +42,7 @@ class Timer:
         self._timers = timers
         self.activation = activation
         self.work = work
+        self.carried: tracing.Carried = None
         self.at = at
         """When it is due (monotonic)."""
         self.every_s = every_s
@@ -82,6 +87,7 @@ class Timers:
         _check("every", every, EVERY_MIN_S)
         if self._stopped or not activation.holds:
             raise Fenced(f"agent {activation.name!r}: this host cannot be sure that it runs it")
+        carried = tracing.capture()
         own = self._of.setdefault(activation, {})
         if len(own) >= TIMERS_PER_AGENT_MAX:
             raise LimitExceeded(
@@ -90,6 +96,7 @@ class Timers:
         first_s = after if after is not None else every
         assert first_s is not None
         made = Timer(self, activation, work, self._now() + first_s, every)
+        made.carried = carried
         own[made] = None
         self._counts["set"] += 1
         self._plan(made)
@@ -122,9 +129,11 @@ class Timers:
                 return
             timer.turns += 1
             self._counts["turns"] += 1
-            result = timer.work()
-            if inspect.isawaitable(result):
-                await result
+            carried, timer.carried = timer.carried, tracing.without_trace(timer.carried)
+            with working(timer.activation, "timer", carried):
+                result = timer.work()
+                if inspect.isawaitable(result):
+                    await result
 
         try:
             timer.activation.post(

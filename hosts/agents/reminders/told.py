@@ -29,8 +29,10 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.effects import TOLD
 from quorate.core.machine.stamped import read_stamped
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, KeptLetter
+from quorate.hosts.agents.model.durable import fitting_id
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.agents.model.message import Sender
+from quorate.hosts.agents.model.seen import working
 from quorate.hosts.agents.model.told import (
     DEAD,
     Told,
@@ -182,9 +184,12 @@ class ToldMessages(Deliveries):
         args, kwargs = decode_call(told.body)
         if method.signature is not None:
             args, kwargs = method.signature.read(args, kwargs)
-        answer = method.function(agent, *args, **kwargs)
-        if method.waits:
-            await answer
+        if method.durable is None:
+            turn.message.timing = method.timing
+        with working(activation, method.name, told.carried, fitting_id(key)):
+            answer = method.function(agent, *args, **kwargs)
+            if method.waits:
+                await answer
         buffer.add_row(TOLD, key, None)
 
     def _refresh(self, delivery: Delivery) -> None:

@@ -14,11 +14,12 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core import tracing
 from quorate.core.errors import Fenced, Timeout, Unavailable
 from quorate.core.retry import Retry
-from quorate.hosts.agents.model.durable import request_id
 from quorate.hosts.agents.model.envelope import error_parts
 from quorate.hosts.agents.model.failures import as_agent_error
+from quorate.hosts.agents.model.seen import working
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.runs.pieces import Pieces, Voice
 from quorate.hosts.agents.runs.rows import STEPS, StepRow, encoded, step_key
@@ -83,13 +84,15 @@ class StepWork:
         self, name: str, fn: Callable[..., Any], args: tuple[Any, ...], timeout_s: float | None
     ) -> Any:
         await self._until_sure()
-        key, run = request_id.set(f"{self._journal.id}/{name}"), current_run.set(None)
+        id_, run = f"{self._journal.id}/{name}", current_run.set(None)
+        what = f"step {name.partition('/')[0]}"
         voice = Voice(self.pieces, name)
         limit, speaks = asyncio.timeout(timeout_s), current_voice.set(voice.emit)
         try:
-            async with limit:
-                value = fn(*args)
-                value = await value if inspect.isawaitable(value) else value
+            with working(self._activation, what, tracing.capture(), id_, "internal"):
+                async with limit:
+                    value = fn(*args)
+                    value = await value if inspect.isawaitable(value) else value
             await voice.finish()
             return value
         except TimeoutError as error:
@@ -100,7 +103,6 @@ class StepWork:
             voice.over = True
             current_voice.reset(speaks)
             current_run.reset(run)
-            request_id.reset(key)
 
     async def _in_turn(
         self,
@@ -111,7 +113,7 @@ class StepWork:
         timeout_s: float | None,
     ) -> StepRow:
         """A method of the agent itself: its writes and the result are one commit."""
-        activation = self._activation
+        activation, carried = self._activation, tracing.capture()
         began = returned = False
 
         async def work(_: object) -> None:
@@ -120,7 +122,8 @@ class StepWork:
             if ended.cancelled() or self._journal.look(name) is not None:
                 return  # it is not wanted any more, or a turn whose outcome was in doubt did it
             began = True
-            value = await self._call(name, fn, args, timeout_s)
+            with tracing.resumed(carried, ""):
+                value = await self._call(name, fn, args, timeout_s)
             row = self._journal.next(before, value=encoded(value, f"step {name!r}"))
             buffer = activation.state.begin(current_turn.get())
             buffer.add_row(STEPS, step_key(self._journal.id, name), row.encode())

@@ -17,6 +17,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.effects import OPEN_RUNS
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.stamped import read_stamped
+from quorate.core.tracing import Carried
 
 RUNS: Final = "quorate.runs"
 STEPS: Final = "quorate.steps"
@@ -55,6 +56,7 @@ class RunRow(NamedTuple):
     """Somebody wants it to end."""
     retried: str = ""
     """The request id under which it was last tried again."""
+    carried: Carried = None
 
     def encode(self) -> bytes:
         return codec.dumps(list(self))

@@ -29,6 +29,7 @@ from quorate.core.errors import (
 from quorate.core.retry import Retry
 from quorate.hosts.agents.model.envelope import decode_call, error_of, error_parts
 from quorate.hosts.agents.model.failures import as_agent_error
+from quorate.hosts.agents.model.seen import belong_to, working
 from quorate.hosts.agents.model.signatures import answer_reader
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.retries import said
@@ -86,6 +87,7 @@ class Running:
     async def _live(self) -> None:
         last_step.set("")  # this task has the context of whatever woke it
         current_voice.set(None)
+        belong_to(self.activation)
         try:
             await self._to_its_end()
         except (Fenced, Stopped):
@@ -145,13 +147,17 @@ class Running:
         args, kwargs = decode_call(row.body)
         if method.signature is not None:
             args, kwargs = method.signature.read(args, kwargs)
-        return await method.durable(self.activation.agent, *args, **kwargs)
+        with working(self.activation, f"{row.method} run", row.carried, self.id):
+            return await method.durable(self.activation.agent, *args, **kwargs)
 
     async def _end(self, status: str, answer: bytes, error: list[Any] | None) -> None:
         row = self.journal.run._replace(
             status=status, answer=answer, error=error, changed_ms=self.journal.now_ms()
         )
         await self.journal.keep(RUNS, self.id, row.encode())
+        method = self.activation.cls.methods.get(row.method)
+        if method is not None:
+            method.timing.add(max(0, row.changed_ms - row.at_ms) / 1000, status == "done")
 
     async def _undo(self, failure: list[Any]) -> list[Any]:
         """What was done is undone, the last first; each of it once, too. Why the run failed."""
@@ -164,7 +170,8 @@ class Running:
             own = f"{OWN}undo {name}"
             kept = self.journal.steps.get(own)
             if kept is None:
-                kept = await self._work.do(own, name, undo, (value,), UNDO, None)
+                with working(self.activation, "", row.carried):
+                    kept = await self._work.do(own, name, undo, (value,), UNDO, None)
             if kept.error is not None:
                 why = f"{failure[1]}; step {name!r} could not be undone: {kept.error[1]}"
                 failure = [failure[0], why, *failure[2:]]

@@ -17,6 +17,7 @@ from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, Refused, UsageError
 from quorate.core.machine import commands, results
 from quorate.core.machine.effects import OPEN_RUNS
+from quorate.core.tracing import capture
 from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.delivery import Deliveries
@@ -84,7 +85,7 @@ class RunsHere(Deliveries):
         at_ms = now_ms + int(delay_s * 1000) if delay_s else 0  # at once, whatever clocks say
         command = commands.txn(
             [commands.compare(id_, "exists", "=", False, ns=RUNS)],
-            opening(id_, RunRow(name, method, body, now_ms, now_ms), at_ms),
+            opening(id_, RunRow(name, method, body, now_ms, now_ms, carried=capture()), at_ms),
             [commands.get(id_, ns=RUNS)],
         )
         _, _, answer = await group.propose(command, len(body) + 4 * len(id_ + name), timeout)

@@ -46,6 +46,7 @@ class TurnBuffer:
     sessions: tuple[Session, ...] = ()
     rows: tuple[Row, ...] = ()
     """What the system writes beside the agent's keys, in the same strong commit."""
+    _notes: dict[tuple[str, str], bytes | None] | None = None
     _dots: Dots | None = None
     _undo: list[Callable[[], object]] | None = None
 
@@ -137,6 +138,20 @@ class TurnBuffer:
         """Write a row of the system's own with the turn's strong commit; None deletes."""
         self.rows = (*self.rows, (namespace, key, value))
 
+    def add_note(self, namespace: str, key: str, value: bytes | None) -> None:
+        """As `add_row`, if the turn's own writes leave room for it: no turn fails for a note."""
+        if self._notes is None:
+            self._notes = {}
+        self._notes[namespace, key] = value
+
+    def _admit_notes(self, notes: dict[tuple[str, str], bytes | None]) -> None:
+        room_bytes = STRONG_BYTES_MAX - self.strong_bytes
+        for (namespace, key), value in notes.items():
+            room_bytes -= len(key) + len(value or b"")
+            if room_bytes < 0 or len(self.strong) + len(self.rows) >= STRONG_WRITES_MAX:
+                return
+            self.add_row(namespace, key, value)
+
     def _refuse(self, key: str) -> NoReturn:
         raise UsageError(f"key {key!r:.60}: the turn is over, or is being committed")
 
@@ -191,6 +206,8 @@ class TurnBuffer:
         nothing happened; `OutcomeUnknown`: it may have, or may still; the activation finds out
         before it goes on."""
         self.done = True
+        if self._notes:
+            self._admit_notes(self._notes)
         return await self._commit(self, deadline, marks)
 
     def rollback(self) -> None:

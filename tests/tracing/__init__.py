@@ -1,0 +1,1 @@
+"""What travels with messages, and what is seen of their handling."""
