@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import Context, ContextVar
 from sys import modules
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
@@ -247,9 +247,22 @@ def from_headers(headers: Mapping[str, str]) -> Carried:
     return _made(id_, str(parent or ""), state, {})
 
 
-def traced(headers: Mapping[str, str], name: str = "") -> AbstractContextManager[object]:
-    """The block goes on with the trace and the correlation id in these headers; what they lack, or
-    what is malformed, stays as it is. `name`: of a span around it. Raises as a call does."""
+class Carrier(Protocol):
+    """A job, a message of a topic, an event of a log."""
+
+    @property
+    def carried(self) -> Carried: ...
+
+
+def traced(source: Mapping[str, str] | Carrier, name: str = "") -> AbstractContextManager[object]:
+    """The block goes on with what a job, a message or an event brought, or with the trace and the
+    correlation id in these headers; what headers lack, or have malformed, stays as it is. `name`:
+    of a span around it. Raises `UsageError`."""
+    if hasattr(source, "carried"):
+        return resumed(cast(Carrier, source).carried, name)
+    if not hasattr(source, "items"):
+        raise UsageError(f"traced() takes headers, a job or an event, not {source!r:.60}")
+    headers = cast("Mapping[str, str]", source)
     present, given = capture(), from_headers(headers) or {}
     if "t" in given:
         present = without_trace(present)

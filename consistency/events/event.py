@@ -81,6 +81,11 @@ class Event(NamedTuple):
         """Of the trace in which it was appended, or empty."""
         return getattr(self, "_traceparent", "")
 
+    @property
+    def carried(self) -> dict[str, Any]:
+        """For `quorate.traced(event)`."""
+        return {"c": self.correlation_id, "t": self.traceparent}
+
     def happened_before(self, other: Event) -> bool:
         """Whether the other one's author had seen this one."""
         if self.strand == other.strand:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, cast
 
+from quorate.core import tracing
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
@@ -187,7 +188,12 @@ class RemoteCalls:
         if options["delivery"] == "exactly_once":
             made = f"{self._link.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
-        send = partial(self.ask, target, method, *decode_call(body), sent)
+        carried = tracing.capture()
+
+        def send() -> Asked:
+            with tracing.resumed(carried, ""):
+                return self.ask(target, method, *decode_call(body), sent)
+
         self._held, self._held_bytes = self._held + 1, self._held_bytes + len(body)
         line = self._lines.setdefault(target, deque())
         line.append((send, options.get("retry") or RETRY, len(body)))

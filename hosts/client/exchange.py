@@ -45,6 +45,7 @@ class Exchange:
         self.until = link.loop.time() + timeout_s
         self._timer = link.loop.call_at(self.until, self._on_deadline)
         self.size_bytes = 0
+        self.carried = b""
         self.sent = self.lost = self._cancelled = False
         self.request_id = ""
         """What an unknown outcome names."""

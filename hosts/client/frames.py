@@ -17,7 +17,7 @@ PROTOCOL: Final = "quorate.1"
 """The WebSocket subprotocol: frames, or calls, that mean something else get another."""
 
 BODY_BYTES_MAX: Final = 16 << 20
-FRAME_BYTES_MAX: Final = BODY_BYTES_MAX + 1024
+FRAME_BYTES_MAX: Final = BODY_BYTES_MAX + (17 << 10)
 CALLS_MAX: Final = 10_000
 """Open calls of one client, watches and streams among them..."""
 CALLS_BYTES_MAX: Final = 64 << 20
@@ -26,6 +26,8 @@ WINDOW_BYTES: Final = 256 << 10
 """So much of one call's pieces is unread at most, and one more."""
 PIECE_BYTES: Final = 4096
 """What a piece counts beside its own bytes: 64 small ones fill the window."""
+FIELDS_MIN: Final = 5
+CARRIED_BYTES_MAX: Final = 16 << 10
 NUMBER_BITS: Final = 63
 NAME_CHARS_MAX: Final = 64
 
@@ -43,6 +45,8 @@ class Request(NamedTuple):
     """CALL: milliseconds until its deadline. READ: how much of the window is free again."""
     name: str = ""
     body: bytes = b""
+    carried: bytes = b""
+    """CALL: see `core/tracing.py`. It is not written where it is empty."""
 
 
 class Reply(NamedTuple):
@@ -56,12 +60,15 @@ class Reply(NamedTuple):
 
 
 def write(frame: Request | Reply) -> bytes:
-    return codec.dumps(list(frame))
+    return codec.dumps(list(frame if frame[-1] else frame[:FIELDS_MIN]))
 
 
 def read_request(data: object) -> Request:
     """Raises `Malformed`."""
-    return Request(*_fields(data, (CALL, CANCEL, READ), [int, int, int, str, bytes]))
+    request = Request(*_fields(data, (CALL, CANCEL, READ), [int, int, int, str, bytes, bytes]))
+    if len(request.carried) > CARRIED_BYTES_MAX:
+        raise Malformed("a call carries too much beside its arguments")
+    return request
 
 
 def read_reply(data: object) -> Reply:
@@ -74,7 +81,9 @@ def _fields(data: object, kinds: tuple[int, ...], types: list[type]) -> list[Any
         raise Malformed(f"a frame is a binary message of up to {FRAME_BYTES_MAX} bytes")
     found = codec.loads(data, depth_max=2)
     fields = cast("list[object]", found) if isinstance(found, list) else []
-    if [type(field) for field in fields] != types or fields[0] not in kinds:
+    if [type(field) for field in fields] not in (types, types[:FIELDS_MIN]) or fields[
+        0
+    ] not in kinds:
         raise Malformed(f"this is no frame of {PROTOCOL}")
     for field in fields:
         if isinstance(field, int) and not 0 <= field < 1 << NUMBER_BITS:

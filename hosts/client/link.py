@@ -15,6 +15,7 @@ from contextlib import suppress
 from contextvars import Context
 from typing import Any, Final
 
+from quorate.core import codec, tracing
 from quorate.core.clock import fresh_random
 from quorate.core.errors import (
     NotCommitted,
@@ -39,6 +40,8 @@ CUT_OFF_PULSES: Final = 3
 """After so many in which its member did not serve, a client looks for one that does."""
 AGAIN_S: Final = 0.1
 AGAIN_MAX_S: Final = 1.0
+TRACED: Final = ("agents.", "runs.")
+"""Calls whose member sends or stores a message for the client."""
 VITAL: Final = ("pulse", "leases.renew")
 """They pass the limits and the queue: a busy client keeps what it holds."""
 
@@ -103,6 +106,8 @@ class Link:
         vital = exchange.name in VITAL
         try:
             body = pack(args, exchange.what)
+            if exchange.name.startswith(TRACED) and (carried := tracing.capture()):
+                exchange.carried = codec.dumps(carried)
             if self._open_bytes + len(body) > frames.CALLS_BYTES_MAX and not vital:
                 raise Overloaded(
                     f"the open calls of this client have {self._open_bytes} bytes; it was not sent"
@@ -217,7 +222,7 @@ class Link:
                 left_ms = int(1000 * min(max(0, exchange.until - self.loop.time()), TIMEOUT_MAX_S))
                 exchange.sent = True
                 await connection.send(
-                    frames.Request(frames.CALL, id_, left_ms, exchange.name, body)
+                    frames.Request(frames.CALL, id_, left_ms, exchange.name, body, exchange.carried)
                 )
             else:
                 self._to_send.clear()

@@ -1,14 +1,15 @@
-"""Traces in and out over HTTP, on a real host."""
+"""Traces in and out over HTTP and from clients, on a real host."""
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 
 import aiohttp
 import pytest
 
 import quorate
+from tests.client.world import PATIENT, until
 from tests.stories import FAST, run_real
 from tests.tracing.conftest import nothing_travels, spans  # noqa: F401  # fixtures
-from tests.tracing.witness import HEADERS, ORDER, TRACE, Witness, an_order, had
+from tests.tracing.witness import HEADERS, NOTHING, ORDER, TRACE, Witness, an_order, had
 
 CALL = "/v1/agents/one/call?timeout=60"
 
@@ -50,6 +51,27 @@ def test_each_request_of_a_connection_has_its_own():
             assert had("blocking") == [ORDER], "in a real thread"
 
     run_real(story())
+
+
+def test_each_call_of_a_client_has_its_own():
+    async def story():
+        async with served() as (host, _), quorate.connect(host.admin_address, **PATIENT) as client:
+            one = client.agents.get(Witness, "one")
+            for block in (an_order, nullcontext):
+                with block():
+                    one.tell.note("tell")
+                    one.options(delivery="exactly_once").tell.note("held")
+            for block in (an_order, nullcontext):
+                with block():
+                    await one.options(retry=2).note("ask")
+                    assert [piece async for piece in one.pieces()] == [1]
+                    await client.runs.start(one.job(3600))
+                await until(lambda: len(had("step")) == len(had("ask")))
+            await until(lambda: len(had("held")) == 2)
+
+    run_real(story())
+    for place in ("tell", "held", "ask", "stream", "step"):
+        assert had(place) == [ORDER, NOTHING], place
 
 
 def test_a_request_has_a_span(request: pytest.FixtureRequest):

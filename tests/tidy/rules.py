@@ -246,7 +246,7 @@ HOMES: dict[str, tuple[str, ...]] = {
     "pydantic_ai": ("hosts/ai/", "tests/"),
     "opentelemetry": ("core/spans.py", "tests/"),
     "matplotlib": ("bench/plots/",),
-    "prometheus_client": ("hosts/admin/",),
+    "prometheus_client": ("hosts/admin/", "tests/"),
     "psutil": ("hosts/agents/placement/", "bench/", "tests/"),
     "rich": ("hosts/cli/", "hosts/demo/", "bench/", "chaos/"),
     "uvloop": ("hosts/", "bench/", "tests/"),

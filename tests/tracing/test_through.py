@@ -11,21 +11,33 @@ from quorate.hosts.agents.reminders.carried import NAMESPACE
 from quorate.hosts.cli.terminal import LogLines
 from tests.agents_runs.hosts import one_on_b, pause
 from tests.stories import run_story
-from tests.tracing.witness import NOTHING, ORDER, SEEN, TRACE, Witness, an_order, had
+from tests.tracing.witness import NOTHING, ORDER, SEEN, TRACE, Witness, an_order, had, see
 
 DELIVERIES = ("at_most_once", "at_least_once", "exactly_once")
+AGENTS = {"here": "two", "with the commit": "two", "job": "", "next stage": "", "taken": ""}
 PLACES = (
     *(f"{how} {delivery}" for how in ("ask", "tell") for delivery in DELIVERIES),
     *("here", "shared", "blocking", "stream", "with the commit", "timer"),
-    *("reminder", "step", "run", "own step", "undo"),
+    *("reminder", "step", "run", "own step", "undo", "job", "next stage", "taken"),
 )
+
+
+async def first_stage(_):
+    see("job")
+
+
+async def next_stage(_):
+    see("next stage")
 
 
 async def through_everything():
     """What the group keeps is handled after the agent's host has died."""
     async with one_on_b(Witness) as (cluster, one):
         a = cluster.hosts["a"]
+        line = a.pipeline("line", first_stage, next_stage)
         with an_order():
+            job = await line.put(1)
+            await a.queue("by hand").put(1)
             two = await a.agents.start(Witness, "two", hints={"host": "a"})
             await two.note("here")
             for delivery in DELIVERIES:
@@ -46,8 +58,16 @@ async def through_everything():
         with pytest.raises(ValueError, match="at first"):
             await run
         await pause(0.5)
+        worker = asyncio.create_task(line.work())
+        await job
+        worker.cancel()
+        with quorate.traced(await anext(a.queue("by hand").take())):
+            see("taken")
         events = await cluster.hosts["c"].store("orders").events("7").read()
         assert [(one.correlation_id, one.traceparent[3:35]) for one in events] == [ORDER[:2]] * 2
+        with quorate.traced(events[0]):
+            see("event")
+        assert had("event") == [("order-7", TRACE, None)]
         with an_order():
             await a.agents.stop("two")
         await pause(0.1)
@@ -62,7 +82,7 @@ def test_one_id_goes_through_everything_and_into_the_log(caplog):
     records = {record.message: record for record in caplog.records if record.name == "shop"}
     for place in PLACES:
         record = records[place]
-        assert record.quorate_agent == ("two" if place in ("here", "with the commit") else "one")
+        assert record.quorate_agent == AGENTS.get(place, "one")
         assert (record.quorate_correlation_id, record.quorate_trace_id) == ORDER[:2]
     line = f"step [agent=one host=b correlation_id=order-7 trace_id={TRACE}]"
     assert LogLines().format(records["step"]) == line
@@ -78,6 +98,7 @@ def test_its_spans_are_one_tree(spans, caplog):
     assert {span.context.trace_state["shop"] for span in spans()} == {"1"}
     assert {(names[span.parent.span_id], span.name) for span in spans()} >= {
         ("caller", "Witness.pieces"),
+        ("caller", "job line"),
         ("Witness.hand_on", "Witness.note"),
         ("Witness.later", "Witness.on_reminder"),
         ("Witness.job run", "Witness.step far"),

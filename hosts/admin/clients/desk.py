@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from quorate.core import codec, tracing
 from quorate.core.codec import Malformed
 from quorate.core.errors import OutcomeUnknown, Overloaded, QuorateError, UsageError
 from quorate.hosts.admin.clients import agents, group, jobs, runs, stores, topics
@@ -90,7 +91,8 @@ class Desk:
         host.check()
         function, changes = CALLS[name]
         try:
-            return await function(call, *checked(function, unpack(request.body), name))
+            with tracing.resumed(codec.loads(request.carried) if request.carried else None, ""):
+                return await function(call, *checked(function, unpack(request.body), name))
         except QuorateError:
             raise
         except Exception as error:
