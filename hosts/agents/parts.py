@@ -199,7 +199,7 @@ class Parts:
             vouch=self.calls.on_left,
         )
         self.backups = Backups(world)
-        self.goals = Goals(world, self.classes)
+        self.goals = Goals(world, self.classes, self.topics.events.emit)
         self.supervisor = Supervisor(world, self.activations.here, self.restarts, self.backups)
         self.activations.gates.append(self.restarts.check)
         self.activations.needed_by += [self.timers.has, self.runs_here.has]

@@ -50,6 +50,7 @@ async def a_crowd():
     """No turn is slow: the calls wait for each other."""
     async with one_on_b(Witness) as (cluster, one):
         a, b, _ = cluster.hosts.values()
+        events = asyncio.create_task(anext(a.topic("quorate").watch("goals.*")))
         await one.note("it has come up")
         await one.take(0.15)
         assert scraped(b, "take")["goal_met"] == 1
@@ -60,6 +61,9 @@ async def a_crowd():
         assert [found[le] for le in ("0.1", "0.25", "0.5", "+Inf")] == [0, 2, 4, 4]
         goal = {"ms": 200, "ratio": 0.9, "calls": 4, "late": 2, "met": False}
         assert (await a.agents.describe("one"))["goals"] == {"take": goal}
+        event = await events
+        assert event.subject == "goals.missed"
+        assert event.value.items() >= {"kind": "witness", "method": "take", "host": "b"}.items()
 
 
 def test_a_missed_goal_is_shown_and_told(caplog):

@@ -15,11 +15,20 @@ from tests.tracing.witness import NOTHING, ORDER, SEEN, TRACE, Witness, an_order
 
 DELIVERIES = ("at_most_once", "at_least_once", "exactly_once")
 AGENTS = {"here": "two", "with the commit": "two", "job": "", "next stage": "", "taken": ""}
+HEARD = ("heard strong", "heard eventual", "heard in a turn")
+AGENTS |= {"watched": "", **dict.fromkeys(HEARD, "listener")}
 PLACES = (
+    *(*HEARD, "watched"),
     *(f"{how} {delivery}" for how in ("ask", "tell") for delivery in DELIVERIES),
     *("here", "shared", "blocking", "stream", "with the commit", "timer"),
     *("reminder", "step", "run", "own step", "undo", "job", "next stage", "taken"),
 )
+
+
+class Listener(quorate.Agent):
+    @quorate.on("orders", agent="listener")
+    async def hear(self, message):
+        see(f"heard {message.subject}")
 
 
 async def first_stage(_):
@@ -32,8 +41,9 @@ async def next_stage(_):
 
 async def through_everything():
     """What the group keeps is handled after the agent's host has died."""
-    async with one_on_b(Witness) as (cluster, one):
+    async with one_on_b(Witness, Listener) as (cluster, one):
         a = cluster.hosts["a"]
+        await pause(0.5)
         line = a.pipeline("line", first_stage, next_stage)
         with an_order():
             job = await line.put(1)
@@ -51,6 +61,8 @@ async def through_everything():
             assert await two.record() == [["order-7", TRACE]]
             for level in ("strong", "eventual"):
                 await a.store("orders").events("7").append(level, consistency=level)
+                await a.topic("orders").publish(level, 1, consistency=level)
+            await one.publish()
             await one.later("reminder", after=2)
             run = await a.runs.start(one.job(2))
         await pause(0.5)
@@ -63,6 +75,8 @@ async def through_everything():
         worker.cancel()
         with quorate.traced(await anext(a.queue("by hand").take())):
             see("taken")
+        with quorate.traced(await anext(a.topic("orders").watch(after=0))):
+            see("watched")
         events = await cluster.hosts["c"].store("orders").events("7").read()
         assert [(one.correlation_id, one.traceparent[3:35]) for one in events] == [ORDER[:2]] * 2
         with quorate.traced(events[0]):
@@ -99,6 +113,7 @@ def test_its_spans_are_one_tree(spans, caplog):
     assert {(names[span.parent.span_id], span.name) for span in spans()} >= {
         ("caller", "Witness.pieces"),
         ("caller", "job line"),
+        ("Witness.publish", "Listener.hear"),
         ("Witness.hand_on", "Witness.note"),
         ("Witness.later", "Witness.on_reminder"),
         ("Witness.job run", "Witness.step far"),

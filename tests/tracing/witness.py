@@ -93,6 +93,9 @@ class Witness(quorate.Agent):
     async def tick(self, **when):
         self.timer(lambda: see("timer"), **when)
 
+    async def publish(self):
+        await self.agents.topic("orders").publish("in a turn", 1)
+
     async def record(self):
         log = self.state.events("paid")
         await log.append("paid")

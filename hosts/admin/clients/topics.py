@@ -31,7 +31,7 @@ async def publish(
     if past is not None:
         await past.ready(call.left_s)
     options: Any = {**how, **call.change(id_), "session": past}
-    with tracing.resumed(carried, "publish"):
+    with tracing.resumed(carried, ""):
         receipt = await _topic(call, where).publish(subject, codec.decode_value(data), **options)
     covering = b""
     with suppress(Unavailable):  # no session was ever used in this cluster

@@ -10,7 +10,7 @@ import inspect
 import typing
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from quorate.core import typed
@@ -41,6 +41,8 @@ class Message(Generic[T]):
     at: float = 0.0
     """When it was published, in seconds since 1970 by the clock of `host`."""
     host: str = ""
+    carried: dict[str, Any] | None = field(default=None, repr=False, compare=False)
+    """For `quorate.traced(message)`."""
 
 
 class Handled(NamedTuple):

@@ -58,7 +58,7 @@ def _read(record: KvRecord | None) -> Row | None:
 def keep(group: Group, activation: Activation, turn: Turn, reminder: Reminder) -> None:
     """The turn sets this reminder. Raises as `capture` does."""
     carried, key = tracing.capture(), _key(activation, reminder.id)
-    set_twice = any(mark[0] != "reminded" and mark[1:2] == [reminder.id] for mark in turn.marks)
+    set_twice = (NAMESPACE, key) in (getattr(turn.buffer, "notes", None) or ())
     if carried or set_twice or _read(group.machine.kv_get(key, NAMESPACE)):
         row = Row(activation.name, activation.life, *reminder[:3], carried)
         data = codec.dumps(list(row)) if carried else None

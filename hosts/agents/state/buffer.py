@@ -46,7 +46,7 @@ class TurnBuffer:
     sessions: tuple[Session, ...] = ()
     rows: tuple[Row, ...] = ()
     """What the system writes beside the agent's keys, in the same strong commit."""
-    _notes: dict[tuple[str, str], bytes | None] | None = None
+    notes: dict[tuple[str, str], bytes | None] | None = None
     _dots: Dots | None = None
     _undo: list[Callable[[], object]] | None = None
 
@@ -140,9 +140,9 @@ class TurnBuffer:
 
     def add_note(self, namespace: str, key: str, value: bytes | None) -> None:
         """As `add_row`, if the turn's own writes leave room for it: no turn fails for a note."""
-        if self._notes is None:
-            self._notes = {}
-        self._notes[namespace, key] = value
+        if self.notes is None:
+            self.notes = {}
+        self.notes[namespace, key] = value
 
     def _admit_notes(self, notes: dict[tuple[str, str], bytes | None]) -> None:
         room_bytes = STRONG_BYTES_MAX - self.strong_bytes
@@ -206,8 +206,8 @@ class TurnBuffer:
         nothing happened; `OutcomeUnknown`: it may have, or may still; the activation finds out
         before it goes on."""
         self.done = True
-        if self._notes:
-            self._admit_notes(self._notes)
+        if self.notes:
+            self._admit_notes(self.notes)
         return await self._commit(self, deadline, marks)
 
     def rollback(self) -> None:

@@ -52,15 +52,17 @@ class Window:
 
 
 class Goals:
-    """One per host."""
+    """One per host. `emit(subject, value)`: publishes an event of the cluster."""
 
-    def __init__(self, world: AgentWorld, classes: Classes) -> None:
+    def __init__(
+        self, world: AgentWorld, classes: Classes, emit: Callable[[str, Any], None]
+    ) -> None:
         self._world = world
         self._classes = classes
         self._windows: dict[tuple[str, str], Window] = {}
         self._known: set[Timing] = set()
         self._looked_at = -math.inf
-        self.when_missed: list[Callable[[dict[str, Any]], object]] = []
+        self._emit = emit
 
     def on_class(self) -> None:
         """Another one was registered."""
@@ -86,8 +88,7 @@ class Goals:
             "the last minute took longer than %(ms)g ms",
             missed,
         )
-        for listener in self.when_missed:
-            listener(missed)
+        self._emit("goals.missed", missed)
 
     def of(self, cls: AgentClass) -> dict[str, Any]:
         """Method -> how its goal stands."""

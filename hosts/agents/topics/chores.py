@@ -102,7 +102,7 @@ class Chores:
 
     async def _do(self, chore: Chore) -> None:
         current_turn.set(None)
-        tracing.correlation_id.set("")
+        tracing.clear()
         work, names = chore
         while chore in self._asked and not self.stopped:
             self._asked.remove(chore)

@@ -11,7 +11,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from quorate.core import codec
+from quorate.core import codec, tracing
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.machine.records import Event
 from quorate.hosts.agents.topics import rows
@@ -51,7 +51,8 @@ class OwnEvents:
         if len(self._waiting) >= WAITING_EVENTS_MAX:
             self.dropped += 1
             return
-        self._waiting.append(self._publisher.row(OWN_TOPIC, subject, value))
+        with tracing.resumed(None, ""):  # it belongs to no caller
+            self._waiting.append(self._publisher.row(OWN_TOPIC, subject, value))
         self._chores.soon(self._send)
 
     def give_up(self, row: Row, why: str) -> None:

@@ -78,9 +78,8 @@ class Row(NamedTuple):
         if kind is not None:
             value = typed.read(value, kind, what)
         correlation_id = (self.carried or {}).get("c", "")
-        return Message(
-            self.subject, value, correlation_id, self.topic, self.id, self.at_ms / 1000, self.host
-        )
+        about = (self.topic, self.id, self.at_ms / 1000, self.host)
+        return Message(self.subject, value, correlation_id, *about, self.carried)
 
 
 def encode_value(topic: str, value: Any, kind: type[Any] | None) -> bytes:
