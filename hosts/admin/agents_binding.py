@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import QuorateError, UsageError
@@ -18,12 +19,14 @@ from quorate.core.machine.commands import Command
 from quorate.hosts.admin.agents_port import AgentCall, AgentFilter, AgentStart
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.runs.following import find_run
+from quorate.hosts.agents.topics.rows import topics_of
 
 if TYPE_CHECKING:
     from quorate.hosts.admin.served_host import ServedHost
     from quorate.hosts.agents.api.agents import AgentInfo
     from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
+    from quorate.hosts.agents.topics.topic import Topic
     from quorate.hosts.queues.queue import Queue
 
 PAGE_AGENTS = 1000
@@ -86,6 +89,13 @@ class AgentsOfHost:
     @property
     def runs(self) -> Runs:
         return self._host.runs
+
+    def topic(self, name: str, **options: Any) -> Topic[Any]:
+        return self._host.agents.topic(name, **options)
+
+    async def topic_names(self, after: str, limit: int, timeout_s: float) -> list[str]:
+        machine = await self._host.group.read_point("linearizable", timeout_s)
+        return list(islice(topics_of(machine, after), limit))
 
     async def run(self, id_: str, timeout_s: float) -> Run[Any]:
         run = self.runs.get(id_)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
+    from quorate.hosts.agents.topics.topic import Topic
     from quorate.hosts.queues.queue import Queue
 
 
@@ -76,6 +77,9 @@ class AgentsPort(Protocol):
 
     @property
     def runs(self) -> Runs: ...
+
+    def topic(self, name: str, **options: Any) -> Topic[Any]: ...
+    async def topic_names(self, after: str, limit: int, timeout_s: float) -> list[str]: ...
     async def run(self, id_: str, timeout_s: float) -> Run[Any]:
         """As the cluster has it now. Raises `NotFound`."""
         ...

@@ -39,6 +39,7 @@ from quorate.hosts.admin import (
     runs,
     snapshots,
     stores,
+    topics,
     watch,
 )
 from quorate.hosts.admin.answers import ok
@@ -76,6 +77,7 @@ OPERATIONS: tuple[Operation, ...] = (
     *agents.OPERATIONS,
     *agent_calls.OPERATIONS,
     *runs.OPERATIONS,
+    *topics.OPERATIONS,
     *queues.OPERATIONS,
     *pages.OPERATIONS,
     *snapshots.OPERATIONS,

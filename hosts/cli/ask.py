@@ -8,7 +8,7 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.hosts.cli import agents, backup, chat, kv, queues, runs, stores, tables
+from quorate.hosts.cli import agents, backup, chat, kv, queues, runs, stores, tables, topics
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT
 from quorate.hosts.cli.paths import path
@@ -95,6 +95,7 @@ COMMANDS: dict[str, Command] = {
     "agent": agents.run,
     "queue": queues.run,
     "run": runs.run,
+    "topic": topics.run,
     "hosts": agents.hosts,
     "partition": stores.partition,
 }
@@ -110,6 +111,8 @@ async def run(args: argparse.Namespace) -> int:
             return await kv.watch(args, client)
         if args.command == "run" and args.verb == "watch":
             return await runs.watch(args, client)
+        if args.command == "topic" and args.verb == "watch":
+            return await topics.watch(args, client)
         if args.command == "chat":
             return await chat.talk(args, client)
         body, text = await COMMANDS[args.command](args, client)

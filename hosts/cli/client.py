@@ -194,7 +194,7 @@ class AdminClient:
         asked = {"prefix": prefix, "from_revision": from_revision}
         return self._stream("/v1/watch", asked, last_id)
 
-    async def follow(self, path: str) -> AsyncIterator[tuple[str, Any]]:
+    async def follow(self, path: str, **query: object) -> AsyncIterator[tuple[str, Any]]:
         """(kind, data) of each event up to the one named `end`; a stream that breaks is taken up
         again, for a minute. Raises `Problem`."""
         last_id, tries = "", 1
@@ -202,7 +202,7 @@ class AdminClient:
             broke = unreachable(self._base, "the stream broke", sent=False)
             try:
                 async for id_, kind, data in self._stream(
-                    path, {"timeout": self.timeout_s}, last_id
+                    path, {"timeout": self.timeout_s, **query}, last_id
                 ):
                     last_id, tries = id_, FOLLOW_TRIES
                     yield kind, data

@@ -11,7 +11,14 @@ import argparse
 from typing import Any
 
 from quorate.consistency.check.names import MODELS
-from quorate.hosts.cli import agent_words, backup_words, queue_words, request_ids, run_words
+from quorate.hosts.cli import (
+    agent_words,
+    backup_words,
+    queue_words,
+    request_ids,
+    run_words,
+    topic_words,
+)
 
 ADMIN_DEFAULT = "127.0.0.1:7501"
 
@@ -63,6 +70,7 @@ def build() -> argparse.ArgumentParser:
     agent_words.add(commands, _ask)
     queue_words.add(commands, _ask)
     run_words.add(commands, _ask)
+    topic_words.add(commands, _ask)
     backup_words.add(commands, _ask, _common())
     _partition(commands)
     _check(commands)

@@ -94,6 +94,9 @@ CHANGES: dict[str, tuple[str, object]] = {
     "post_v1_queues_name_jobs_id_fail": ("queues/q/jobs/fail/fail", None),
     "post_v1_queues_name_jobs_id_retry": ("queues/q/jobs/fail/retry", None),
     "post_v1_queues_name_jobs_id_cancel": ("queues/q/jobs/fail/cancel", None),
+    "put_v1_topics_name": ("topics/news", {"ttl": 60}),
+    "post_v1_topics_name_messages": ("topics/news/messages?consistency=strong", {"subject": "s"}),
+    "delete_v1_topics_name_listeners_listener": ("topics/news/listeners/nobody", None),
     "put_v1_hosts_id_labels": ("hosts/b/labels", {"disk": "fast"}),
     "put_v1_hosts_id_capacity": ("hosts/b/capacity", {"slots": 100}),
     "post_v1_agents_name_move": ("agents/till/move", {"to": "b"}),
@@ -108,7 +111,7 @@ CHANGES: dict[str, tuple[str, object]] = {
     "post_v1_backup": ("backup", None),
 }
 """Operation -> a request that may come twice; in the order in which they are sent."""
-TELLS_OF_THE_HOST = ("post_v1_snapshots", "post_v1_backup", "stores")
+TELLS_OF_THE_HOST = ("post_v1_snapshots", "post_v1_backup", "stores", "topics_name_messages")
 
 
 def test_whatever_changes_something_may_be_sent_again_to_another_host() -> None:

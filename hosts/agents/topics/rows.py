@@ -7,6 +7,7 @@ and a turn's commit can hold messages. A key is its kind and its names, parted b
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
@@ -16,7 +17,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.tracing import Carried
-from quorate.hosts.agents.model.published import Message
+from quorate.hosts.agents.model.published import Message, check_word
 
 NAMESPACE: Final = "quorate.topics"
 MESSAGE: Final = "m"
@@ -145,11 +146,12 @@ def options_of(machine: Machine, topic: str) -> dict[str, Any]:
     return {name: get(machine, key_of(OPTION, topic, name), usual) for name, usual in KEPT.items()}
 
 
-def topics_of(machine: Machine) -> list[str]:
+def topics_of(machine: Machine, after: str = "") -> Iterator[str]:
     """Those that have messages: one look for each."""
-    found: list[str] = []
-    start = prefix = key_of(MESSAGE, "")
-    while page := machine.kv_range(prefix=prefix, start=start, ns=NAMESPACE, limit=1):
-        found.append(page[0].key.split("*")[1])
-        start = f"{prefix}{found[-1]}+"  # comes right behind the star
-    return found
+    prefix, after = key_of(MESSAGE, ""), after and check_word(after, "topic")
+    while True:
+        start = f"{prefix}{after}+" if after else prefix  # a plus comes right behind the star
+        page = machine.kv_range(prefix=prefix, start=start, ns=NAMESPACE, limit=1)
+        if not page:
+            return
+        yield (after := page[0].key.split("*")[1])

@@ -1,0 +1,112 @@
+"""/v1/topics: publish, watch, and see what is kept.
+
+The law of this file: the same words as `host.topic`. The id of an event is its cursor, on every
+host. A stream cannot say that a message is done, so it is no member of a group.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from typing import TYPE_CHECKING, Any
+
+from aiohttp import web
+
+from quorate.hosts.admin import asked
+from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.asked import only, port_of, timeout_s
+from quorate.hosts.admin.events import CONTENT_TYPE, event_text, send_events
+from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.values import from_json, to_json
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.topics.topic import Topic
+
+RECEIPT = ("achieved", "term", "index", "replicas", "durable")
+
+
+def _topic(request: web.Request, **options: Any) -> Topic[Any]:
+    return port_of(request).topic(request.match_info["name"], **options)
+
+
+async def listed(request: web.Request) -> web.Response:
+    only(request, "after", "limit")
+    after, limit = request.query.get("after", ""), asked.limit(request)
+    names = await port_of(request).topic_names(after, limit, timeout_s(request))
+    return ok({"topics": names, "after": names[-1] if len(names) == limit else None})
+
+
+async def info(request: web.Request) -> web.Response:
+    only(request)
+    return ok(await _topic(request).info(timeout=timeout_s(request)))
+
+
+async def keep(request: web.Request) -> web.Response:
+    only(request)
+    options = await asked.fields(request, ttl=object, messages_max=int, bytes_max=int)
+    return ok(await _topic(request, **options).info(timeout=timeout_s(request)))
+
+
+async def publish(request: web.Request) -> web.Response:
+    only(request, "consistency", "wait_for", "durable")
+    given = await asked.fields(request, subject=str, value=object)
+    level: Any = asked.one_of(request, "consistency", ("strong", "eventual"))
+    receipt = await _topic(request).publish(
+        given["subject"],
+        from_json(given["value"]),
+        consistency=level,
+        wait_for=asked.integer(request, "wait_for", least=1) or 1,
+        durable=asked.flag(request, "durable") is not False,
+        timeout=timeout_s(request),
+        request_id=asked.request_id(request),
+    )
+    return ok({name: getattr(receipt, name) for name in RECEIPT})
+
+
+async def watch(request: web.Request) -> web.StreamResponse:
+    only(request, "pattern", "after")
+    after = request.headers.get("Last-Event-ID") or request.query.get("after")
+    messages = _topic(request).watch(request.query.get("pattern", "*"), after=after)
+
+    async def events() -> AsyncGenerator[str, None]:
+        yield event_text("begin", {}, messages.cursor)
+        async for message in messages:
+            shown = {**vars(message), "value": to_json(message.value), "cursor": messages.cursor}
+            yield event_text("message", shown, messages.cursor)
+
+    return await send_events(request, events(), "watching")
+
+
+async def forget(request: web.Request) -> web.Response:
+    only(request)
+    listener = request.match_info["listener"]
+    return ok({"forgotten": await _topic(request).forget(listener, timeout=timeout_s(request))})
+
+
+ONE = (Parameter("name", "The topic; its slashes as %2F", where="path"), TIMEOUT)
+PAGE = (
+    Parameter("after", "The `after` of the page before"),
+    Parameter("limit", "At most so many", type="integer"),
+    TIMEOUT,
+)
+HOW = (
+    Parameter("consistency", "strong, or eventual if absent"),
+    Parameter("wait_for", "Answer when so many hosts have it on disk", type="integer"),
+    Parameter("durable", "false: answer from memory", type="boolean"),
+)
+WHICH = (
+    Parameter("pattern", "Of subjects, with stars"),
+    Parameter("after", "A cursor; 0: from the oldest; from now on if absent"),
+    Parameter("Last-Event-ID", "Go on behind this event", where="header"),
+)
+WHO = Parameter("listener", "A group, or a kind of agents", where="path")
+EVENTS: dict[str, Any] = {"answer": CONTENT_TYPE, "stream": True}
+TOPIC = "/v1/topics/{name}"
+
+OPERATIONS = (
+    Operation("GET", "/v1/topics", listed, "Topics that have messages", PAGE),
+    Operation("GET", TOPIC, info, "What it keeps, its groups and handlers", ONE),
+    Operation("PUT", TOPIC, keep, "Say what it keeps", ONE, '{"ttl", "messages_max", "bytes_max"}'),
+    Operation("POST", f"{TOPIC}/messages", publish, "Publish", ONE + HOW, '{"subject", "value"}'),
+    Operation("GET", f"{TOPIC}/watch", watch, "Its messages as they come", ONE + WHICH, **EVENTS),
+    Operation("DELETE", TOPIC + "/listeners/{listener}", forget, "Forget one", (*ONE, WHO)),
+)

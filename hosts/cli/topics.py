@@ -1,0 +1,57 @@
+"""`quorate topic ...`: one request and its answer, or messages as they come."""
+
+from __future__ import annotations
+
+import argparse
+import json
+
+from quorate.hosts.cli import agent_tables, request_ids, tables
+from quorate.hosts.cli.agents import Answer, read_json
+from quorate.hosts.cli.client import AdminClient
+from quorate.hosts.cli.paths import path
+from quorate.hosts.cli.terminal import line, say, word
+
+LISTS = ("groups", "handlers")
+
+
+async def run(args: argparse.Namespace, client: AdminClient) -> Answer:
+    """Raises `Problem`, `UsageError`."""
+    match args.verb:
+        case "list":
+            query = {"after": args.after, "limit": args.limit}
+            body = await client.ask("GET", "/v1/topics", query=query)
+            more = f"\nmore with --after {word(body['after'])}" if body["after"] else ""
+            return body, ("\n".join(map(line, body["topics"])) or "no topics") + more
+        case "publish":
+            body = await client.ask(
+                "POST",
+                path("topics", args.name, "messages"),
+                query={"consistency": args.consistency, "wait_for": args.wait_for},
+                body={"subject": args.subject, "value": read_json(args.value, "the value")},
+                headers=request_ids.headers(args),
+            )
+            return body, f"{body['achieved']}, at {', '.join(body['replicas'])}"
+        case "forget":
+            body = await client.ask("DELETE", path("topics", args.name, "listeners", args.listener))
+            return body, "forgotten" if body["forgotten"] else "there was none"
+        case "set":
+            kept = {"ttl": args.ttl, "messages_max": args.messages_max, "bytes_max": args.bytes_max}
+            given = {name: value for name, value in kept.items() if value is not None}
+            body = await client.ask("PUT", path("topics", args.name), body=given)
+        case _:
+            body = await client.ask("GET", path("topics", args.name))
+    head = agent_tables.pairs({name: body[name] for name in body if name not in LISTS})
+    return body, "\n\n".join([head, *(tables.things(body[name], f"no {name}") for name in LISTS)])
+
+
+async def watch(args: argparse.Namespace, client: AdminClient) -> int:
+    """One line for each message; the exit code. Raises `Problem`."""
+    where, seen = path("topics", args.name, "watch"), 0
+    async for kind, data in client.follow(where, pattern=args.pattern, after=args.after):
+        if kind == "message":
+            text = f"{data['subject']}: {json.dumps(data['value'], ensure_ascii=False)}"
+            say(json.dumps(data, ensure_ascii=False) if args.json else line(text))
+            seen += 1
+        if args.count is not None and seen >= args.count:
+            break
+    return 0
