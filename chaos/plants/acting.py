@@ -13,6 +13,7 @@ from quorate.chaos.virtual.agents.plants_moves import (
     HandsOnTwice,
 )
 from quorate.chaos.virtual.runs.plants import ForgetsTheLast, KeepsFirst
+from quorate.chaos.virtual.topics.plants import DoneWhenLeft, LeavesEarly, Skips
 from quorate.hosts.agents import parts as agents
 from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.messaging.inbox import Incoming
@@ -20,6 +21,7 @@ from quorate.hosts.agents.messaging.outbox import Outbox, Unsent
 from quorate.hosts.agents.model import envelope as wire
 from quorate.hosts.agents.model.environment import AgentWorld
 from quorate.hosts.agents.runs import running, runs_here
+from quorate.hosts.agents.topics import topics
 
 OVERTAKEN_OF = 7
 WAITS_S = 0.02
@@ -75,6 +77,9 @@ CHANGES: dict[str, tuple[Change, ...]] = {
         Change(agents, "Incoming", HearsAgain),
     ),
     "mailbox-handed-on-twice": (Change(agents, "Incoming", HandsOnTwice),),
+    "topic-watch-skips": (Change(topics, "Reader", Skips),),
+    "topic-done-when-left": (Change(topics, "Member", DoneWhenLeft),),
+    "topic-before-the-commit": (Change(topics, "Publisher", LeavesEarly),),
     "move-does-not-flush": (Change(calls, "Finder", FlushesNothing),),
     "last-step-forgotten": (Change(runs_here, "Journal", ForgetsTheLast),),
     "result-before-its-writes": (Change(running, "StepWork", KeepsFirst),),

@@ -272,6 +272,9 @@ _ALL = (
         "agent-moves",
         ("out-of-order",),
     ),
+    _plant("topic-watch-skips", "a watch jumps to the end", "topics", "none", ("missed what",)),
+    _plant("topic-done-when-left", "what is left counts as done", "topics", "none", ("never did",)),
+    _plant("topic-before-the-commit", "a turn publishes at once", "topics", "none", ("rolled",)),
     _plant(
         "last-step-forgotten",
         "the next host of a run does not see the step that ended last",

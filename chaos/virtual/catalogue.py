@@ -16,6 +16,8 @@ from quorate.chaos.virtual.runs.subject import RunsSubject
 from quorate.chaos.virtual.stores import plants as stores
 from quorate.chaos.virtual.stores.subject import StoresSubject
 from quorate.chaos.virtual.subject import Subject
+from quorate.chaos.virtual.topics import plants as topics
+from quorate.chaos.virtual.topics.subject import TopicsSubject
 from quorate.core.errors import UsageError
 from quorate.core.loading import load_class
 
@@ -25,12 +27,13 @@ SUBJECTS: dict[str, type[Subject]] = {
     AgentsSubject.name: AgentsSubject,
     MessagesSubject.name: MessagesSubject,
     RunsSubject.name: RunsSubject,
+    TopicsSubject.name: TopicsSubject,
     JobsSubject.name: JobsSubject,
 }
 """By name."""
 PLANTS: dict[str, Plant] = {
     plant.name: plant
-    for subject in (group, stores, agents, messages, runs, jobs)
+    for subject in (group, stores, agents, messages, runs, topics, jobs)
     for plant in subject.PLANTS
 }
 """By name."""

@@ -16,6 +16,7 @@ WORKLOADS: dict[str, str] = {
         *("register", "append", "sets", "names", "locks", "leases", "sessions"),
         *("staleness", "crdts", "mixed", "agents", "messages", "runs", "queue", "availability"),
         "jobs",
+        "topics",
     )
 }
 """Name -> module and class: `register` is `RegisterWorkload` in `register.py`, and so on."""

@@ -1,0 +1,1 @@
+"""Topics under trouble: in order, and none missed."""

@@ -1,0 +1,101 @@
+"""What programs and agents do with a topic, in both laboratories.
+
+The law: a value is the text `way desk writer number`, and no two are alike. A desk sums up what it
+heard and what it said in the turns that did it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from random import Random
+from typing import Any
+
+from quorate.chaos.virtual.topics.judge import summed
+from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.model.published import Message, on
+from quorate.hosts.host import Host
+
+TOPIC = "news"
+DESKS = tuple("012345")
+WAYS = ("strong", "eventual", "turn")
+CALL_S = 3.0
+READ_S = 0.02
+TAKE_S = 1.0
+
+
+class Desk(Agent):
+    kind = "chaos.Desk"
+    consistency = "strong"
+
+    @on(TOPIC, "desk.*", agent="desk:{key}")
+    async def hear(self, message: Message[str]) -> None:
+        await self._note("heard", message.value)
+
+    async def say(self, value: str) -> None:
+        await self.agents.topic(TOPIC).publish(f"desk.{value.split()[1]}", value)
+        await self._note("said", value)
+        if value.endswith("3"):
+            raise ValueError("as planned")
+
+    async def _note(self, what: str, value: str) -> None:
+        await self.state.put(what, summed([value], await self.state.get(what)))
+
+    async def sums(self) -> dict[str, list[int]]:
+        return {what: summed([], await self.state.get(what)) for what in ("heard", "said")}
+
+
+def value_of(dice: Random, writer: str, number: int) -> str:
+    return f"{dice.choice(WAYS)} {dice.choice(DESKS)} {writer} {number}"
+
+
+def _desk(host: Host, desk: str) -> Desk:
+    return host.agents.get(Desk, f"desk:{desk}").options(timeout=CALL_S)
+
+
+async def send(host: Host, value: str) -> None:
+    way: Any = value.split()[0]
+    desk = value.split()[1]
+    if way == "turn":
+        await _desk(host, desk).say(value)
+    else:
+        await host.topic(TOPIC).publish(f"desk.{desk}", value, consistency=way, timeout=CALL_S)
+
+
+async def read(host: Host, cursor: str) -> tuple[list[str], str]:
+    """What follows a cursor within a moment, and the cursor behind it."""
+    watch, found = host.topic(TOPIC).watch("desk.*", after=cursor), list[str]()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(READ_S):
+            while True:
+                found.append((await anext(watch)).value)
+    return found, watch.cursor
+
+
+async def take(host: Host, dice: Random, work: Callable[[str], object]) -> None:
+    """One message as a member of the group; a tenth are left undone."""
+    watch = host.topic(TOPIC).watch(group="clerks", after=0)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(TAKE_S):
+            async for message in watch:
+                if dice.random() > 0.1:
+                    work(message.value)
+                    await watch.done()
+                break
+
+
+async def ending(host: Host) -> dict[str, Any]:
+    """What `judge` wants to know in the end. `busy`: more is to be expected."""
+    topic = host.topic(TOPIC)
+    info = await topic.info(timeout=CALL_S)
+    watch = topic.watch(after=0)
+    log = [(await anext(watch)).value for _ in range(info["messages"])]
+    sums = {desk: await _desk(host, desk).sums() for desk in DESKS}
+    busy = (
+        any(group["waiting"] or group["taken"] for group in info["groups"])
+        or sum(one["heard"][0] for one in sums.values()) < len(log)
+        or host.runtime.agents.parts.topics.statistics()["without_position"] > 0
+        or (await topic.info(timeout=CALL_S))["messages"] != len(log)
+    )
+    return {"log": log, "sums": sums, "busy": busy}

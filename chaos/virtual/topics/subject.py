@@ -1,0 +1,123 @@
+"""Runs about topics: programs and turns publish; watches wander from host to host with their
+cursors, a group shares the messages, and agents handle them.
+
+The law: see `quorate.chaos.virtual.subject`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from itertools import count
+from typing import Any
+
+from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.subject import Subject
+from quorate.chaos.virtual.topics import programs
+from quorate.chaos.virtual.topics.judge import judge
+from quorate.chaos.virtual.world import World
+from quorate.core.errors import AgentError, QuorateError
+from quorate.hosts.host import Host
+
+WATCHES = 3
+PAUSE_S = 0.1
+PATIENCE_S = 12.0
+"""What is not in the topic so long after the trouble is lost."""
+
+
+class TopicsSubject(Subject):
+    """See the law above."""
+
+    name = "topics"
+
+    def __init__(self, world: World, options: Options) -> None:
+        super().__init__(world, options)
+        self._dice = random.Random(f"topics {options.seed}")
+        self._numbers = count(1)
+        self._sent: dict[str, str] = {}
+        self._seen = {f"watch {number}": list[str]() for number in range(WATCHES)}
+        self._cursors = dict.fromkeys(self._seen, "0")
+        self._worked: set[str] = set()
+        self._ending: dict[str, Any] = {"log": [], "sums": {}, "busy": True}
+        self._calm_at = 0.0
+
+    def settings(self) -> dict[str, Any]:
+        return {
+            "agent_lease_s": 0.6,
+            "session_lease_s": 1.0,
+            "timeout_s": 2.0,
+            "heartbeat_s": 0.05,
+            "election_min_s": 0.2,
+            "election_max_s": 0.4,
+        }
+
+    def on_process(self, machine: Machine) -> None:
+        machine.spawn(self._begin(machine))
+
+    async def _begin(self, machine: Machine) -> None:
+        assert machine.host is not None
+        machine.host.agents.register(programs.Desk)
+        for act in (self._send, self._send, self._read, self._take, self._take, self._take):
+            machine.spawn(self._again(act, machine.host))
+        if machine.id == min(self.world.machines):
+            machine.spawn(self._again(self._end, machine.host))
+
+    async def _again(self, act: Callable[[Host, str], Awaitable[None]], host: Host) -> None:
+        name = f"{host.id}{next(self._numbers)}"
+        while True:
+            with suppress(QuorateError):
+                await act(host, name)
+            await asyncio.sleep(self._dice.random() * PAUSE_S)
+
+    async def _send(self, host: Host, name: str) -> None:
+        if self._calm_at:
+            return
+        value = programs.value_of(self._dice, name, next(self._numbers))
+        self._sent[value] = "unknown"
+        try:
+            await programs.send(host, value)
+            self._sent[value] = "ok"
+        except QuorateError as error:
+            if isinstance(error, AgentError) or error.outcome == "not_applied":
+                self._sent[value] = "fail"
+
+    async def _read(self, host: Host, name: str) -> None:
+        watch = self._dice.choice(list(self._seen))
+        before = self._cursors[watch]
+        found, cursor = await programs.read(host, before)
+        if self._cursors[watch] == before:  # or another host was quicker
+            self._cursors[watch] = cursor
+            self._seen[watch] += found
+
+    async def _take(self, host: Host, name: str) -> None:
+        await programs.take(host, self._dice, self._worked.add)
+
+    async def _end(self, host: Host, name: str) -> None:
+        if self._calm_at:
+            self._ending = await programs.ending(host)
+            await asyncio.sleep(3 * PAUSE_S)
+
+    def calm(self) -> None:
+        self._calm_at = self.world.now
+
+    def missing(self) -> str:
+        if self._ending["busy"]:
+            return "messages wait for their position, the group or a handler"
+        log = set(self._ending["log"])
+        due = {value for value, outcome in self._sent.items() if outcome == "ok"}
+        seen = [set(values) for values in self._seen.values()]
+        due.update(value for values in seen for value in values if "eventual" not in value)
+        if not due <= log and self.world.now < self._calm_at + PATIENCE_S:
+            return "messages are on their way"
+        behind = any(not log <= values for values in seen)
+        return "a watch has not got everything" if behind and not self.judge() else ""
+
+    def judge(self) -> list[str]:
+        return list(judge(self._sent, self._seen, self._worked, self._ending))
+
+    def counts(self) -> dict[str, int]:
+        answered = sum(outcome == "ok" for outcome in self._sent.values())
+        return {"answered": answered, "published": len(self._ending["log"])}

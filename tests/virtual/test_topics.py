@@ -1,0 +1,39 @@
+"""Topics under trouble: seeds hold, and each planted fault is found."""
+
+import os
+
+import pytest
+
+from quorate.chaos.virtual.draw import draw
+from quorate.chaos.virtual.run import Run
+from quorate.chaos.virtual.topics.plants import PLANTS
+from quorate.chaos.virtual.topics.subject import TopicsSubject
+
+SEEDS = 200 if os.environ.get("QUORATE_SOAK") else 1
+SEEDS_MAX = 20
+WORDS = {
+    "topic-cursor-too-short": "twice",
+    "topic-watch-skips": "missed what came before",
+    "topic-forgotten-at-start": "is lost",
+    "topic-done-when-left": "the group never did",
+    "topic-before-the-commit": "rolled back",
+    "topic-settled-later": "heard",
+}
+
+
+def test_every_seed_holds():
+    reports = [
+        Run(draw(seed, ("topics",), seconds=3), [TopicsSubject]).run() for seed in range(SEEDS)
+    ]
+    assert {one.seed: one.findings[:2] for one in reports if one.verdict != "held"} == {}
+    assert sum(one.counts["published"] for one in reports) > 30 * SEEDS
+
+
+@pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.name)
+def test_the_plant_is_found(plant):
+    for seed in range(SEEDS_MAX):
+        with plant.planted():
+            report = Run(draw(seed, ("topics",), **plant.world), [TopicsSubject]).run()
+        if report.verdict == "broken" and WORDS[plant.name] in " ".join(report.findings):
+            return
+    pytest.fail(f"it was not found in {SEEDS_MAX} seeds; the last findings: {report.findings}")
