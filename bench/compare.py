@@ -72,6 +72,7 @@ PARTS = (
     Part("clients outside", ("clients",), ("system", "op", "in_flight", "where"), LOAD),
     Part("asks", ("agents_calls",), ("system", "case"), (RATE, P50, P99, COST)),
     Part("turns with state", ("agents_state",), ("system", "case"), (RATE, P50, P99, COST)),
+    Part("topics", ("topics",), ("system", "case", "in_flight"), (RATE, P50)),
     Part("steps", ("agents_runs",), ("system", "case"), (RATE, P50, COST)),
     Part("delivery", ("agents_delivery",), ("system", "case"), (RATE, P50, P99, COST)),
     Part(

@@ -20,6 +20,7 @@ from quorate.bench.group_page import group_figures
 from quorate.bench.report import LOAD_QUIET_RATIO
 from quorate.bench.step_report import step_figures
 from quorate.bench.tables import number, small
+from quorate.bench.topic_report import topic_figures
 
 SHOWN = (
     "local reads",
@@ -84,12 +85,19 @@ def figures_of_steps(result: dict[str, Any], path: str) -> str:
     return "\n".join([*head, *step_figures(result["results"]["agents_runs"])])
 
 
+def figures_of_topics(result: dict[str, Any], path: str) -> str:
+    """The part TOPICS of the page, in Markdown."""
+    head = _head("Topics and queues", result, path)
+    return "\n".join([*head, *topic_figures(result["results"]["topics"])])
+
+
 PARTS: dict[str, tuple[str, Callable[[dict[str, Any], str], str]]] = {
     "GROUP": ("writes", figures_of_group),
     "STORES": ("levels", figures),
     "AGENTS": ("agents_calls", figures_of_agents),
     "DELIVERY": ("agents_delivery", figures_of_delivery),
     "STEPS": ("agents_runs", figures_of_steps),
+    "TOPICS": ("topics", figures_of_topics),
 }
 """Name of the part -> the question that a result must have for it, and what writes it."""
 

@@ -16,6 +16,7 @@ from quorate.bench.probe_report import probe_report
 from quorate.bench.store_report import store_report
 from quorate.bench.tables import Row, number, small, table
 from quorate.bench.targets import OURS, verdicts
+from quorate.bench.topic_report import topic_report
 
 LOAD_QUIET_RATIO = 0.25
 """The load average per core up to which a machine counts as idle."""
@@ -36,6 +37,7 @@ def report(result: dict[str, Any]) -> str:
     lines += _singles(found)
     lines += store_report(found)
     lines += probe_report(found)
+    lines += topic_report(found.get("topics", ()))
     lines += agent_report(found, result["systems"])
     lines += growth_report(found, result["systems"])
     for question, text in result["failed"].items():

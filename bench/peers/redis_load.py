@@ -23,6 +23,9 @@ from quorate.hosts.cli.loop import run as run_loop
 
 CONNECTIONS_MAX = 8
 WAIT_TIMEOUT_MS = 5000
+JOBS, GROUP = b"jobs", b"workers"
+KEPT = (b"MAXLEN", b"~", b"100000")
+"""As many as a topic keeps."""
 
 
 class Waited:
@@ -70,11 +73,14 @@ def _short(answer: object, replicas: int) -> BaseException | None:
 
 
 async def load(order: Order) -> dict[str, Any]:
-    """A closed loop of `op` "put" or "get" at `address`; `replicas` 0: not waited for."""
+    """A closed loop of `op` at `address`; `replicas` 0: not waited for."""
     in_flight: int = order["in_flight"]
     count = min(in_flight, CONNECTIONS_MAX)
     connections = [await connect(order["address"]) for _ in range(count)]
     try:
+        if order["op"] == "job":
+            await connections[0].send(b"DEL", JOBS)
+            await connections[0].send(b"XGROUP", b"CREATE", JOBS, GROUP, b"$", b"MKSTREAM")
         done = await closed_loop(
             operation(order, connections),
             in_flight=in_flight,
@@ -101,10 +107,25 @@ def operation(order: Order, connections: list[Connection]) -> Callable[[int], Aw
 
         return get
     value = os.urandom(order["value_bytes"])
+    if order["op"] == "publish":
+        return lambda n: connections[n % over].send(b"XADD", b"topic", *KEPT, b"*", b"v", value)
+    if order["op"] == "job":
+        return lambda n: _job(connections[n % over], value)
     if not order["replicas"]:
         return lambda n: connections[n % over].send(b"SET", keys[n % count], value)
     waited = [Waited(connection, order["replicas"]) for connection in connections]
     return lambda n: waited[n % over].put(keys[n % count], value)
+
+
+async def _job(connection: Connection, value: bytes) -> None:
+    """Put one, take one, say that it is done."""
+    await connection.send(b"XADD", JOBS, *KEPT, b"*", b"v", value)
+    taken: Any = await connection.send(
+        b"XREADGROUP", b"GROUP", GROUP, b"one", b"COUNT", b"1", b"STREAMS", JOBS, b">"
+    )
+    ((_, ((id_, _),)),) = taken
+    if await connection.send(b"XACK", JOBS, GROUP, id_) != 1:
+        raise LookupError("no such job")
 
 
 async def info(order: Order) -> dict[str, str]:

@@ -1,7 +1,7 @@
 """A client of Redis that does what the measurement needs: one connection, any number of commands in
 flight, answers in the order of the commands.
 
-The law of this file: RESP2 without arrays, since no command that is measured answers with one.
+The law of this file: RESP2.
 Commands of one turn of the event loop go out in one write. An answer `-ERR ...` is a `RespError` of
 its command alone; bytes that are no RESP break the connection and everything that waits on it.
 """
@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from typing import cast
+from typing import Any, cast
 
-Answer = bytes | int | str | None
-"""A bulk string, an integer, a simple string, or nothing."""
+Answer = bytes | int | str | list[Any] | None
+"""A bulk string, an integer, a simple string, an array, or nothing."""
 ANSWER_BYTES_MAX = 512 * 1024 * 1024
 """As long as Redis lets a string be."""
 
@@ -35,6 +35,8 @@ class Decoder:
 
     def __init__(self) -> None:
         self._buffer = bytearray()
+        self._arrays: list[tuple[int, list[Any]]] = []
+        """Those that are begun, the outermost first: (length, items)."""
 
     def feed(self, data: bytes) -> list[Answer | RespError]:
         """The answers that are complete now. Raises `RespError` for what is no answer."""
@@ -52,8 +54,12 @@ class Decoder:
                     break
                 found.append(bytes(buffer[after : after + size]))
                 after += size + 2
-            elif kind == b"$":
-                found.append(None)
+            elif kind == b"*" and (size := _number(text)) > 0:
+                self._arrays.append((size, []))
+                start = after
+                continue
+            elif kind in (b"$", b"*"):
+                found.append([] if text == b"0" else None)
             elif kind == b":":
                 found.append(_number(text))
             elif kind == b"+":
@@ -62,6 +68,12 @@ class Decoder:
                 found.append(RespError(text.decode(errors="replace")))
             else:
                 raise RespError(f"not an answer: {bytes(buffer[start:end])[:40]!r}")
+            while self._arrays:
+                size, items = self._arrays[-1]
+                items.append(found.pop())
+                if len(items) < size:
+                    break
+                found.append(self._arrays.pop()[1])
             start = after
         del buffer[:start]
         return found

@@ -27,6 +27,7 @@ from quorate.bench.questions import (
     sizes,
     staleness,
     throughput,
+    topics,
     transfer,
 )
 from quorate.bench.questions.base import Ask, Context
@@ -51,6 +52,7 @@ QUESTIONS: dict[str, Ask] = {
     "growth": growth.ask,
     "sizes": sizes.ask,
     "clients": clients.ask,
+    "topics": topics.ask,
     "agents_calls": agents_calls.ask,
     "agents_state": agents_state.ask,
     "agents_delivery": agents_delivery.ask,

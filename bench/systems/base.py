@@ -27,9 +27,9 @@ class Missing(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """One load: `op` is "put" or "get" (linearizable)."""
+    """One load: `op` is "put" or "get" (linearizable); of Redis also "publish" or "job"."""
 
-    op: Literal["put", "get"]
+    op: Literal["put", "get", "publish", "job"]
     in_flight: int
     where: Where
     seconds: float

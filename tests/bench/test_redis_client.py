@@ -76,6 +76,12 @@ async def connected(fake: FakeRedis) -> AsyncGenerator[Connection]:
             connection.close()
 
 
+def test_arrays_in_arrays_are_one_answer_however_they_come() -> None:
+    decoder, data = Decoder(), b"*3\r\n*1\r\n$1\r\na\r\n*0\r\n*1\r\n:2\r\n*-1\r\n"
+    found = [one for byte in data for one in decoder.feed(bytes([byte]))]
+    assert found == [[[b"a"], [], [2]], None]
+
+
 def test_a_command_is_an_array_of_bulk_strings() -> None:
     assert encoded(b"SET", b"k", b"\r\n") == b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\n\r\n\r\n"
 

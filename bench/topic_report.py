@@ -1,0 +1,36 @@
+"""Publishes and jobs a second, beside Redis streams. Pure.
+
+The law of this file: what a figure promises stands beside it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from quorate.bench.questions.topics import IN_FLIGHT
+from quorate.bench.tables import Row, number, small, table
+
+ONE, MANY = IN_FLIGHT
+HEAD = ("100 bytes", "on the disks of", "one caller, p50 us", f"{MANY} callers, per s", "errors")
+
+
+def _rows(rows: Sequence[dict[str, Any]]) -> list[Row]:
+    shown: list[Row] = []
+    for one, many in zip(rows[::2], rows[1::2], strict=False):
+        strong = one["system"] == "quorate" and one["case"].endswith(("strong", "job"))
+        figures = small(one["p50_us"]), number(many["ops_per_s"]), one["errors"] + many["errors"]
+        held = "a majority" if strong else "one host"
+        shown.append((f"{one['system']}: {one['case']}", held, *map(str, figures)))
+    return shown
+
+
+def topic_report(rows: Sequence[dict[str, Any]]) -> list[str]:
+    """The lines of the question, if it was asked."""
+    return ["Topics and queues", "", *table(HEAD, _rows(rows)), ""] if rows else []
+
+
+def topic_figures(rows: Sequence[dict[str, Any]]) -> list[str]:
+    """The same in Markdown, for the manual."""
+    lines = [f"| {' | '.join(HEAD)} |", "|---|---|---:|---:|---:|"]
+    return [*lines, *(f"| {' | '.join(map(str, row))} |" for row in _rows(rows))]

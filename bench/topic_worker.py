@@ -1,0 +1,72 @@
+"""One quorate host in a process of its own, which publishes, or puts jobs and does them.
+
+The law of this file: the public API with its defaults. A load of publishes ends when all of them
+have their position, and says how long that took.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from quorate.bench.lines import Order
+from quorate.bench.load import Load, closed_loop
+from quorate.bench.worker import Worker, run_worker
+
+CALL_TIMEOUT_S = 60.0
+POLL_S = 0.01
+
+
+class TopicWorker(Worker):
+    """The orders of the question `topics`."""
+
+    def handlers(self) -> dict[str, Callable[[Order], Awaitable[Any]]]:
+        return {**super().handlers(), "store_load": self.topic_load, "placed": self.placed}
+
+    async def topic_load(self, order: Order) -> dict[str, Any]:
+        """`level`: of publishes, or "job"."""
+        level, value = order["level"], os.urandom(order["value_bytes"])
+        window = {name: order[name] for name in ("in_flight", "warmup_s", "seconds")}
+        if level == "job":
+            return (await self._jobs(value, window)).to_json()
+        topic = self.host.topic("bench")
+        session = self.host.session() if level == "session" else None
+
+        def publish(n: int) -> Awaitable[object]:
+            return topic.publish(
+                "subject", value, consistency=level, session=session, timeout=CALL_TIMEOUT_S
+            )
+
+        await publish(0)
+        return (await closed_loop(publish, **window)).to_json()
+
+    async def _jobs(self, value: bytes, window: dict[str, Any]) -> Load:
+        queue: Any = self.host.queue(f"bench-{self.host.id}-{window['in_flight']}")
+
+        async def nothing(given: bytes) -> None:
+            return None
+
+        async def job(n: int) -> None:
+            await (await queue.put(value, timeout=CALL_TIMEOUT_S))
+
+        working = asyncio.create_task(queue.work(nothing, concurrency=window["in_flight"]))
+        try:
+            await job(0)
+            return await closed_loop(job, **window)
+        finally:
+            working.cancel()
+            await asyncio.wait([working])
+
+    async def placed(self, order: Order) -> float:
+        """Seconds until no message here waits for its position."""
+        began, topics = time.monotonic(), self.host.runtime.agents.parts.topics
+        while topics.statistics()["without_position"]:  # noqa: ASYNC110 - nothing tells it
+            await asyncio.sleep(POLL_S)
+        return time.monotonic() - began
+
+
+if __name__ == "__main__":
+    run_worker(TopicWorker)
