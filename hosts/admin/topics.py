@@ -71,6 +71,7 @@ async def watch(request: web.Request) -> web.StreamResponse:
         yield event_text("begin", {}, messages.cursor)
         async for message in messages:
             shown = {**vars(message), "value": to_json(message.value), "cursor": messages.cursor}
+            del shown["carried"]
             yield event_text("message", shown, messages.cursor)
 
     return await send_events(request, events(), "watching")
