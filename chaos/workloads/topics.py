@@ -28,13 +28,13 @@ TAKERS = 300
 
 
 class TopicsWorkload(Workload):
-    """Publishes 35 %, as many reads from a cursor, and the rest takes for the group."""
+    """Publishes 35 %, reads from a cursor 45 %, and takes for the group, which stays behind."""
 
     name: ClassVar[str] = "topics"
     promise: ClassVar[str] = "in order and none missed: by watches, a group and handlers"
     agents: ClassVar[tuple[type[Agent], ...]] = (programs.Desk,)
-    clients_per_host: ClassVar[int] = 12
-    rate_per_client: ClassVar[float] = 6.0
+    clients_per_host: ClassVar[int] = 20
+    rate_per_client: ClassVar[float] = 4.0
 
     async def setup(self, client: Client) -> None:
         for desk in programs.DESKS:
@@ -49,7 +49,7 @@ class TopicsWorkload(Workload):
                     op.ok(await programs.send(client.host, value))
                 except AgentError:
                     op.fail("the turn failed, as planned")
-        elif dice < 0.7:
+        elif dice < 0.8:
             async with client.op("watch", client.id) as op:
                 cursor = client.here.get("cursor", "0")
                 found, client.here["cursor"] = await programs.read(client.host, cursor)

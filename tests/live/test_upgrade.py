@@ -119,6 +119,10 @@ def test_hosts_of_both_versions_show_the_same(released: Path, tmp_path: Path) ->
                 host.agents.register(contents.Cart)
                 with pytest.raises(NotCommitted, match="b, c did not say so"):
                     await host.kv.put("k", 1, request_id="an older host would stop at it")
+                news = host.topic("news").watch(group="readers")
+                await host.topic("news").publish("n", 1, consistency="strong", timeout=60)
+                await host.topic("news").publish("n", 2, timeout=60)
+                assert [(await anext(news)).value for _ in range(2)] == [1, 2]
                 for _ in range(2):
                     await contents.write_late(host, host)
                     process.stdin.write(b"go on\n")

@@ -125,11 +125,11 @@ async def test_listeners_of_other_subjects_and_topics_cost_nothing(cluster, a, b
         for level in ("strong", "eventual"):
             await publish(b.topic("t"), range(10), consistency=level)
         await pause(2)
-    assert matches.call_count == 0
     assert c.statistics()["agents"]["topics"]["in_order"] == 0
     await cluster.stop_host(b)
     ends = await asyncio.gather(*others, return_exceptions=True)
     assert {type(one) for one in ends} == {quorate.Stopped}
+    assert matches.call_count == 0
 
 
 @story()
