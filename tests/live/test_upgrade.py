@@ -17,13 +17,14 @@ from pathlib import Path
 
 import pytest
 
-from quorate import Host, NotCommitted
+from quorate import Host, NotCommitted, traced
 from quorate.core.wire.ports import free_addresses
 from quorate.hosts.demo.arena import Arena
 from quorate.hosts.demo.workers import child_environment
 from tests.released import contents
 from tests.released.test_opens import ARCHIVES, unpack
 from tests.tidy.source import ROOT
+from tests.tracing.witness import HEADERS
 
 RELEASED = "78b4aa7"
 ROUNDS = 3
@@ -125,6 +126,7 @@ def test_hosts_of_both_versions_show_the_same(released: Path, tmp_path: Path) ->
                 assert [(await anext(news)).value for _ in range(2)] == [1, 2]
                 for _ in range(2):
                     await contents.write_late(host, host)
+                    await write_traced(host)
                     process.stdin.write(b"go on\n")
                     theirs = json.loads(await process.stdout.readline())
                     ours = without_feeds(await contents.read(host))
@@ -134,6 +136,17 @@ def test_hosts_of_both_versions_show_the_same(released: Path, tmp_path: Path) ->
             await process.wait()
 
     asyncio.run(asyncio.wait_for(story(), 600))
+
+
+async def write_traced(host: Host) -> None:
+    """An event, a reminder and a call with what the release does not know."""
+    with traced(HEADERS):
+        log = host.store("carts").events("order:7")
+        assert (await log.append({"cents": 1}, **contents.EVERYWHERE)).event.traceparent
+        await host.agents.ready(60)
+        for place in "ab":
+            await host.agents.move("cart:0", place, retry=20, timeout=60)
+            await host.agents.get("cart:0").options(timeout=60).add(place, 1)
 
 
 def without_feeds(shown: contents.Row) -> contents.Row:
