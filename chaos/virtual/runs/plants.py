@@ -75,8 +75,7 @@ class StaysBehind(running.Running):
     """A run goes on where its agent has left."""
 
     def leave(self) -> None:
-        if self.activation.alive:
-            super().leave()
+        return
 
 
 class BeginsAnywhere(StepWork):
