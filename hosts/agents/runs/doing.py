@@ -24,6 +24,7 @@ from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.runs.pieces import Pieces, Voice
 from quorate.hosts.agents.runs.rows import STEPS, StepRow, encoded, step_key
 from quorate.hosts.agents.runs.steps import current_run, current_voice
+from quorate.hosts.agents.state.reading import out_of_reach
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -141,7 +142,10 @@ class StepWork:
             error = await ended
             if error is None and (row := self._journal.look(name)) is not None:
                 return row
-            if error is not None and began and not (returned and isinstance(error, Unavailable)):
+            passing = isinstance(error, Unavailable) and (
+                returned or out_of_reach.get(error) == activation.name
+            )
+            if error is not None and began and not passing:
                 raise error
             await asyncio.sleep(AGAIN_S)  # the world was in the way
 

@@ -9,6 +9,7 @@ agent has written and seen. What is in doubt is found out first.
 from __future__ import annotations
 
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from quorate.consistency.replica.states import GROUP, CrdtState, RegisterState
 from quorate.consistency.store.levels import ReadLevel
@@ -17,10 +18,13 @@ from quorate.consistency.store.receipts import Version
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.views import REGISTER, View, strong_view
 from quorate.core import codec
-from quorate.core.errors import WrongType
+from quorate.core.errors import Unavailable, WrongType
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.settling import Settling
+
+out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
+"""Error -> the agent whose own state could not be reached: no fault of the method that got it."""
 
 
 class StateReads:
@@ -45,14 +49,18 @@ class StateReads:
     ) -> View:
         """A key as a reader sees it. Raises `Unavailable` and its kinds."""
         progress = self._progress
-        if progress.in_doubt and not progress.holder.degraded:
-            await self._settling.settle(until)
-        if level == "linearizable":
-            found = await self._strong(key, buffer, until)
-        else:
-            found = await self._newest(key, buffer, until)
-        if session is not None:
-            await self._tell(session, key, found, until)
+        try:
+            if progress.in_doubt and not progress.holder.degraded:
+                await self._settling.settle(until)
+            if level == "linearizable":
+                found = await self._strong(key, buffer, until)
+            else:
+                found = await self._newest(key, buffer, until)
+            if session is not None:
+                await self._tell(session, key, found, until)
+        except Unavailable as error:
+            out_of_reach[error] = progress.holder.name
+            raise
         return found
 
     async def _strong(self, key: str, buffer: TurnBuffer | None, until: float) -> View:
@@ -110,11 +118,19 @@ class StateReads:
         """Before a write: have here what the owners have of a key that this host does not own. What
         is written then comes after it."""
         progress = self._progress
-        if progress.in_doubt and not progress.holder.degraded:
-            await self._settling.settle(until)
-        if not progress.is_home and key not in progress.brought and not progress.holder.degraded:
-            await progress.fetch(self._core, key, until)
-            progress.brought.add(key)
+        try:
+            if progress.in_doubt and not progress.holder.degraded:
+                await self._settling.settle(until)
+            if (
+                not progress.is_home
+                and key not in progress.brought
+                and not progress.holder.degraded
+            ):
+                await progress.fetch(self._core, key, until)
+                progress.brought.add(key)
+        except Unavailable as error:
+            out_of_reach[error] = progress.holder.name
+            raise
 
     def state_of(self, key: str, kind: str) -> CrdtState | None:
         """The CRDT as this host has it. Raises `WrongType` for what is none of this kind."""
