@@ -149,7 +149,9 @@ class Chat(Agent):
         conversation = await self._read(version)
         if covers := conversation.too_many(len(text), settings.context_chars_max):
             note = await self._shorten(conversation, covers, settings, usage)
-            conversation = await self._read(await step("shorten", self._append, note))
+            conversation = await self._read(
+                await step("shorten", self._append, note, retry=PATIENT)
+            )
         result = await durability.durable(agent, stream=True, budget=settings.budget).run(
             text,
             message_history=conversation.context(),
@@ -157,7 +159,7 @@ class Chat(Agent):
             usage=usage,
             usage_limits=UsageLimits(request_limit=settings.requests_max + usage.requests),
         )
-        await step("keep", self._keep, _this_run(), exchange(result.new_messages()))
+        await step("keep", self._keep, _this_run(), exchange(result.new_messages()), retry=PATIENT)
         return Reply(result.output, Usage(usage.input_tokens, usage.output_tokens))
 
     async def _line_up(self, run: str, text: str) -> tuple[list[str], int]:

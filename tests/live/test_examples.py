@@ -129,12 +129,27 @@ def test_flags_are_known_everywhere(tmp_path):
     assert "new-checkout is on for 20 %" in told
 
 
-def test_the_scheduler_sends_its_report_once_however_often_it_starts(tmp_path):
-    def printed():
-        return [line for log in tmp_path.glob("log-*") for line in log.read_text().splitlines()]
+def printed(folder):
+    return [line for log in folder.glob("log-*") for line in log.read_text().splitlines()]
 
+
+def start_twice(folder, example, last_line):
+    """Each time until it has printed this line; then it is killed."""
     for times in (1, 2):
-        with running(tmp_path, "-u", EXAMPLES / "scheduler.py"):
-            wait_for(lambda times=times: printed().count("cocoa: 5") == times, "report")
-    assert printed().count("sent today/cocoa/send cocoa cocoa: 5") == 1
-    assert "Traceback" not in "".join(printed())
+        with running(folder, "-u", EXAMPLES / example) as process:
+
+            def over(times=times, process=process):
+                return printed(folder).count(last_line) == times or process.poll() is not None
+
+            wait_for(over, last_line)
+            assert process.poll() is None, "\n".join(printed(folder))
+    assert "Traceback" not in "".join(printed(folder))
+
+
+def test_the_scheduler_sends_its_report_once_however_often_it_starts(tmp_path):
+    start_twice(tmp_path, "scheduler.py", "cocoa: 5")
+    assert printed(tmp_path).count("sent today/cocoa/send cocoa cocoa: 5") == 1
+
+
+def test_the_data_pipeline_has_its_results_after_a_kill_too(tmp_path):
+    start_twice(tmp_path, "data_pipeline.py", "['a', 'b', 'c']")
