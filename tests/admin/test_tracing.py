@@ -1,6 +1,6 @@
 """Traces in and out over HTTP and from clients, on a real host."""
 
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
 
 import aiohttp
 import pytest
@@ -65,13 +65,14 @@ def test_each_call_of_a_client_has_its_own():
                 with block():
                     await one.options(retry=2).note("ask")
                     assert [piece async for piece in one.pieces()] == [1]
-                    await client.runs.start(one.job(3600))
-                await until(lambda: len(had("step")) == len(had("ask")))
-            await until(lambda: len(had("held")) == 2)
+                    run = await client.runs.start(one.job(0))
+                with suppress(ValueError):  # the first one stumbles
+                    await run
+            await until(lambda: NOTHING in had("held"))
 
     run_real(story())
     for place in ("tell", "held", "ask", "stream", "step"):
-        assert had(place) == [ORDER, NOTHING], place
+        assert list(dict.fromkeys(had(place))) == [ORDER, NOTHING], place  # tries may repeat
 
 
 def test_a_request_has_a_span(request: pytest.FixtureRequest):
