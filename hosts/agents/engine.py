@@ -284,6 +284,7 @@ class AgentEngine:
         """End everything; `graceful`: give the lease up, so that others may take over at once."""
         parts = self.parts
         if graceful and self._started and not self._stopped:
+            parts.runs_here.stop()  # or they would bring their agents up again
             await parts.activations.close()
             await parts.lease.give_up(1.0)
         self.be_quiet(None)

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
 from tests.agents_runs.hosts import one_on_b, pause
 from tests.stories import run_story
 
@@ -109,3 +110,21 @@ def test_who_waits_for_a_run_hears_that_the_own_host_stops():
             assert {type(error) for error in await ended} == {quorate.Stopped}
 
     run_story(story())
+
+
+def test_a_host_that_stops_begins_no_step():
+    begun = []
+
+    class Slow(quorate.Agent):
+        @quorate.durable
+        async def work(self):
+            await quorate.step("paid", lambda: begun.append(self.host_id) or pause(100))
+
+    async def story():
+        async with VirtualCluster.local(1) as cluster:
+            host = cluster.hosts["a"]
+            await host.runs.start(host.agents.get(Slow, "slow").work())
+            await pause(1)
+
+    run_story(story())
+    assert begun == ["a"]
