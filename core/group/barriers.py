@@ -22,7 +22,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.group.claims import RELEASE_WAIT_S, Claims
+from quorate.core.group.claims import Claims
 from quorate.core.group.leases import Lease
 from quorate.core.group.rows import AGAIN_S, BARRIERS, Row, Rows, check_name, may_pass
 from quorate.core.group.watch import Watch
@@ -72,37 +72,33 @@ class Barrier:
         try:
             async with asyncio.timeout(None if timeout is None else self._way.seconds(timeout)):
                 while True:
-                    place, leaving = await self._attend(party)
-                    if place is not None:
-                        break
+                    if (place := await self._attend(party)) is not None:
+                        return place % self.parties
         except TimeoutError as error:
             if isinstance(error, QuorateError):
                 raise
             raise Timeout(
                 f"{self._rows.what}: not all {self.parties} came within {timeout:g} s"
             ) from None
-        await asyncio.wait([leaving], timeout=RELEASE_WAIT_S)
-        return place
 
-    async def _attend(self, party: str | None) -> tuple[int | None, asyncio.Task[None]]:
-        """Wait as long as one lease lives: the place, if any, and what clears up."""
+    async def _attend(self, party: str | None) -> int | None:
+        """Wait as long as one lease lives: the place in the row `round`, if any."""
         claims, rows = self._claims, self._rows
         await claims.wait_left(KIND, self.name)  # who comes again must not meet itself
-        waiting = waiting_in(await self._patiently(rows.read))
+        await self._patiently(lambda: rows.read("local"))
         changes = rows.watch()
-        self._check_parties(waiting)
         lease = await self._patiently(lambda: claims.leases.grant(self._ttl_s))
         part = f"#{lease.id:x}" if party is None else f"={party}"
         place = None
         try:
             if await self._arrive(part, lease):
-                await self._patiently(self._let_through)
+                await self._patiently(lambda: self._let_through(lease.id))
                 place = await self._wait_named(changes, part, lease.id)
         finally:
             leaving = claims.leases.undoing.run(self._clear(claims.leases.drop(lease)))
             if place is None:
                 claims.leave(KIND, self.name, leaving)
-        return place, leaving
+        return place
 
     async def _patiently(self, ask: Callable[[], Awaitable[T]]) -> T:
         while True:
@@ -140,49 +136,56 @@ class Barrier:
             return False
         return True
 
-    async def _let_through(self) -> None:
-        """Write every round that is full. Its first parties are compared too: that the row `round`
-        is absent does not say that nothing has happened."""
+    async def _let_through(self, lease: int) -> None:
+        """Write all full rounds as one, while this party waits. Their first parties are compared
+        too: that the row `round` is absent does not say that nothing has happened."""
         rows = self._rows
         while True:
             found = await rows.read()
-            full = self._full_round(waiting_in(found))
+            waiting = waiting_in(found)
+            if all(row.lease != lease for _, row in waiting):
+                return
+            self._check_parties(waiting)
+            full = self._full_rounds(waiting)
             if not full:
                 return
             given = [rows.same(ROUND, found.get(ROUND))]
             given += [rows.same(part, row) for part, row in full[: TXN_OPS_MAX - 1]]
             leases = [row.lease for _, row in full]
-            await rows.write(rows.put(ROUND, full[-1][1].written, leases), given=given)
+            if await rows.write(rows.put(ROUND, full[-1][1].written, leases), given=given):
+                return
 
-    def _full_round(self, waiting: list[tuple[str, Row]]) -> list[tuple[str, Row]]:
+    def _full_rounds(self, waiting: list[tuple[str, Row]]) -> list[tuple[str, Row]]:
         alike = [one for one in waiting if one[1].fields[0] == self.parties]
-        if alike:
-            self._check_parties(waiting)
-        return alike[: self.parties] if len(alike) >= self.parties else []
+        return alike[: len(alike) - len(alike) % self.parties]
 
     async def _wait_named(self, changes: Watch, part: str, lease: int) -> int | None:
         """The place in the round that names this lease; None if its row went before any did."""
-        rows, there = self._rows, False
+        rows, there = self._rows, 0  # the revision of its row
         own, round_ = rows.prefix + part, rows.prefix + ROUND
         while True:
             try:
                 page = await changes.take_page()
             except Compacted as error:
                 found = await self._patiently(rows.read)
-                changes, there = rows.watch(), True
+                changes = rows.watch()
                 if ROUND in found and lease in found[ROUND].fields[1]:
                     return found[ROUND].fields[1].index(lease)
                 if any(row.lease == lease for _, row in waiting_in(found)):
+                    there = found[part].written
                     continue
                 raise self._unknown() from error
             for event in page:
                 if event.key == round_ and event.value:
-                    if lease in (leases := rows.fields(event.value)[1]):
+                    through, leases = rows.fields(event.value)
+                    if lease in leases:
                         return leases.index(lease)
+                    if 0 < there <= through:
+                        raise UsageError(f"{rows.what}: others met as another number of parties")
                 elif event.key == own and event.lease == lease:
                     if not event.value:
                         return None
-                    there = True
+                    there = event.revision
                 elif event.key == own and there:
                     raise Refused(f"{rows.what}: another call waits as {part[1:]!r} now")
 

@@ -28,6 +28,7 @@ async def test_round_after_round_nobody_is_ahead_and_nothing_is_left(a, b, c):
     await asyncio.gather(party(a, 0), party(b, 0), party(c, 0.3))
     assert [round_ for round_, _ in passed] == sorted([0, 1, 2, 3] * 3)
     assert len(set(passed)) == 12
+    await pause(0.3)
     assert await a.kv.namespace("quorate.barriers").range() == []
 
 
@@ -36,6 +37,13 @@ async def test_more_than_enough_wait_for_the_next_round(a, b, c):
     waits = (host.barrier("many", 130).wait(timeout=2) for host in (a, b, c) * 44)
     ends = await asyncio.gather(*waits, return_exceptions=True)
     assert sorted(end for end in ends if type(end) is not quorate.Timeout) == list(range(130))
+
+
+@story
+async def test_who_names_other_parties_holds_nobody_up(a):
+    waits = (a.barrier("two", parties).wait() for parties in (2, 3, 2, 2, 2))
+    first, odd, *others = await asyncio.gather(*waits, return_exceptions=True)
+    assert (type(odd), [first, *others]) == (quorate.UsageError, [0, 1, 0, 1])
 
 
 @story
