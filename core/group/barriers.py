@@ -22,7 +22,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.group.claims import Claims
+from quorate.core.group.claims import Claims, Gathering
 from quorate.core.group.leases import Lease
 from quorate.core.group.rows import AGAIN_S, BARRIERS, Row, Rows, check_name, may_pass
 from quorate.core.group.watch import Watch
@@ -89,13 +89,21 @@ class Barrier:
         changes = rows.watch()
         lease = await self._patiently(lambda: claims.leases.grant(self._ttl_s))
         part = f"#{lease.id:x}" if party is None else f"={party}"
-        place = None
+        place, here = None, claims.gatherings.setdefault((self.name, self.parties), Gathering())
+        here.present += 1
         try:
             if await self._arrive(part, lease):
-                await self._patiently(lambda: self._let_through(lease.id))
+                here.unseen.add(lease.id)
+                async with here.looking:
+                    await self._patiently(lambda: self._let_through(lease.id, here.unseen))
                 place = await self._wait_named(changes, part, lease.id)
         finally:
-            leaving = claims.leases.undoing.run(self._clear(claims.leases.drop(lease)))
+            leaving = claims.leases.drop(lease)
+            here.unseen.discard(lease.id)
+            here.present -= 1
+            if not here.present:
+                del claims.gatherings[self.name, self.parties]
+                claims.leases.undoing.run(self._clear(leaving))
             if place is None:
                 claims.leave(KIND, self.name, leaving)
         return place
@@ -136,24 +144,26 @@ class Barrier:
             return False
         return True
 
-    async def _let_through(self, lease: int) -> None:
-        """Write all full rounds as one, while this party waits. Their first parties are compared
-        too: that the row `round` is absent does not say that nothing has happened."""
-        rows = self._rows
-        while True:
-            found = await rows.read()
+    async def _let_through(self, lease: int, unseen: set[int]) -> None:
+        """See to it that no full round waits because of this party, or of others that came here."""
+        while lease in unseen:
+            came = set(unseen)
+            found = await self._rows.read()
             waiting = waiting_in(found)
-            if all(row.lease != lease for _, row in waiting):
-                return
-            self._check_parties(waiting)
-            full = self._full_rounds(waiting)
-            if not full:
-                return
-            given = [rows.same(ROUND, found.get(ROUND))]
-            given += [rows.same(part, row) for part, row in full[: TXN_OPS_MAX - 1]]
-            leases = [row.lease for _, row in full]
-            if await rows.write(rows.put(ROUND, full[-1][1].written, leases), given=given):
-                return
+            unseen -= came - {row.lease for _, row in waiting}
+            if lease in unseen:
+                self._check_parties(waiting)
+                full = self._full_rounds(waiting)
+                if not full or await self._write_round(found.get(ROUND), full):
+                    unseen -= came
+
+    async def _write_round(self, before: Row | None, full: list[tuple[str, Row]]) -> bool:
+        """All full rounds as one. Their first parties are compared too: that the row `round` is
+        absent does not say that nothing has happened."""
+        rows = self._rows
+        given = [rows.same(ROUND, before), *(rows.same(*one) for one in full[: TXN_OPS_MAX - 1])]
+        leases = [row.lease for _, row in full]
+        return await rows.write(rows.put(ROUND, full[-1][1].written, leases), given=given)
 
     def _full_rounds(self, waiting: list[tuple[str, Row]]) -> list[tuple[str, Row]]:
         alike = [one for one in waiting if one[1].fields[0] == self.parties]

@@ -9,6 +9,7 @@ body that runs under a claim is cancelled when the lease is lost."""
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass, field
 from types import TracebackType
 
 from quorate.core.errors import Held, LeaseExpired, LockLost, QuorateError, Timeout
@@ -28,6 +29,16 @@ WHO_WAIT_S = 0.25
 """How long a client that was not granted waits to hear who has it."""
 
 
+@dataclass(slots=True)
+class Gathering:
+    """The parties of one process at one barrier: one at a time looks, for all of them."""
+
+    present: int = 0
+    unseen: set[int] = field(default_factory=set[int])
+    """The leases of those that may have filled a round which is not written yet."""
+    looking: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
 class Claims:
     """What the claims of one host share."""
 
@@ -37,6 +48,7 @@ class Claims:
         """`ttl_s`: of claims that name none; None: they stand on the session lease. `name`: the
         holder of those that name none."""
         self.name = name
+        self.gatherings: dict[tuple[str, int], Gathering] = {}
         self.last_sharers: dict[str, tuple[int, asyncio.Future[None]]] = {}
         """By lock: the revision at which the last one here began to wait, and that wait."""
         self.ttl_s = ttl_s
