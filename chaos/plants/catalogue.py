@@ -276,6 +276,20 @@ _ALL = (
     _plant("topic-done-when-left", "what is left counts as done", "topics", "none", ("never did",)),
     _plant("topic-before-the-commit", "a turn publishes at once", "topics", "none", ("rolled",)),
     _plant(
+        "limit-spent-in-a-cut",
+        "a host that is cut off goes on with a third of the limit",
+        "limits",
+        "isolate",
+        ("limit-exceeded",),
+    ),
+    _plant(
+        "barrier-one-short",
+        "a barrier counts its last party twice",
+        "barriers",
+        "none",
+        ("passed-early",),
+    ),
+    _plant(
         "last-step-forgotten",
         "the next host of a run does not see the step that ended last",
         "runs",

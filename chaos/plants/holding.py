@@ -1,4 +1,4 @@
-"""Plants in leases: of locks and elections, and of the agents of a host.
+"""Plants in leases: of locks, elections, limits and barriers, and of the agents of a host.
 
 The law of this file: as in `leading.py`.
 """
@@ -8,9 +8,12 @@ from __future__ import annotations
 from quorate.chaos.plants.applying import UNFENCED
 from quorate.chaos.plants.plant import Change
 from quorate.chaos.virtual.agents.plants import LeaseIgnored
+from quorate.chaos.virtual.coordination.plants import HelpsItself, OneShort
 from quorate.core.group import lease_keeper, leases
+from quorate.core.group.guards import guards
 from quorate.core.group.lease_hold import LeaseHold
 from quorate.core.machine.lease_clock import LeaseClock
+from quorate.hosts import host
 from quorate.hosts.agents import parts as agents
 
 EARLY_RATIO = 0.5
@@ -36,6 +39,8 @@ class EndsEarly(LeaseClock):
 CHANGES: dict[str, tuple[Change, ...]] = {
     "lease-kept-beyond-its-end": (Change(leases, "LeaseHold", HeldForEver),),
     "lease-ended-early": (Change(lease_keeper, "LeaseClock", EndsEarly),),
+    "limit-spent-in-a-cut": (Change(guards, "Purse", HelpsItself),),
+    "barrier-one-short": (Change(host, "Barrier", OneShort),),
     "agents-lease-ignored": (Change(agents, "HostLease", LeaseIgnored),),
     "agent-epoch-not-checked": (Change(agents, "HostLease", LeaseIgnored), UNFENCED),
 }

@@ -4,6 +4,12 @@ from __future__ import annotations
 
 from quorate.chaos.virtual.agents import plants as agents
 from quorate.chaos.virtual.agents.subject import AgentsSubject
+from quorate.chaos.virtual.coordination import plants as coordination
+from quorate.chaos.virtual.coordination.subject import (
+    BarriersSubject,
+    LimitsSubject,
+    SharingSubject,
+)
 from quorate.chaos.virtual.group import plants as group
 from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.jobs import plants as jobs
@@ -23,6 +29,9 @@ from quorate.core.loading import load_class
 
 SUBJECTS: dict[str, type[Subject]] = {
     GroupSubject.name: GroupSubject,
+    LimitsSubject.name: LimitsSubject,
+    BarriersSubject.name: BarriersSubject,
+    SharingSubject.name: SharingSubject,
     StoresSubject.name: StoresSubject,
     AgentsSubject.name: AgentsSubject,
     MessagesSubject.name: MessagesSubject,
@@ -33,7 +42,7 @@ SUBJECTS: dict[str, type[Subject]] = {
 """By name."""
 PLANTS: dict[str, Plant] = {
     plant.name: plant
-    for subject in (group, stores, agents, messages, runs, topics, jobs)
+    for subject in (group, stores, agents, messages, runs, topics, jobs, coordination)
     for plant in subject.PLANTS
 }
 """By name."""

@@ -14,6 +14,7 @@ WORKLOADS: dict[str, str] = {
     name: f"quorate.chaos.workloads.{name}:{name.capitalize()}Workload"
     for name in (
         *("register", "append", "sets", "names", "locks", "leases", "sessions"),
+        *("limits", "barriers"),
         *("staleness", "crdts", "mixed", "agents", "messages", "runs", "queue", "availability"),
         "jobs",
         "topics",

@@ -1,0 +1,1 @@
+"""Runs about limits, barriers, and locks that several hold."""

@@ -1,0 +1,57 @@
+"""What callers of one limit or barrier saw, judged by one true clock. Pure.
+
+The law: a call took effect at some moment between its start and its end, and only what is wrong
+for every such moment is a finding.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from math import ceil
+from typing import NamedTuple
+
+
+class Take(NamedTuple):
+    """One that was granted; times in seconds."""
+
+    start: float
+    end: float
+    used: float
+
+
+class Wait(NamedTuple):
+    """`passed`: when it was let through; None if it never was."""
+
+    start: float
+    passed: float | None
+    caller: str
+
+
+def fullest(takes: Sequence[Take], per_s: float) -> list[Take]:
+    """The takes of the period in which most was certainly taken."""
+    ordered = sorted(takes)
+    starts = [one.start for one in ordered]
+    periods = (
+        [one for one in ordered[at : bisect_left(starts, start + per_s)] if one.end < start + per_s]
+        for at, start in enumerate(starts)
+    )
+    return max(periods, key=total, default=list[Take]())
+
+
+def total(takes: Sequence[Take]) -> float:
+    return sum(one.used for one in takes)
+
+
+def early(waits: Sequence[Wait], parties: int) -> str:
+    """How the first one was let through early; "" if nobody was. A call that never passed may have
+    been counted, once, at any time after its start."""
+    passes = sorted((one.passed, one) for one in waits if one.passed is not None)
+    for number, (passed, own) in enumerate(passes, 1):
+        begun = [one for one in waits if one.start <= passed]
+        beside = {one.caller for one in begun if one.passed is None or one.passed >= own.start}
+        if len(beside) < parties:
+            return f"{own.caller} passed early, with {len(beside)} of {parties} parties there"
+        if len(begun) < ceil(number / parties) * parties:
+            return f"{own.caller} passed early, as number {number} of {len(begun)} that had come"
+    return ""

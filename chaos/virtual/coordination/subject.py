@@ -1,0 +1,152 @@
+"""Programs on every host take from a limit, meet at barriers, or share locks.
+
+The law: see `quorate.chaos.virtual.subject`. After the trouble every host must be served again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import defaultdict
+from contextlib import suppress
+from itertools import count
+from typing import Any
+
+from quorate.chaos.virtual.coordination.judge import Take, Wait, early, fullest, total
+from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.subject import Subject
+from quorate.chaos.virtual.world import World
+from quorate.core.errors import Held, LeaseExpired, LockLost, Unavailable
+from quorate.core.group.locks import Lock
+from quorate.hosts.host import Host
+
+PROGRAMS = 2
+"""On each host."""
+AMOUNT, PER_S = 100, 1.0
+PARTIES = 3
+SLOTS = 2
+
+
+class _Callers(Subject):
+    def __init__(self, world: World, options: Options) -> None:
+        super().__init__(world, options)
+        self._dice = random.Random(f"{self.name} {options.seed}")
+        self._numbers = count()
+        self._answered = 0
+        self._unserved: set[str] = set()
+        self._calm = False
+
+    def settings(self) -> dict[str, Any]:
+        quick = {"heartbeat_s": 0.05, "election_min_s": 0.2, "election_max_s": 0.4}
+        return {**quick, "timeout_s": 1.0, "session_lease_s": 1.0}
+
+    def on_process(self, machine: Machine) -> None:
+        for _ in range(PROGRAMS):
+            machine.spawn(self._program(machine))
+
+    async def _program(self, machine: Machine) -> None:
+        host, caller = machine.host, f"{machine.id}/{next(self._numbers)}"
+        assert host is not None
+        while self._unserved or not self._calm:
+            await asyncio.sleep(self._dice.random() * self._dice.choice((0.02, 0.1, 0.4)))
+            with suppress(Unavailable, Held, LockLost, LeaseExpired):
+                await self._call(host, caller)
+                self._answered += 1
+                self._unserved.discard(host.id)
+
+    async def _call(self, host: Host, caller: str) -> None:
+        raise NotImplementedError
+
+    def calm(self) -> None:
+        self._calm, self._unserved = True, set(self.world.machines)
+
+    def missing(self) -> str:
+        return f"no call succeeds on {min(self._unserved)}" if self._unserved else ""
+
+    def counts(self) -> dict[str, int]:
+        return {"answered": self._answered}
+
+
+class LimitsSubject(_Callers):
+    """Takes of many sizes, some of which hand a part back. No virtual time passes while a program
+    runs, so a take is judged at the moment at which it returns, unless its host stood still."""
+
+    name = "limits"
+
+    def __init__(self, world: World, options: Options) -> None:
+        super().__init__(world, options)
+        self._takes: list[Take] = []
+
+    async def _call(self, host: Host, caller: str) -> None:
+        dice, start = self._dice, self.world.now
+        amount, wait = dice.choice((1, 1, 2, 5, 10, 30)), dice.random() < 0.5
+        limit = host.limit("api", AMOUNT, per=PER_S)
+        async with limit.take(amount, timeout=dice.choice((0.3, 2)), wait=wait) as budget:
+            if dice.random() < 0.3:
+                budget.used = dice.randint(0, amount)
+            stood = self.world.machines[host.id].awake_s <= self.world.now - start
+            self._takes.append(
+                Take(start if stood else self.world.now, self.world.now, budget.used)
+            )
+            await asyncio.sleep(dice.choice((0, 0, 0.2)))
+
+    def judge(self) -> list[str]:
+        most = fullest(self._takes, PER_S)
+        if total(most) <= AMOUNT:
+            return []
+        return [f"the limit of {AMOUNT} was exceeded: {total(most)} from {most[0].start:.3f} s on"]
+
+
+class BarriersSubject(_Callers):
+    """Another barrier every second, with many rounds; some callers give up soon."""
+
+    name = "barriers"
+
+    def __init__(self, world: World, options: Options) -> None:
+        super().__init__(world, options)
+        self._waits: defaultdict[str, list[Wait]] = defaultdict(list)
+
+    async def _call(self, host: Host, caller: str) -> None:
+        name = f"second-{int(self.world.now)}"
+        waits = self._waits[name]
+        at = len(waits)
+        waits.append(Wait(self.world.now, None, caller))
+        await host.barrier(name, PARTIES, ttl=1).wait(timeout=self._dice.choice((0.1, 1, 2)))
+        waits[at] = waits[at]._replace(passed=self.world.now)
+
+    def judge(self) -> list[str]:
+        found = {name: early(waits, PARTIES) for name, waits in self._waits.items()}
+        return [f"barrier {name}: {text}" for name, text in found.items() if text]
+
+
+class SharingSubject(_Callers):
+    """Readers, writers and takers of slots at one lock; who believes to hold it counts."""
+
+    name = "sharing"
+
+    def __init__(self, world: World, options: Options) -> None:
+        super().__init__(world, options)
+        self._inside: dict[Lock, float] = {}
+        """Each with the number of holders that it allows."""
+        self._highest = self._written = 0
+
+    async def _call(self, host: Host, caller: str) -> None:
+        dice = self._dice
+        allows = dice.choice((1, SLOTS, SLOTS, *[float("inf")] * 3))
+        how: dict[str, Any] = {"ttl": dice.choice((None, 1)), "wait": dice.random() < 0.8}
+        slot = host.semaphore("doc", SLOTS, **how)
+        async with slot if allows == SLOTS else host.lock("doc", shared=allows > 1, **how) as lock:
+            if not lock.lost:
+                self._on_held(lock, allows)
+            await asyncio.sleep(dice.random() * 0.2)
+
+    def _on_held(self, lock: Lock, allows: float) -> None:
+        self._inside = {one: n for one, n in self._inside.items() if not one.lost} | {lock: allows}
+        if len(self._inside) > min(self._inside.values()):
+            self.world.find(f"too many hold together, who allow {list(self._inside.values())}")
+        if lock.token <= (self._highest if allows == 1 else self._written):
+            self.world.find(f"token {lock.token} was given after token {self._highest}")
+        self._highest = max(self._highest, lock.token)
+        if allows == 1:
+            self._written = lock.token

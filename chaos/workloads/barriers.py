@@ -1,0 +1,53 @@
+"""Barriers: callers of all hosts meet, round after round, and some give up.
+
+The law of this file: the judge is that of the runs in virtual time. Every call that failed makes it
+more lenient for that barrier, so there are new barriers every second.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from typing import TYPE_CHECKING, ClassVar
+
+from quorate.chaos.virtual.coordination.judge import Wait, early
+from quorate.chaos.workloads.workload import Workload
+from quorate.consistency.check.history import History, Key, Operation
+from quorate.consistency.check.verdict import Anomaly, Verdict, judged
+
+if TYPE_CHECKING:
+    from quorate.chaos.lab.client import Client
+
+PARTIES = 3
+TTL_S = 1.5
+
+
+class BarriersWorkload(Workload):
+    """See the law above."""
+
+    name: ClassVar[str] = "barriers"
+    promise: ClassVar[str] = "nobody passes a barrier before all parties of its round have come"
+    clients_per_host: ClassVar[int] = 14
+
+    async def invoke(self, client: Client) -> None:
+        name = f"second-{int(time.monotonic())}"
+        barrier = client.host.barrier(name, PARTIES, ttl=TTL_S)
+        async with client.op("wait", name) as op:
+            op.ok(await barrier.wait(timeout=0.2 if client.rng.random() < 0.1 else 1.5))
+
+    def check(self, history: History) -> Verdict:
+        calls: defaultdict[Key, list[Operation]] = defaultdict(list)
+        for op in history.operations:
+            if op.f == "wait":
+                calls[op.key].append(op)
+        found: list[Anomaly] = []
+        passed = 0
+        for name, ops in calls.items():
+            waits = [
+                Wait(op.start, op.end if op.outcome == "ok" else None, str(op.process))
+                for op in ops
+            ]
+            passed += sum(op.outcome == "ok" for op in ops)
+            if text := early(waits, PARTIES):
+                found.append(Anomaly("passed-early", f"barrier {name}: {text}", tuple(ops)))
+        return judged("barriers", passed, found, history=history)

@@ -1,0 +1,58 @@
+"""Limits: one that is always used up, and one that seldom is.
+
+The law of this file: the judge is that of the runs in virtual time; all processes share the
+machine's monotonic clock. A run in which no limit was ever half used proves nothing.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, ClassVar
+
+from quorate.chaos.virtual.coordination.judge import Take, fullest, total
+from quorate.chaos.workloads.workload import Workload
+from quorate.consistency.check.history import History
+from quorate.consistency.check.verdict import Anomaly, Verdict, judged
+
+if TYPE_CHECKING:
+    from quorate.chaos.lab.client import Client
+
+AMOUNTS = {"tight": 60, "wide": 3000}
+PER_S = 2.0
+WAIT_S = 0.3
+"""Short, so that it is known well when a take was granted."""
+
+
+class LimitsWorkload(Workload):
+    """Takes of 1 to 5; a fifth of them hand a part back."""
+
+    name: ClassVar[str] = "limits"
+    promise: ClassVar[str] = "in no period is more taken than the limit allows"
+
+    async def invoke(self, client: Client) -> None:
+        dice = client.rng
+        name, amount = "tight" if dice.random() < 0.2 else "wide", dice.randint(1, 5)
+        limit = client.host.limit(name, AMOUNTS[name], per=PER_S)
+        take = limit.take(amount, timeout=WAIT_S, wait=dice.random() < 0.3)
+        async with client.op("take", name, amount) as op, take as budget:
+            if dice.random() < 0.2:
+                budget.used = dice.randint(0, amount)
+            op.ok(budget.used)
+
+    def check(self, history: History) -> Verdict:
+        found: list[Anomaly] = []
+        notes: list[str] = []
+        granted, tried = 0, False
+        for name, amount in AMOUNTS.items():
+            takes = [
+                (Take(op.start / 1e9, op.end / 1e9, op.result), op)
+                for op in history.operations
+                if op.key == name and op.outcome == "ok" and op.end is not None
+            ]
+            most = fullest([take for take, _ in takes], PER_S)
+            granted, tried = granted + len(takes), tried or total(most) > amount / 2
+            notes.append(f"{total(most)} of {amount} were taken of {name!r} within {PER_S:g} s")
+            if total(most) > amount:
+                shown = tuple(map(dict(takes).__getitem__, most))
+                found.append(Anomaly("limit-exceeded", notes.pop(), shown))
+        doubts = [] if tried else ["no limit was ever half used"]
+        return judged("limits", granted, found, history=history, unknown=doubts, notes=notes)

@@ -1,0 +1,42 @@
+"""Limits, barriers and shared locks under trouble: seeds hold, and each plant is found."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from quorate.chaos.virtual.catalogue import SUBJECTS
+from quorate.chaos.virtual.coordination.plants import PLANTS
+from quorate.chaos.virtual.draw import draw
+from quorate.chaos.virtual.plant import Plant
+from quorate.chaos.virtual.run import Run
+from quorate.chaos.virtual.troubles import USUAL
+
+SOAK = bool(os.environ.get("QUORATE_SOAK"))
+KINDS = [(kind,) for kind in USUAL] if SOAK else [("halves", "kill", "pause")]
+KNOWN = {"limits": "was exceeded", "barriers": "passed early", "sharing": "too many hold"}
+"""Words of the finding."""
+SEEDS_MAX = 40
+
+
+@pytest.mark.parametrize("subject", KNOWN)
+def test_it_holds(subject: str) -> None:
+    answered = 0
+    for seed, kinds in enumerate(KINDS):
+        options = draw(seed, (subject,), kinds=kinds, all_kinds=True, per_s=1.0)
+        report = Run(options, [SUBJECTS[subject]]).run()
+        assert report.verdict == "held", (seed, kinds, report.findings)
+        answered += report.counts["answered"]
+    assert answered > 10 * len(KINDS)
+
+
+@pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.name)
+def test_the_plant_is_found(plant: Plant) -> None:
+    for seed in range(SEEDS_MAX):
+        options = draw(seed, (plant.subject,), seconds=3.0, hosts=3, **plant.world)
+        with plant.planted():
+            report = Run(options, [SUBJECTS[plant.subject]]).run()
+        if any(KNOWN[plant.subject] in finding for finding in report.findings):
+            return
+    pytest.fail(f"it was not found in {SEEDS_MAX} seeds")
