@@ -132,6 +132,9 @@ class _RowsByName(AgentRows):
         return []
 
 
+_DICE = Random(0)
+
+
 class _InAnyOrder(AgentRows):
     """The rows of a life are visited in an order that differs between two machines."""
 
@@ -139,7 +142,7 @@ class _InAnyOrder(AgentRows):
 
     def take_all(self, life: int, reminders: int) -> list[tuple[bytes, bytes, bytes]]:
         rows = super().take_all(life, reminders)
-        Random(id(self)).shuffle(rows)
+        _DICE.shuffle(rows)
         return rows
 
 
