@@ -19,6 +19,9 @@ from tests.machine.test_model import check_model
 SEEDS = 40
 
 
+_DICE = Random(0)
+
+
 class ForgetsResults(Machine):
     """No de-duplication: every copy has its effect."""
 
@@ -48,7 +51,7 @@ class DiesInAnyOrder(Machine):
     def _build(self, meta: dict[str, Any]) -> None:
         super()._build(meta)
         take_all = self._attachments.take_all
-        rng = Random(id(self))
+        rng = _DICE
 
         def shuffled(lease: int) -> list[tuple[int, bytes]]:
             things = take_all(lease)
