@@ -98,6 +98,7 @@ class Parts:
                 activations=self.activations,
                 supervisor=self.supervisor,
                 goals=self.goals,
+                is_moving=self.migration.is_moving,
                 drain=self.drain,
                 look_at_hosts=look_at_hosts,
             ),

@@ -61,6 +61,7 @@ class Asking:
         supervisor: Supervisor,
         goals: Goals,
         drain: Drain,
+        is_moving: Callable[[str], bool],
         look_at_hosts: Callable[[], None],
     ) -> None:
         """`look_at_hosts()`: reads the rows of hosts now, and tells who cares."""
@@ -75,6 +76,7 @@ class Asking:
         self._supervisor = supervisor
         self._goals = goals
         self._drain = drain
+        self._is_moving = is_moving
         self._look_at_hosts = look_at_hosts
         self._tasks: set[asyncio.Task[Any]] = set()
         requests = self._group.requests
@@ -108,9 +110,10 @@ class Asking:
         self._answer(self._described(str(args[0]), int(args[1])), reply)
 
     async def _hear_of(self, name: str, epoch: int) -> None:
-        """Who asks knows of this binding: this host's copy of the group may not have it yet."""
+        """Who asks knows of this binding: this host's copy of the group may not have it yet. Nor
+        the end of a move away from here, which the other host may have acknowledged already."""
         found = self._activations.here.get(name) or self._directory.look(name)
-        if found is None or found.epoch < epoch:
+        if found is None or found.epoch < epoch or self._is_moving(name):
             await self._group.read_point("linearizable", None)
 
     async def _described(self, name: str, epoch: int) -> dict[str, Any] | None:
