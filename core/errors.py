@@ -128,6 +128,10 @@ class JobLost(Refused):
     """The job is not this taker's any more; its result does not count."""
 
 
+class Forbidden(Refused):
+    """The role of the token does not allow it."""
+
+
 class NotFound(Refused):
     """No such key, name, lease or member."""
 

@@ -21,7 +21,7 @@ from quorate.core.errors import ConfigError
 from quorate.core.wire import address as addresses
 
 LEASE_S_MIN = 0.5
-SECRETS = ("secret", "admin_token")
+SECRETS = ("secret", "admin_token", "admin_tokens")
 """Their values are in no text that a host writes."""
 HOST_ID = re.compile(r"^[a-z0-9][a-z0-9._-]{0,62}$")
 
@@ -66,6 +66,8 @@ class Settings:
     """Where the admin API listens, "address:port"; None for no admin API."""
     admin_token: str | None = field(default=None, repr=False)
     """The bearer token of the admin API; demanded beyond loopback."""
+    admin_tokens: Mapping[str, str] = field(default_factory=dict[str, str], repr=False)
+    """A token for each role: `read`, `operate`, `admin` (which is what `admin_token` gives)."""
     admin_tls: TlsFiles | None = None
     """With it the admin API speaks HTTPS, and nothing else."""
     admin_connections_max: int = 1024
@@ -194,7 +196,9 @@ def make_settings(values: Mapping[str, Any], *, where: str = "settings") -> Sett
     for key, value in values.items():
         if key not in hints:
             raise ConfigError(f"{where}: unknown setting {key!r}{suggestion(key, hints)}")
-        if key in SECRETS and not isinstance(value, str | None):
+        if key == "admin_tokens":
+            _check_tokens(where, value)
+        elif key in SECRETS and not isinstance(value, str | None):
             raise ConfigError(f"{where}: {key} must be a text in quotes, not {_kind(value)}")
         known[key] = _checked(f"{where}: {key}", value, hints[key])
     return Settings(**known)
@@ -234,6 +238,12 @@ def _texts(where: str, value: Any) -> dict[str, str]:
     if not all(isinstance(key, str) and isinstance(text, str) for key, text in pairs.items()):
         raise ConfigError(f"{where} must map host ids to addresses, both texts, not {pairs!r}")
     return dict(pairs)
+
+
+def _check_tokens(where: str, value: Any) -> None:
+    pairs = cast(Mapping[Any, Any], value).items() if isinstance(value, Mapping) else None
+    if pairs is None or not all(isinstance(text, str) for pair in pairs for text in pair):
+        raise ConfigError(f"{where}: admin_tokens must map roles to tokens, both texts")
 
 
 def _names(where: str, value: Any) -> tuple[str, ...]:

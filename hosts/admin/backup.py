@@ -61,5 +61,6 @@ OPERATIONS = (
         ),
         answer="application/octet-stream",
         stream=True,
+        role="admin",
     ),
 )

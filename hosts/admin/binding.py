@@ -28,6 +28,7 @@ from quorate.hosts.admin.stores_binding import StoresOfHost
 from quorate.hosts.backup.making import Making
 
 if TYPE_CHECKING:
+    from quorate.hosts import roles
     from quorate.hosts.admin.served_host import ServedHost
     from quorate.hosts.members import Role
 
@@ -257,9 +258,9 @@ class HostPort(StoresOfHost, AgentsOfHost):
     async def snapshot_create(self, timeout_s: float) -> dict[str, Any]:
         return await self._host.snapshot(timeout=timeout_s)
 
-    def desk(self, on_order: Callable[[str, str], None]) -> Desk:
+    def desk(self, role: roles.Role, on_order: Callable[[str, str], None]) -> Desk:
         self._host.check()
-        return Desk(self._host, on_order)
+        return Desk(self._host, role, on_order)
 
     def backup(self, timeout_s: float) -> Making:
         self._host.check()

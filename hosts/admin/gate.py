@@ -1,9 +1,9 @@
 """What every request passes: who may ask, how long it may take, and how an error is told.
 
-The law of this file: nothing but `/livez` and `/readyz` is answered without the token when there is
-one; a browser page of another origin is never answered; every call ends by its deadline; an
-exception becomes a problem with `outcome`, and an unexpected one says `unknown` for a call that may
-have changed something. Orders and refusals are told to the trace.
+The law of this file: where there are tokens, only what is `open` is answered without one of the
+role that it needs; a browser page of another origin is never answered; every call ends by its
+deadline; an exception becomes a problem with `outcome`, and an unexpected one says `unknown` for a
+call that may have changed something. Orders and refusals are told to the trace.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from quorate.core.errors import OutcomeUnknown, QuorateError, Timeout, Unavailable
+from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
 from quorate.hosts.admin.answers import refuse
 from quorate.hosts.admin.asked import PORT, timeout_s, wants_events
 from quorate.hosts.admin.guests import Guests
@@ -28,12 +28,13 @@ from quorate.hosts.admin.port import AdminPort
 from quorate.hosts.admin.problems import plain, problem
 from quorate.hosts.admin.trace import TRACE
 from quorate.hosts.admin.traced import traced
+from quorate.hosts.roles import Role, demand
 
 log = logging.getLogger("quorate.admin")
 
 GUESTS: web.AppKey[Guests] = web.AppKey("guests")
-KNOWN: web.RequestKey[bool] = web.RequestKey("known")
-"""Whether who asks may ask for everything."""
+ROLE: web.RequestKey[Role] = web.RequestKey("role")
+"""Of who asks; a stranger has none. Where there are no tokens, it is `admin`."""
 GRACE_S = 0.5
 """The host's own deadline comes first, with the better error; this is how much later the gate gives
 up."""
@@ -55,7 +56,7 @@ def without_port(host: str) -> str:
     return name if colon and port.isdigit() and not host.endswith("]") else host
 
 
-def guard(token: str | None, operations: Mapping[str, Operation]) -> Any:
+def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> Any:
     """The middleware. `operations`: by route name."""
 
     @web.middleware
@@ -67,11 +68,13 @@ def guard(token: str | None, operations: Mapping[str, Operation]) -> Any:
         try:
             return await let_in(request, handler)
         finally:
-            guests.end(visit, known=request.get(KNOWN, False))
+            guests.end(visit, known=ROLE in request)
 
     async def let_in(request: web.Request, handler: Next) -> web.StreamResponse:
         operation = operations.get(request.match_info.route.name or "")
-        refused = _stranger(request, token, operation)
+        refused = _stranger(request, tokens, operation)
+        if refused is None and operation is not None and not operation.open:
+            refused = _forbidden(request, operation)
         if refused is not None:
             return refused
         unclear = _unclear(request)
@@ -90,7 +93,9 @@ def guard(token: str | None, operations: Mapping[str, Operation]) -> Any:
             end = response.status
             return response
         finally:
-            who = "without a token" if token is None else "with the token"
+            who = "with the token" if tokens else "without a token"
+            if len(tokens) > 1:
+                who += f" of {request[ROLE]}"
             request.app[TRACE].order(request, who, end)
 
     async def answer(
@@ -121,7 +126,7 @@ def guard(token: str | None, operations: Mapping[str, Operation]) -> Any:
 
 
 def _stranger(
-    request: web.Request, token: str | None, operation: Operation | None
+    request: web.Request, tokens: Mapping[Role, str], operation: Operation | None
 ) -> web.Response | None:
     """A refusal for who may not ask; None for who may."""
     trace = request.app[TRACE]
@@ -129,23 +134,35 @@ def _stranger(
     if origin is not None and origin.partition("://")[2] != request.host:
         trace.refused(request, f"a page of {origin!r:.100}")
         return refuse(plain(403, "ForeignOrigin", f"requests of pages of {origin} are refused"))
-    if token is None:
+    if not tokens:
         if not is_loopback(without_port(request.host)):
             trace.refused(request, f"the foreign host name {request.host!r:.100}")
             return refuse(
                 plain(403, "ForeignHost", "without a token only loopback names are served")
             )
-        request[KNOWN] = True
+        request[ROLE] = "admin"
         return None
     scheme, _, given = request.headers.get("Authorization", "").partition(" ")
-    if scheme.lower() == "bearer" and same(given.strip(" "), token):
-        request[KNOWN] = True
-        return None
+    for role, token in tokens.items():
+        if scheme.lower() == "bearer" and same(given.strip(" "), token):
+            request[ROLE] = role
+            return None
     if operation is not None and operation.open:
         return None
     trace.refused(request, "a wrong token" if given else "no token")
     text = "this host wants Authorization: Bearer and its token"
     return refuse(plain(401, "Unauthorized", text), {"WWW-Authenticate": "Bearer"})
+
+
+def _forbidden(request: web.Request, operation: Operation) -> web.Response | None:
+    """A refusal for a role that may not (RFC 6750, 3.1); None for one that may."""
+    try:
+        demand(operation.needs, request[ROLE], f"{request.method} {request.path:.100}")
+    except Forbidden as error:
+        request.app[TRACE].refused(request, f"the token of {request[ROLE]}")
+        challenge = f'Bearer error="insufficient_scope", scope="{operation.needs}"'
+        return refuse(problem(error), {"WWW-Authenticate": challenge})
+    return None
 
 
 def same(given: str, token: str) -> bool:

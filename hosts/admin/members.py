@@ -75,6 +75,7 @@ OPERATIONS = (
         "Add a member",
         parameters=(TIMEOUT,),
         body="{id, address, role: voter | learner}",
+        role="admin",
     ),
     Operation(
         "DELETE",
@@ -88,6 +89,7 @@ OPERATIONS = (
             ),
             TIMEOUT,
         ),
+        role="admin",
     ),
     Operation(
         "PUT",
@@ -96,6 +98,7 @@ OPERATIONS = (
         "Say where a member is dialled",
         parameters=(Parameter("member", "The host id", where="path"), TIMEOUT),
         body='{"address": "host:port"}',
+        role="admin",
     ),
     Operation(
         "POST",

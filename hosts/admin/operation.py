@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from quorate.hosts.roles import Role
+
 SAFE = frozenset({"GET", "HEAD", "OPTIONS"})
 PARAMETER = re.compile(r"\{(\w+)(\+?)\}")
 TEXT = {"": "[^/]+", "+": r"[\s\S]+"}
@@ -52,6 +54,13 @@ class Operation:
     quiet: bool = False
     """Changes nothing that somebody may want to know of later: no line in the log."""
     problems: tuple[int, ...] = field(default=(503, 504))
+    role: Role | None = None
+    """Who may ask, where it is not `read` for GET and `operate` for all else."""
+
+    @property
+    def needs(self) -> Role:
+        """The least role that may ask."""
+        return self.role or ("read" if self.method in SAFE else "operate")
 
     @property
     def identifier(self) -> str:

@@ -23,6 +23,7 @@ STATUS: Mapping[type[QuorateError], int] = {
     errors.Unreadable: 500,
     errors.Refused: 409,
     errors.NameTaken: 409,
+    errors.Forbidden: 403,
     errors.NotFound: 404,
     errors.LeaseExpired: 410,
     errors.Compacted: 410,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from time import monotonic
 from typing import cast
 
@@ -51,6 +51,7 @@ from quorate.hosts.admin.operation import Operation
 from quorate.hosts.admin.port import AdminPort
 from quorate.hosts.admin.trace import TRACE, Trace
 from quorate.hosts.admin.traced import name_trace
+from quorate.hosts.roles import Role, tokens_by_role
 
 log = logging.getLogger("quorate.admin")
 
@@ -89,13 +90,13 @@ OPERATIONS: tuple[Operation, ...] = (
 
 def application(
     port: AdminPort,
-    token: str | None,
+    tokens: Mapping[Role, str],
     connections_max: int = CONNECTIONS_MAX,
     certificates: Certificates | None = None,
 ) -> web.Application:
     """All routes behind the gate; no socket yet."""
     named = {operation.identifier: operation for operation in OPERATIONS}
-    app = web.Application(middlewares=[guard(token, named)], client_max_size=asked.BODY_BYTES_MAX)
+    app = web.Application(middlewares=[guard(tokens, named)], client_max_size=asked.BODY_BYTES_MAX)
     app.on_response_prepare.append(name_trace)
     app[asked.PORT] = port
     trace = app[TRACE] = Trace()
@@ -165,25 +166,25 @@ async def start_server(
     address: str,
     token: str | None,
     *,
+    tokens: Mapping[str, str] | None = None,
     connections_max: int = CONNECTIONS_MAX,
     tls: ServerTls | None = None,
 ) -> AdminServer:
     """Serve `port` at `address` (port 0: any free one), to `connections_max` clients at once, or as
-    many as the process has descriptors for.
+    many as the process has descriptors for. `token`: that of `admin`; `tokens`: by role.
 
     Raises `ConfigError` for an address that cannot be used, for one beyond loopback without a
     token, and for TLS files that cannot be used.
     """
     host, number = split_address(address)
-    if token is None and not is_loopback(host):
+    by_role = tokens_by_role(token, tokens or {})
+    if not by_role and not is_loopback(host):
         raise ConfigError(
             f"admin address {address!r} is beyond loopback and there is no token: "
             "give one (--admin-token-file), or listen on 127.0.0.1"
         )
-    if token is not None and (len(token) < 16 or not token.isprintable() or " " in token):
-        raise ConfigError("the admin token must be at least 16 printable characters, no spaces")
     certificates = None if tls is None else Certificates(tls, host_id="", clock=SystemClock())
-    app = application(port, token, descriptors_for(connections_max), certificates)
+    app = application(port, by_role, descriptors_for(connections_max), certificates)
     runner = web.AppRunner(
         app,
         access_log=None,

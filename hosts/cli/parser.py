@@ -158,6 +158,10 @@ def _host(commands: Subparsers) -> None:
     token = host.add_mutually_exclusive_group()
     token.add_argument("--token", help="the admin API's bearer token (visible to `ps`)")
     token.add_argument("--admin-token-file", metavar="FILE", help="the same out of a file")
+    host.add_argument("--read-token-file", metavar="FILE", help="a token that changes nothing")
+    host.add_argument(
+        "--operate-token-file", metavar="FILE", help="a token for all but members and backups"
+    )
     host.add_argument("--admin-tls-cert", metavar="FILE", help="the admin API's certificate (PEM)")
     host.add_argument("--admin-tls-key", metavar="FILE", help="its key (PEM)")
     host.add_argument("--config", metavar="FILE", help="settings as TOML; options win over it")

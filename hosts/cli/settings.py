@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import argparse
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from quorate.core.errors import ConfigError
 from quorate.hosts.config import SECRETS, load_toml
@@ -31,10 +31,7 @@ def gather(args: argparse.Namespace) -> dict[str, Any]:
             values[name] = True
     if args.secret_file:
         values["secret"] = read_secret(args.secret_file)
-    if args.token is not None:
-        values["admin_token"] = args.token
-    if args.admin_token_file:
-        values["admin_token"] = read_secret(args.admin_token_file)
+    _gather_tokens(args, values)
     for setting, options in TLS.items():
         files = {name: getattr(args, option) for option, name in options.items()}
         if any(files.values()):
@@ -52,9 +49,25 @@ def gather(args: argparse.Namespace) -> dict[str, Any]:
     return values
 
 
+def _gather_tokens(args: argparse.Namespace, values: dict[str, Any]) -> None:
+    """An option wins over the file's token of its role, and leaves the others."""
+    if not isinstance(values.get("admin_tokens", {}), dict):
+        raise ConfigError(f"{args.config}: admin_tokens must be a table of tokens, by role")
+    tokens = cast("dict[str, Any]", values.pop("admin_tokens", {}))
+    admin = read_secret(args.admin_token_file) if args.admin_token_file else args.token
+    if admin is not None:
+        values["admin_token"] = admin
+        tokens.pop("admin", None)
+    for role, file in (("read", args.read_token_file), ("operate", args.operate_token_file)):
+        if file is not None:
+            tokens[role] = read_secret(file)
+    if tokens:
+        values["admin_tokens"] = tokens
+
+
 def secret_files(args: argparse.Namespace) -> list[str]:
     """The files of these options that hold a secret."""
-    files = [args.secret_file, args.admin_token_file]
+    files = [args.secret_file, args.admin_token_file, args.read_token_file, args.operate_token_file]
     if args.config and any(name in load_toml(args.config) for name in SECRETS):
         files.append(args.config)
     return [path for path in files if path]

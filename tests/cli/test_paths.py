@@ -69,7 +69,7 @@ def names(seed: int, count: int) -> list[str]:
 
 def test_every_name_reaches_the_operation_that_was_asked_for() -> None:
     async def story() -> None:
-        app = application(StubPort(), None)
+        app = application(StubPort(), {})
         dice = random.Random(12)
         with_names = [operation for operation in OPERATIONS if "{" in operation.path]
         assert len(with_names) > 15

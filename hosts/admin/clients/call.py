@@ -17,15 +17,21 @@ from quorate.core.group.once import Change
 from quorate.core.group.way import TIMEOUT_MAX_S
 from quorate.hosts.admin.served_host import ServedHost
 from quorate.hosts.client import frames
+from quorate.hosts.roles import Role
 
 
 class Call:
     """`send_piece(value)`: gives how many bytes that took."""
 
     def __init__(
-        self, host: ServedHost, request: frames.Request, send_piece: Callable[[object], int]
+        self,
+        host: ServedHost,
+        role: Role,
+        request: frames.Request,
+        send_piece: Callable[[object], int],
     ) -> None:
         self.host = host
+        self.role: Role = role
         self.size_bytes = len(request.body)
         self._until = host.group.clock.monotonic() + min(request.amount / 1000, TIMEOUT_MAX_S)
         self._send_piece = send_piece
@@ -58,6 +64,8 @@ class Served(NamedTuple):
 
     function: Callable[..., Awaitable[Any]]
     changes: bool = False
+    role: Role | None = None
+    """Who may, where it is not `operate` for what changes and `read` for all else."""
 
 
 def checked(function: Callable[..., Any], args: object, what: str) -> Sequence[Any]:

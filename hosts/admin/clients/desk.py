@@ -14,12 +14,13 @@ from typing import Any, Final
 
 from quorate.core import codec, tracing
 from quorate.core.codec import Malformed
-from quorate.core.errors import OutcomeUnknown, Overloaded, QuorateError, UsageError
+from quorate.core.errors import Forbidden, OutcomeUnknown, Overloaded, QuorateError, UsageError
 from quorate.hosts.admin.clients import agents, group, jobs, runs, stores, topics
 from quorate.hosts.admin.clients.call import Call, checked
 from quorate.hosts.admin.served_host import ServedHost
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.roles import Role, demand
 
 log = logging.getLogger("quorate.admin")
 
@@ -41,10 +42,11 @@ FRAME_BYTES: Final = 128
 
 
 class Desk:
-    """`on_order(name, how it ended)`: of every call that changes something."""
+    """`on_order(name, how it ended)`: of every call that changes something, or is forbidden."""
 
-    def __init__(self, host: ServedHost, on_order: Callable[[str, str], None]) -> None:
+    def __init__(self, host: ServedHost, role: Role, on_order: Callable[[str, str], None]) -> None:
         self._host = host
+        self._role: Role = role
         self._on_order = on_order
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
         self._unsent: asyncio.Queue[bytes] = asyncio.Queue()
@@ -78,7 +80,7 @@ class Desk:
         ):
             self._send(frames.ERROR, request, Overloaded("too many calls of this client are open"))
             return
-        call = Call(self._host, request, partial(self._send, frames.PIECE, request))
+        call = Call(self._host, self._role, request, partial(self._send, frames.PIECE, request))
         task = asyncio.create_task(self._serve(call, request), name=f"client: {request.name}")
         self._open[request.id] = call, task
         self._open_bytes += len(request.body)
@@ -89,7 +91,8 @@ class Desk:
         if name not in CALLS:
             raise UsageError(f"host {host.id!r} knows no call {name!r}: is its release older?")
         host.check()
-        function, changes = CALLS[name]
+        function, changes, role = CALLS[name]
+        demand(role or ("operate" if changes else "read"), self._role, f"a change ({name})")
         try:
             with tracing.resumed(codec.loads(request.carried) if request.carried else None, ""):
                 return await function(call, *checked(function, unpack(request.body), name))
@@ -113,7 +116,7 @@ class Desk:
             self._send(kind, request, value)
         except QuorateError as unsent:
             self._send(frames.ERROR, request, unsent, always=True)
-        if _changes(request):
+        if _changes(request) or isinstance(value, Forbidden):
             self._on_order(request.name, end)
 
     def _send(

@@ -12,10 +12,10 @@ from typing import Any, Final, cast
 
 from aiohttp import WSMsgType, web
 
-from quorate.core.errors import Overloaded, QuorateError, UsageError
+from quorate.core.errors import Forbidden, Overloaded, QuorateError, UsageError
 from quorate.hosts.admin import events
 from quorate.hosts.admin.asked import only, port_of
-from quorate.hosts.admin.gate import GUESTS
+from quorate.hosts.admin.gate import GUESTS, ROLE
 from quorate.hosts.admin.operation import Operation
 from quorate.hosts.admin.port import ClientDesk
 from quorate.hosts.admin.trace import TRACE
@@ -41,7 +41,14 @@ async def serve(request: web.Request) -> web.StreamResponse:
     streams, trace = request.app[events.OPEN], request.app[TRACE]
     if len(streams) >= request.app[GUESTS].watches_max:
         raise Overloaded(f"{len(streams)} clients and watches are on this host already")
-    desk = port_of(request).desk(lambda name, end: trace.order(request, f"a client's {name}", end))
+
+    def on_order(name: str, end: str) -> None:
+        if end == Forbidden.__name__:
+            trace.refused(request, f"a client's {name} with the token of {request[ROLE]}")
+        else:
+            trace.order(request, f"a client's {name}", end)
+
+    desk = port_of(request).desk(request[ROLE], on_order)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     saying = asyncio.create_task(_say(ws, desk), name="to a client")
     task.set_name(events.OF_A_CLIENT)

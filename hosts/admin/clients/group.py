@@ -163,5 +163,5 @@ CALLS: Final = {
     "group.watch": Served(watch),
     "group.granted": Served(granted),
     "group.elected": Served(elected),
-    "leases.renew": Served(renew),
+    "leases.renew": Served(renew, role="operate"),
 }

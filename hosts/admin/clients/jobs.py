@@ -59,5 +59,6 @@ async def describe(call: Call, queue: str) -> Any:
 
 CALLS: Final = {
     **{f"jobs.{f.__name__}": Served(f, True) for f in (set_rules, put, settle, retry, cancel)},
-    **{f"jobs.{f.__name__}": Served(f) for f in (take, get, ended, page, describe)},
+    **{f"jobs.{f.__name__}": Served(f) for f in (get, ended, page, describe)},
+    "jobs.take": Served(take, role="operate"),
 }

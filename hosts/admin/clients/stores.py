@@ -10,10 +10,12 @@ from functools import cache
 from inspect import signature
 from typing import Any, Final, Literal
 
+from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE
 from quorate.consistency.store.options import check_names
 from quorate.consistency.store.store import Store
 from quorate.core.errors import Unavailable, UsageError
 from quorate.hosts.admin.clients.call import Call, Served
+from quorate.hosts.roles import demand
 
 SETTINGS: Final = ("replicas", "resolver", "siblings_max", "on_partition", "consistency", "durable")
 Changes = Literal["put", "delete", "cas", "promote", "operate"]
@@ -55,7 +57,15 @@ async def change(
     return (*receipt[:-1], covering), token
 
 
+async def _exists(call: Call, store: str) -> bool:
+    if call.host.machine.kv_get(KEY_PREFIX + store, NAMESPACE) is None:
+        await call.host.group.read_point("linearizable", call.left_s)
+    return call.host.machine.kv_get(KEY_PREFIX + store, NAMESPACE) is not None
+
+
 async def read(call: Call, where: Where, method: Reads, args: list[Any], given: Options) -> Any:
+    if call.role == "read" and not await _exists(call, where[0]):  # naming a store makes it
+        demand("operate", call.role, f"there is no store {where[0]!r:.60}: making it")
     return await _do(call, where, method, args, given)
 
 

@@ -12,6 +12,7 @@ from quorate.core.errors import Compacted, Unavailable
 from quorate.hosts.admin.clients.call import Call, Served
 from quorate.hosts.admin.clients.group import CURSOR_S
 from quorate.hosts.agents.topics.topic import Topic
+from quorate.hosts.roles import demand
 
 Where = tuple[str, dict[Literal["ttl", "messages_max", "bytes_max"], Any]]
 Sent = tuple[str, bytes, tracing.Carried]
@@ -19,6 +20,8 @@ Sent = tuple[str, bytes, tracing.Carried]
 
 def _topic(call: Call, where: Where) -> Topic[Any]:
     options: Any = where[1]
+    if any(value is not None for value in options.values()):
+        demand("operate", call.role, f"saying what topic {where[0]!r:.60} keeps")
     return call.host.agents.topic(where[0], **options)
 
 

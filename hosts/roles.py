@@ -1,0 +1,41 @@
+"""The roles of the admin port, and their tokens. Pure.
+
+The law of this file: each role may do all that the one before it may. `read` changes nothing;
+`operate` changes data, agents and who leads; `admin` also changes who is a member, and takes
+backups, which hold the cluster's keys. No text made here has a token in it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal
+
+from quorate.core.errors import ConfigError, Forbidden
+
+Role = Literal["read", "operate", "admin"]
+ROLES: Final[tuple[Role, ...]] = ("read", "operate", "admin")
+TOKEN_CHARS_MIN: Final = 16
+
+
+def demand(needed: Role, given: Role, what: str) -> None:
+    """Raises `Forbidden` unless `given` may do what `needed` may."""
+    if ROLES.index(given) < ROLES.index(needed):
+        raise Forbidden(f"{what} needs the role {needed!r}, and this is the token of {given!r}")
+
+
+def tokens_by_role(admin_token: str | None, tokens: Mapping[str, str]) -> dict[Role, str]:
+    """The settings `admin_token` and `admin_tokens` as one. Raises `ConfigError`."""
+    found: dict[Role, str] = {role: tokens[role] for role in ROLES if role in tokens}
+    if len(found) < len(tokens):  # the other key is not shown: it may be a token
+        raise ConfigError(f"the keys of admin_tokens are roles, and those are {', '.join(ROLES)}")
+    if admin_token is not None and found.setdefault("admin", admin_token) != admin_token:
+        raise ConfigError("admin_token and admin_tokens both give the token of 'admin': keep one")
+    for role, token in found.items():
+        if len(token) < TOKEN_CHARS_MIN or not token.isprintable() or " " in token:
+            raise ConfigError(
+                f"the {role} token must be at least {TOKEN_CHARS_MIN} printable characters, "
+                "no spaces"
+            )
+    if len(set(found.values())) < len(found):
+        raise ConfigError("two roles have the same token: give each its own")
+    return found
