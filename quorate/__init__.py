@@ -127,6 +127,7 @@ if TYPE_CHECKING:
     from quorate.hosts.client.face import Client
     from quorate.hosts.cluster import Cluster
     from quorate.hosts.config import Settings, TlsFiles
+    from quorate.hosts.health.answer import Health, Problem
     from quorate.hosts.host import Host, host_of
     from quorate.hosts.program import run
     from quorate.hosts.queues.job import Job
@@ -253,6 +254,7 @@ _HOMES = {
     "quorate.hosts.client.face": ("Client",),
     "quorate.hosts.cluster": ("Cluster",),
     "quorate.hosts.config": ("Settings", "TlsFiles"),
+    "quorate.hosts.health.answer": ("Health", "Problem"),
     "quorate.hosts.host": ("Host", "host_of"),
     "quorate.hosts.program": ("run",),
 }
@@ -291,6 +293,7 @@ __all__ = [
     "Forbidden",
     "ForgedToken",
     "Goal",
+    "Health",
     "Held",
     "Holder",
     "Host",
@@ -327,6 +330,7 @@ __all__ = [
     "Pages",
     "Partitioned",
     "Pool",
+    "Problem",
     "Progress",
     "Queue",
     "QuorateError",

@@ -120,22 +120,26 @@ class Certificates:
             log.warning("the changed TLS files are not used, the old ones go on: %s", self.problem)
         self._warn()
 
-    def _warn(self) -> None:
-        now = self._clock.monotonic()
-        if self._warned_at is not None and now - self._warned_at < WARN_AGAIN_S:
-            return
+    def _ending(self) -> dict[str, float]:
+        """Which of "own" and "authority" end soon, and when."""
         own, wall = self._loaded.own, self._clock.wall()
         before_s = WARN_BEFORE_S
         if own is not None and self.renewals:  # somebody renews it: short lives are no news
             before_s = min(before_s, (own.ends_at - own.starts_at) / 3)
         ends = (
-            (self._files.cert, None if own is None else own.ends_at, before_s),
-            (self._files.ca, self._loaded.authority_ends_at, WARN_BEFORE_S),
+            ("own", None if own is None else own.ends_at, before_s),
+            ("authority", self._loaded.authority_ends_at, WARN_BEFORE_S),
         )
+        return {which: at for which, at, early_s in ends if at is not None and at - wall < early_s}
+
+    def _warn(self) -> None:
+        now = self._clock.monotonic()
+        if self._warned_at is not None and now - self._warned_at < WARN_AGAIN_S:
+            return
+        wall, paths = self._clock.wall(), {"own": self._files.cert, "authority": self._files.ca}
         soon = [
-            f"the certificate in {path} {_until(ends_at, wall)}"
-            for path, ends_at, early_s in ends
-            if ends_at is not None and ends_at - wall < early_s
+            f"the certificate in {paths[which]} {_until(ends_at, wall)}"
+            for which, ends_at in self._ending().items()
         ]
         if soon:
             self._warned_at = now
@@ -146,12 +150,13 @@ class Certificates:
             )
 
     def status(self) -> dict[str, Any]:
-        """{own_ends_at, authority_ends_at, renewals, problem}: times in seconds since the epoch,
-        None when unknown; `problem`: why the files as they are now are not in use."""
+        """{own_ends_at, authority_ends_at, ending, renewals, problem}: times in seconds since the
+        epoch, None when unknown; `problem`: why the files as they are now are not in use."""
         own = self._loaded.own
         return {
             "own_ends_at": None if own is None else own.ends_at,
             "authority_ends_at": self._loaded.authority_ends_at,
+            "ending": list(self._ending()),
             "renewals": self.renewals,
             "problem": self.problem,
         }

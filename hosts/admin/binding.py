@@ -26,6 +26,7 @@ from quorate.hosts.admin.port import Change, Compare, Level, Receipt, Record
 from quorate.hosts.admin.server import AdminServer, start_server
 from quorate.hosts.admin.stores_binding import StoresOfHost
 from quorate.hosts.backup.making import Making
+from quorate.hosts.health.survey import REACHABILITY
 
 if TYPE_CHECKING:
     from quorate.hosts import roles
@@ -40,7 +41,6 @@ ASK_MAX_S = 1.0
 LIST_STEP_RECORDS = 64
 LIST_BYTES_MAX = 4 << 20
 """A page of keys ends behind the value that reaches this."""
-REACHABILITY = "admin.reachability"
 
 
 async def start_admin(host: ServedHost, address: str, token: str | None, **options: Any) -> Admin:
@@ -56,9 +56,7 @@ class Admin:
         self._host = host
         self._server = server
         self.address = server.address
-        host.group.requests.handle(
-            REACHABILITY, lambda peer, args, reply: reply(host.mesh.reachability())
-        )
+        host.survey.admin_certificates = lambda: server.statistics().get("certificates")
         self._announcing = asyncio.ensure_future(self._announce())
 
     async def close(self) -> None:
@@ -107,6 +105,9 @@ class HostPort(StoresOfHost, AgentsOfHost):
     def admin_address_of(self, host_id: str) -> str | None:
         row = self._host.machine.kv_get(host_id, NAMESPACE)
         return None if row is None else str(codec.decode_value(row.value))
+
+    async def health(self, timeout_s: float) -> dict[str, Any]:
+        return await self._host.survey.health(timeout_s)
 
     async def reachability(self, timeout_s: float) -> dict[str, Any]:
         """{host: {peer: link}}: our own row, and what every other member says of its links."""

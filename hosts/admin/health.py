@@ -1,4 +1,4 @@
-"""/livez, /readyz, /metrics: for probes and scrapers. They ask nobody but this host."""
+"""/livez, /readyz, /metrics: for probes and scrapers, of this host alone. /v1/health: of all."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from aiohttp import web
 
 from quorate.hosts.admin import metrics
 from quorate.hosts.admin.answers import ok, refuse
-from quorate.hosts.admin.asked import port_of
-from quorate.hosts.admin.operation import Operation
+from quorate.hosts.admin.asked import only, port_of, timeout_s
+from quorate.hosts.admin.operation import TIMEOUT, Operation
 from quorate.hosts.admin.problems import plain
 
 
@@ -40,6 +40,15 @@ def not_ready_reason(status: dict[str, object]) -> str | None:
     return None
 
 
+async def health(request: web.Request) -> web.Response:
+    """The verdict; when it is critical as a problem, for monitors that read only the status."""
+    only(request)
+    verdict = await port_of(request).health(timeout_s(request))
+    if verdict["level"] != "critical":
+        return ok(verdict)
+    return refuse(plain(503, "NotWell", verdict["text"], **verdict))
+
+
 async def scrape(request: web.Request) -> web.Response:
     """The statistics of this host in the Prometheus text format."""
     text = metrics.exposition(request.app[metrics.REGISTRY])
@@ -49,5 +58,6 @@ async def scrape(request: web.Request) -> web.Response:
 OPERATIONS = (
     Operation("GET", "/livez", livez, "The process is alive", open=True),
     Operation("GET", "/readyz", readyz, "The host can serve", open=True),
+    Operation("GET", "/v1/health", health, "Whether the cluster is well", (TIMEOUT,)),
     Operation("GET", "/metrics", scrape, "Prometheus metrics", answer="text/plain"),
 )

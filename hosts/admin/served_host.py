@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from quorate.core.wire.links import Links
     from quorate.hosts.agents.api.agents import Agents
     from quorate.hosts.agents.runs.runs import Runs
+    from quorate.hosts.health.survey import Survey
     from quorate.hosts.members import Members
     from quorate.hosts.partition import Partition
     from quorate.hosts.runtime import Runtime
@@ -31,6 +32,7 @@ class ServedHost(Protocol):
 
     id: str
     members: Members
+    survey: Survey
 
     @property
     def runtime(self) -> Runtime: ...

@@ -8,7 +8,7 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.hosts.cli import agents, backup, chat, kv, queues, runs, stores, tables, topics
+from quorate.hosts.cli import agents, backup, chat, health, kv, queues, runs, stores, tables, topics
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT
 from quorate.hosts.cli.paths import path
@@ -17,11 +17,6 @@ from quorate.hosts.cli.terminal import say
 Answer = tuple[Any, str]
 """(the value for --json, the text for a person)"""
 Command = Callable[[argparse.Namespace, AdminClient], Awaitable[Answer]]
-
-
-async def status(args: argparse.Namespace, client: AdminClient) -> Answer:
-    body = await client.ask("GET", "/v1/cluster")
-    return body, tables.status(body)
 
 
 async def names(args: argparse.Namespace, client: AdminClient) -> Answer:
@@ -80,7 +75,6 @@ async def reachability(args: argparse.Namespace, client: AdminClient) -> Answer:
 
 
 COMMANDS: dict[str, Command] = {
-    "status": status,
     "kv": kv.run,
     "names": names,
     "locks": locks,
@@ -113,6 +107,10 @@ async def run(args: argparse.Namespace) -> int:
             return await runs.watch(args, client)
         if args.command == "topic" and args.verb == "watch":
             return await topics.watch(args, client)
+        if args.command == "health":
+            return await health.health(args, client)
+        if args.command == "status":
+            return await health.status(args, client)
         if args.command == "chat":
             return await chat.talk(args, client)
         body, text = await COMMANDS[args.command](args, client)

@@ -9,6 +9,8 @@ from typing import Any, cast
 
 from quorate.hosts.cli.terminal import line
 
+CONNECTED: dict[object, str] = {True: "connected", False: "not connected"}
+
 
 def table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     """Columns padded to their widest cell; an empty table is its header."""
@@ -38,7 +40,16 @@ def status(body: Mapping[str, Any]) -> str:
         lines.append("the disk takes no writes: this host falls behind until there is room on it")
     if body.get("waits_for"):
         lines.append(f"waits: {body['waits_for']}")
-    return "\n".join((*lines, members(body.get("members", ()), body.get("leader"))))
+    lines.append(members(body.get("members", ()), body.get("leader")))
+    if "health" in body:
+        lines += ["", health(body["health"])]
+    return "\n".join(lines)
+
+
+def health(body: Mapping[str, Any]) -> str:
+    """The sentence, and a line for each problem with its remedy."""
+    problems = (f"  {one['level']}: {one['text']} {one['remedy']}" for one in body["problems"])
+    return "\n".join(map(line, (body["text"], *problems)))
 
 
 def _certificates(about: Mapping[str, Any]) -> Iterable[str]:
@@ -57,7 +68,7 @@ def _day(at_s: float) -> str:
 
 def members(rows: Iterable[Mapping[str, Any]], leader: str | None = None) -> str:
     """One line per member; the leader is marked."""
-    header = ("MEMBER", "ROLE", "ADDRESS", "MATCH", "LAG", "ADMIN")
+    header = ("MEMBER", "ROLE", "ADDRESS", "MATCH", "LAG", "ADMIN", "STATE")
     return table(
         header,
         (
@@ -68,6 +79,7 @@ def members(rows: Iterable[Mapping[str, Any]], leader: str | None = None) -> str
                 row.get("match_index"),
                 row.get("lag"),
                 row.get("admin"),
+                ", ".join(row.get("states", ())) or CONNECTED.get(row.get("connected")),
             )
             for row in rows
         ),

@@ -26,6 +26,7 @@ from quorate.core.group.leases import TTL_MIN_S, Leases
 from quorate.core.group.locks import Lock, check_slots, slots_of_lock
 from quorate.core.group.registry import Registry
 from quorate.core.group.way import TIMEOUT_MAX_S
+from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.repeats import ALWAYS
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
@@ -39,6 +40,7 @@ from quorate.hosts.client.refusing import refusal, refusing
 from quorate.hosts.client.runs import RemoteRuns
 from quorate.hosts.client.stores import RemoteSession, RemoteStore, RemoteTypedStore
 from quorate.hosts.client.way import RemoteWay
+from quorate.hosts.health.answer import Health, health_of
 
 GIVE_UP_S: Final = 2.0
 """For revoking leases at the end; what is not revoked runs out."""
@@ -222,6 +224,14 @@ class Connected(Client):
             timeout=timeout,
             retry=ALWAYS,
         )
+
+    async def health(
+        self, *, timeout: float | None = None, retry: Retry | int | None = None
+    ) -> Health:
+        verdict = await self._parts.way.once.again(
+            lambda left_s: self._parts.link.read("health", left_s), timeout=timeout, retry=retry
+        )
+        return health_of(verdict)
 
     def statistics(self) -> dict[str, Any]:
         parts = self._parts

@@ -20,10 +20,12 @@ if TYPE_CHECKING:
     from quorate.core.group.leases import Leases
     from quorate.core.group.locks import Lock
     from quorate.core.group.registry import Registry
+    from quorate.core.retry import Retry
     from quorate.core.typed import V
     from quorate.hosts.agents.api.agents import Agents
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.agents.topics.topic import Topic
+    from quorate.hosts.health.answer import Health
     from quorate.hosts.queues.queue import Queue, QueueOptions, Work
     from quorate.hosts.queues.working import Stage
 
@@ -156,6 +158,13 @@ class Client(ABC):
     @abstractmethod
     async def ready(self, timeout: float = 10.0) -> None:
         """Return once the group answers. Raises `Unavailable` after `timeout` seconds."""
+
+    @abstractmethod
+    async def health(
+        self, *, timeout: float | None = None, retry: Retry | int | None = None
+    ) -> Health:
+        """Whether the cluster is well, and what to do if not. It needs no quorum; a client that
+        reaches no host at all raises `Unavailable`."""
 
     @abstractmethod
     def statistics(self) -> dict[str, Any]:

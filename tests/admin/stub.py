@@ -59,6 +59,9 @@ class StubPort(StubStores):
     def admin_address_of(self, host_id: str) -> str | None:
         return {"b": "127.0.0.1:7502"}.get(host_id)
 
+    async def health(self, timeout_s: float) -> dict[str, Any]:
+        raise NotFound("as a host of the first release answers")
+
     async def reachability(self, timeout_s: float) -> dict[str, Any]:
         return {"a": {"b": {"connected": True, "rtt_ms": 0.2}}, "b": "unknown: no answer"}
 

@@ -35,7 +35,7 @@ READS = frozenset(
         *("contains", "count", "describe", "find", "get", "get_entry", "get_record", "inspect"),
         *("given_now", "keys", "leader", "list", "range", "read", "read_crdt", "ready", "rebuild"),
         *("siblings", "value", "version", "wait_stopped", "wait_until", "whereis", "backup"),
-        "holders",
+        *("health", "holders"),
     )
 )
 OTHERWISE = {

@@ -105,6 +105,10 @@ async def ready(call: Call) -> None:
     await call.host.group.read_point("linearizable", call.left_s)
 
 
+async def health(call: Call) -> Any:
+    return await call.host.survey.health(call.left_s)
+
+
 async def pulse(call: Call, revision: int) -> tuple[str, str, bool]:
     """(host, cluster, whether it serves); it catches up first with what the client has seen."""
     host, group = call.host, call.host.group
@@ -157,6 +161,7 @@ async def elected(call: Call, name: str, seen: tuple[int, bytes] | None, revisio
 
 CALLS: Final = {
     "pulse": Served(pulse),
+    "health": Served(health),
     "group.propose": Served(propose, changes=True),
     "group.read": Served(read),
     "group.ready": Served(ready),

@@ -1,0 +1,61 @@
+"""`quorate health` and `quorate status`: the commands whose exit code tells how the cluster is.
+
+The law of this file: `health` ends as monitors expect it, and 2 is also "nobody could tell".
+`status --json` ends with 0 whenever a host answers: programs ask it while they wait for a leader.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+from typing import Any
+
+from quorate.hosts.cli import tables
+from quorate.hosts.cli.client import AdminClient, Problem
+from quorate.hosts.cli.terminal import say
+from quorate.hosts.health.answer import LEVELS
+
+
+async def _verdict(client: AdminClient) -> dict[str, Any]:
+    try:
+        return await client.ask("GET", "/v1/health")
+    except Problem as problem:
+        if "problems" not in problem.body:
+            raise
+        return problem.body
+
+
+def _unknown(why: Problem) -> dict[str, Any]:
+    remedy = {
+        401: "Give its token: --token, or $QUORATE_TOKEN.",
+        404: "That host is of an older release: ask another, or use `quorate status`.",
+    }.get(why.body.get("status", 0), "Start the host, or ask another one with --admin.")
+    told = {"kind": "unknown", "level": "critical", "hosts": (), "text": str(why), "remedy": remedy}
+    text = "No host tells how the cluster is."
+    return {"ok": False, "level": "critical", "text": text, "problems": [told], "hosts": []}
+
+
+async def health(args: argparse.Namespace, client: AdminClient) -> int:
+    try:
+        body = await _verdict(client)
+    except Problem as problem:
+        if problem.exit_code == 2:
+            raise
+        body = _unknown(problem)
+    say(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
+    return LEVELS.index(body["level"])
+
+
+async def status(args: argparse.Namespace, client: AdminClient) -> int:
+    body = await client.ask("GET", "/v1/cluster")
+    try:
+        verdict = body["health"] = await _verdict(client)
+    except Problem:  # of an older release, or gone since: its own view is all there is
+        works = body.get("leader") is not None
+    else:
+        works = verdict["level"] != "critical"
+        found = {host["id"]: host for host in verdict["hosts"]}
+        for member in body["members"]:
+            member.update(found.get(member["id"], ()))
+    say(json.dumps(body, ensure_ascii=False) if args.json else tables.status(body))
+    return 0 if works or args.json else 1

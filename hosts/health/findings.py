@@ -1,0 +1,91 @@
+"""What the members said, put side by side: who is there, who reaches whom, who is behind. Pure.
+
+The law of this file: facts, and no words for them. What nobody could tell is None.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+Report = dict[str, Any]
+"""See `report.py`."""
+
+
+@dataclass(slots=True)
+class Findings:
+    """Of one survey, made by `host`."""
+
+    host: str
+    reports: dict[str, Report]
+    older: dict[str, dict[str, Any]] = field(default_factory=dict[str, dict[str, Any]])
+    """Hosts of a release without reports, with their links if they tell them."""
+    agents: dict[str, Any] | None = None
+    """See `Census.take`."""
+    tried: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])
+    """(who was asked, about whom)"""
+
+    @property
+    def own(self) -> Report:
+        return self.reports[self.host]
+
+    @property
+    def members(self) -> list[str]:
+        return [member["id"] for member in self.own["members"]]
+
+    @property
+    def voters(self) -> list[str]:
+        return [member["id"] for member in self.own["members"] if member["role"] == "voter"]
+
+    @property
+    def absent(self) -> list[str]:
+        """The members that gave no answer."""
+        return [one for one in self.members if one not in self.reports and one not in self.older]
+
+    @property
+    def leader(self) -> str | None:
+        """Who leads by its own word, or by its followers' if it has no reports."""
+        named = [
+            (report["term"], report["leader"])
+            for host, report in self.reports.items()
+            if report["ready"] and (report["leader"] == host or report["leader"] in self.older)
+        ]
+        return max(named)[1] if named else None
+
+    def link(self, host: str, peer: str) -> dict[str, Any]:
+        """What `host` says of its connections with `peer`."""
+        links = self.reports[host]["links"] if host in self.reports else self.older.get(host, {})
+        return links.get(peer, {})
+
+    def reaches(self, source: str, target: str) -> bool | None:
+        """Whether what `source` sends arrives: both ends must think so, if they answered."""
+        said = self.link(source, target).get("connected"), self.link(target, source).get("inbound")
+        return None if said == (None, None) else False not in said
+
+    def is_cut(self, source: str, target: str) -> bool:
+        """It does not arrive, and for longer than a reconnect takes."""
+        return self.reaches(source, target) is False and any(
+            other in self.reports[one]["away"]
+            for one, other in ((source, target), (target, source))
+            if one in self.reports
+        )
+
+    def talks_with(self, host: str) -> list[str]:
+        """Those that answered, and are connected with `host` both ways."""
+        return [one for one in self.reports if self.reaches(one, host) and self.reaches(host, one)]
+
+    def way_to(self, host: str) -> str | None:
+        """Whom to ask next for the report of `host`: itself, or one that talks with it."""
+        ways = (host if one == self.host else one for one in self.talks_with(host))
+        return next((by for by in ways if (by, host) not in self.tried), None)
+
+    def lag(self, host: str) -> int | None:
+        """Committed entries that `host` has not applied. Reports are of different moments, so the
+        leader's own word of how far it is counts too."""
+        report = self.reports.get(host)
+        head = self.reports.get(self.leader or self.host, self.own)
+        match = next((one["match_index"] for one in head["members"] if one["id"] == host), None)
+        if report is None:
+            return max(0, head["commit_index"] - match) if match else None
+        missing = head["commit_index"] - max(match or 0, report["commit_index"])
+        return max(0, missing) + max(0, report["commit_index"] - report["applied_index"])

@@ -1,0 +1,39 @@
+"""What a host says of itself when its health is asked for.
+
+The law of this file: it reads, waits for nobody and opens nothing. Reports travel between releases:
+fields are added, never changed.
+"""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import suppress
+from typing import Any
+
+from quorate.core.version import VERSION
+from quorate.hosts.runtime import Runtime
+
+
+def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
+    """`Host.status()`, and all else that the verdict needs."""
+    stores = runtime.stores
+    peers = runtime.replication.lag() if status["in_service"] else {}
+    return {
+        **status,
+        "version": VERSION,
+        "at": runtime.clock.wall(),
+        "links": runtime.mesh.reachability(),
+        "away": list(runtime.partition.status().unreachable),
+        "disk": _disk(runtime),
+        "stores_full": stores.is_open and stores.replica.log.full,
+        "store_peers": peers,
+    }
+
+
+def _disk(runtime: Runtime) -> dict[str, int] | None:
+    """None: the folder is on no disk that can be asked."""
+    with suppress(OSError):
+        usage = shutil.disk_usage(runtime.folder.path)
+        if usage.total:
+            return {"free_bytes": usage.free, "size_bytes": usage.used + usage.free}
+    return None

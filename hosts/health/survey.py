@@ -1,0 +1,97 @@
+"""Asking every member how it is.
+
+The law of this file: nothing here needs a leader or a quorum, and nothing happens until somebody
+asks. Who cannot be asked is asked through a host that reaches it, so that a cut link is not taken
+for a dead host.
+
+    health.report [host, with details] -> its report (`report.py`), from whoever reaches it
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from quorate.core.errors import NotCommitted, QuorateError, Stopped, UsageError
+from quorate.hosts.health.census import Census
+from quorate.hosts.health.findings import Findings, Report
+from quorate.hosts.health.report import report_of
+from quorate.hosts.health.verdict import judge
+from quorate.hosts.runtime import Runtime
+
+REPORT: Final = "health.report"
+REACHABILITY: Final = "admin.reachability"
+ROUND_RATIO: Final = 0.4
+"""Of the caller's time, for each of the two rounds of questions."""
+HAND_ON_S: Final = 10.0
+
+
+class Survey:
+    """One per host. `status()`: `Host.status`."""
+
+    def __init__(self, runtime: Runtime, status: Callable[[], dict[str, Any]]) -> None:
+        self._runtime = runtime
+        self._status = status
+        self._requests = runtime.group.requests
+        self._census = Census(runtime.group)
+        self.admin_certificates: Callable[[], object] = lambda: None
+        self._requests.handle(REPORT, self._on_asked)
+        self._requests.handle(
+            REACHABILITY, lambda peer, args, reply: reply(runtime.mesh.reachability())
+        )
+
+    async def health(self, timeout_s: float) -> dict[str, Any]:
+        """See `judge`. Raises `Stopped`."""
+        return judge(await self.find(timeout_s, details=False))
+
+    async def find(self, timeout_s: float, *, details: bool) -> Findings:
+        """What all members say; who is silent does not make it late. Raises `Stopped`."""
+        me, round_s = self._runtime.host_id, timeout_s * ROUND_RATIO
+        own = self._report(details)
+        found = Findings(me, {me: own})
+        if own["in_service"]:
+            found.agents = await self._census.take()
+            for _ in range(2):
+                ways = {host: found.way_to(host) for host in found.absent}
+                await asyncio.gather(
+                    *(self._ask(found, (by, to), details, round_s) for to, by in ways.items() if by)
+                )
+        return found
+
+    async def _ask(
+        self, found: Findings, way: tuple[str, str], details: bool, timeout_s: float
+    ) -> None:
+        (by, host), wall = way, self._runtime.clock.wall
+        found.tried.add(way)
+        began = wall()
+        with suppress(QuorateError, TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                try:
+                    report = await self._requests.ask(by, REPORT, [host, details], timeout_s)
+                except UsageError:  # it does not know the question: an answer all the same
+                    found.older[host] = {}
+                    found.older[host] = await self._requests.ask(host, REACHABILITY, [], timeout_s)
+                    return
+            ahead_s = report["at"] - min(max(began, report["at"]), wall())
+            found.reports[host] = {**report, "clock_ahead_s": ahead_s}
+
+    def _on_asked(self, peer: str, args: list[Any], reply: Callable[[object], None]) -> None:
+        host, details = args[:2]
+        try:
+            if host == self._runtime.host_id:
+                reply(self._report(details))
+            else:
+                asked = self._requests.ask_nowait(host, REPORT, args, HAND_ON_S)
+                asked.add_done_callback(lambda done: reply(done.exception() or done.result()))
+        except Stopped as error:
+            reply(NotCommitted(str(error)))
+
+    def _report(self, details: bool) -> Report:
+        status = self._status()
+        if status["state"] in ("stopping", "stopped") or self._runtime.driver is None:
+            raise Stopped(f"host {status['host']!r} is {status['state']}")
+        report = report_of(self._runtime, status)
+        report["admin_certificates"] = self.admin_certificates()
+        return report

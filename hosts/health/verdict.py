@@ -1,0 +1,276 @@
+"""From what the members said to one sentence, and problems with their remedies. Pure.
+
+The law of this file: a problem is something that a person has to do, and is gone once that is done;
+counters of the past are none. Each cause is told once. A host that nobody reaches may be dead or
+cut off, and no sentence here pretends to know which.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import combinations
+from typing import Any, Final, NamedTuple
+
+from quorate.hosts.health.findings import Findings, Report
+
+BEHIND_ENTRIES: Final = 1000
+BEHIND_UPDATES: Final = 10_000
+LOW_BYTES: Final = 256 << 20
+LOW_RATIO: Final = 0.05
+ENOUGH_BYTES: Final = 2 << 30
+"""So much room is not little, however large the disk."""
+CLOCK_APART_S: Final = 5.0
+
+CRITICAL: Final = ("out_of_service", "no_member", "no_quorum", "no_leader")
+STATES: Final = {
+    "out_of_service": "out of service",
+    "down": "down",
+    "silent": "no answer",
+    "cut_off": "cut off",
+    "cut": "link cut",
+    "disk_full": "disk full",
+    "behind": "behind",
+    "disk_low": "disk low",
+    "certificate": "certificate",
+    "clock": "clock",
+}
+"""How the hosts of a problem of each kind are marked in tables; the worst first."""
+KINDS: Final = (*dict.fromkeys((*CRITICAL, *STATES)), "agents_unplaced", "agents_failed")
+NETWORK: Final = (
+    "Check firewalls, routes and addresses; `quorate reachability` says why a link fails."
+)
+
+
+class Found(NamedTuple):
+    """A problem. `what` fits into the cluster's sentence; `more` follows it in its own."""
+
+    kind: str
+    hosts: Sequence[str]
+    what: str
+    remedy: str
+    more: str = ""
+
+    def to_json(self) -> dict[str, Any]:
+        return {
+            "kind": self.kind,
+            "level": "critical" if self.kind in CRITICAL else "warning",
+            "hosts": list(self.hosts),
+            "text": _sentence(f"{self.what}: {self.more}" if self.more else self.what),
+            "remedy": self.remedy,
+        }
+
+
+def judge(found: Findings) -> dict[str, Any]:
+    """{ok, level, text, problems: [{kind, level, hosts, text, remedy}], host, hosts: [{id,
+    states, lag}]}"""
+    problems = list(_of_the_asked(found))
+    blind = bool(problems)
+    if not blind:
+        problems = [*_of_the_group(found), *_of_the_absent(found), *_of_links(found)]
+        for host, report in sorted(found.reports.items()):
+            problems += [*_of_host(found, host, report), *_of_certificates(host, report)]
+        problems += _of_agents(found.agents or {})
+    problems.sort(key=lambda one: KINDS.index(one.kind))
+    told = [one.to_json() for one in problems]
+    hosts: list[dict[str, Any]] = []
+    for host in found.members:
+        states = {STATES[one.kind]: 0 for one in problems if host in one.hosts}
+        shown = list(states) or ["unknown" if blind else "ok"]
+        hosts.append({"id": host, "states": shown, "lag": found.lag(host)})
+    return {
+        "ok": not told,
+        "level": told[0]["level"] if told else "ok",
+        "text": _sentence(_summary(found, problems)),
+        "problems": told,
+        "host": found.host,
+        "hosts": hosts,
+    }
+
+
+def _summary(found: Findings, problems: Sequence[Found]) -> str:
+    if not problems:
+        count = len(found.members)
+        who = {1: "its one host answers", 2: "both hosts answer"}.get(count)
+        return (
+            f"the cluster is well: {who or f'all {count} hosts answer'}, and {found.leader} leads"
+        )
+    if problems[0].kind in CRITICAL:
+        return problems[0].what
+    more = f" (and {_count(len(problems) - 1, 'more problem')})" if problems[1:] else ""
+    return f"the cluster works, but {problems[0].what}{more}"
+
+
+# --- what stops strong calls ----------------------------------------------------------------------
+
+
+def _of_the_asked(found: Findings) -> Iterator[Found]:
+    """What keeps the asked host from knowing anything of the others."""
+    host, own = found.host, found.own
+    if not own["in_service"]:
+        remedy = "Mend the cause and start it again. Ask another host how the rest is."
+        why = own["failure"] or own["state"]
+        yield Found("out_of_service", [host], f"host {host} is out of service", remedy, why)
+    elif host not in found.members or own["role"] == "removed":
+        remedy = (
+            "Start the hosts that it waits for, or add it through a member: "
+            f"`quorate member add {host} {own['address']}`."
+        )
+        yield Found("no_member", [], f"host {host} is in no cluster", remedy, own["waits_for"])
+
+
+def _able(found: Findings) -> list[str]:
+    """The voters that answer, and can write."""
+    full = [host for host, report in found.reports.items() if report["storage_full"]]
+    return sorted(set(found.voters) - {*found.absent, *full})
+
+
+def _of_the_group(found: Findings) -> Iterator[Found]:
+    voters, able = found.voters, _able(found)
+    needed = len(voters) // 2 + 1
+    effect = "strong reads and writes, locks and starts of agents fail"
+    if len(able) < needed:
+        missing = sorted(set(voters) - set(able))
+        some = "" if needed - len(able) == len(missing) else f"{needed - len(able)} of "
+        what = (
+            f"there is no quorum as host {found.host} sees it, with {len(able)} of "
+            f"{_count(len(voters), 'voter')} at work and {needed} needed"
+        )
+        remedy = f"Bring back {some}{_names(missing)}."
+        if len(set(voters) - set(found.absent)) < needed:
+            remedy += (
+                " If the others run, this side is cut off: ask one of them. Only if they are lost "
+                "for good: `quorate recover`."
+            )
+        yield Found("no_quorum", [], what, remedy, effect)
+    elif found.leader is None:
+        remedy = "An election takes some seconds. If it lasts, read the logs of the voters."
+        why = found.own["waits_for"] or effect
+        yield Found("no_leader", [], "the cluster has no leader", remedy, why)
+
+
+# --- who does not reach whom ----------------------------------------------------------------------
+
+
+def _of_the_absent(found: Findings) -> Iterator[Found]:
+    last = len(_able(found)) == len(found.voters) // 2 + 1
+    for host in found.absent:
+        risk = "one more lost voter stops the cluster" if last and host in found.voters else ""
+        heard = [one for one in found.reports if found.reaches(host, one)]
+        reached = [one for one in found.reports if found.reaches(one, host)]
+        if found.talks_with(host):
+            remedy = "See whether its process is stopped, swapping or blocked, or its network gone."
+            what = f"host {host} is connected and does not answer"
+            yield Found("silent", [host], what, remedy, risk)
+        elif heard or reached:
+            how = f"it reaches {_names(heard)}" if heard else f"it is reached by {_names(reached)}"
+            what = f"host {host} is cut off in one direction"
+            yield Found("cut_off", [host], what, NETWORK, f"{how}, but not the other way round")
+        else:
+            remedy = "Start it, or mend the network to it."
+            if found.leader is not None:
+                remedy += f" If it is gone for good: `quorate member remove {host}`."
+            yield Found("down", [host], f"host {host} is down or cut off", remedy, risk)
+
+
+def _of_links(found: Findings) -> Iterator[Found]:
+    for one, other in combinations(sorted({*found.reports, *found.older}), 2):
+        cut = [pair for pair in ((one, other), (other, one)) if found.is_cut(*pair)]
+        if len(cut) == 2:
+            what = f"hosts {one} and {other} do not reach each other"
+            yield Found("cut", cut[0], what, NETWORK)
+        elif cut:
+            what = "host {} does not reach {}".format(*cut[0])
+            yield Found("cut", cut[0], what, NETWORK, "the other direction works")
+
+
+# --- what is wrong with one that answers ----------------------------------------------------------
+
+
+def _of_host(found: Findings, host: str, report: Report) -> Iterator[Found]:
+    disk = report["disk"]
+    if report["storage_full"] or report["stores_full"]:
+        remedy = "Make room on it, or see whether it hangs. The host goes on by itself then."
+        yield Found(
+            "disk_full", [host], f"the disk of host {host} is full or takes no writes", remedy
+        )
+    else:
+        yield from _of_lag(found, host, report)
+        low_bytes = disk and min(max(LOW_BYTES, LOW_RATIO * disk["size_bytes"]), ENOUGH_BYTES)
+        if disk and disk["free_bytes"] < low_bytes:
+            what = f"the disk of host {host} has only {disk['free_bytes'] >> 20} MiB left"
+            yield Found("disk_low", [host], what, "Make room on it, or make it larger.")
+    ahead_s = report.get("clock_ahead_s", 0)
+    if abs(ahead_s) >= CLOCK_APART_S:
+        how = f"{_span(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'}"
+        what = f"the clock of host {host} is {how} that of {found.host}"
+        yield Found("clock", [host], what, "Keep the clocks of all hosts in step, with NTP.")
+
+
+def _of_lag(found: Findings, host: str, report: Report) -> Iterator[Found]:
+    remedy = "It catches up by itself. If it does not, look at its disk, its load and its network."
+    peers = report["store_peers"].values()
+    updates = sum(peer["behind_updates"] or 0 for peer in peers if peer["connected"])
+    if (lag := found.lag(host) or 0) >= BEHIND_ENTRIES:
+        yield Found("behind", [host], f"host {host} is {lag:,} entries behind", remedy)
+    elif report["leader"] and report["waits_for"]:
+        yield Found("behind", [host], f"host {host} has no vote yet", remedy, report["waits_for"])
+    elif updates >= BEHIND_UPDATES:
+        what = f"the stores of host {host} are {updates:,} updates behind"
+        yield Found("behind", [host], what, remedy)
+
+
+def _of_certificates(host: str, report: Report) -> Iterator[Found]:
+    for field, whose in (("certificates", "host"), ("admin_certificates", "the admin API of")):
+        about: dict[str, Any] = report[field] or {}
+        for which in about.get("ending", ()):
+            left_s = about[f"{which}_ends_at"] - report["at"]
+            when = f"ends in {_span(left_s)}" if left_s > 0 else f"ended {_span(-left_s)} ago"
+            what = f"the {'certificate' if which == 'own' else which} of {whose} {host} {when}"
+            remedy = "Write a new one into its file, which is read again by itself."
+            yield Found("certificate", [host], what, remedy, "no connection is made without it")
+        if about.get("problem"):
+            what = f"the changed TLS files of {whose} {host} are not used"
+            remedy = "Write a certificate and a key that fit, before the host starts again."
+            yield Found("certificate", [host], what, remedy, about["problem"])
+
+
+def _of_agents(agents: dict[str, Any]) -> Iterator[Found]:
+    if agents.get("unplaced"):
+        what = f"no host runs {_count(agents['unplaced'], 'agent')}"
+        remedy = (
+            "If it lasts, start or undrain a host that has the class, and room: see "
+            "`quorate hosts list` and `quorate agent classes`."
+        )
+        yield Found("agents_unplaced", [], what, remedy)
+    if agents.get("failed"):
+        what = f"{_count(agents['failed'], 'agent')} broke too often to be restarted"
+        names = ", ".join(map(repr, agents["failed_names"]))
+        more = " and others" if agents["failed"] > len(agents["failed_names"]) else ""
+        remedy = (
+            "`quorate agent list --status failed` has all. Mend the cause, then stop each and "
+            "start it anew."
+        )
+        yield Found("agents_failed", [], what, remedy, names + more)
+
+
+# --- words ----------------------------------------------------------------------------------------
+
+
+def _sentence(text: str) -> str:
+    return f"{text[0].upper()}{text[1:]}."
+
+
+def _count(number: int, thing: str) -> str:
+    return f"{number:,} {thing}{'' if number == 1 else 's'}"
+
+
+def _names(hosts: Sequence[str]) -> str:
+    *first, last = sorted(hosts)
+    return f"hosts {', '.join(first)} and {last}" if first else f"host {last}"
+
+
+def _span(seconds: float) -> str:
+    for unit_s, name in ((86_400, "day"), (3600, "hour"), (60, "minute")):
+        if seconds >= 2 * unit_s:
+            return _count(round(seconds / unit_s), name)
+    return _count(round(seconds), "second")

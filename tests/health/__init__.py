@@ -1,0 +1,1 @@
+"""Health, in virtual time."""
