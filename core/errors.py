@@ -93,6 +93,14 @@ class Refused(QuorateError):
     """The group decided, and the decision was no. Nothing was applied."""
 
 
+class CompareFailed(Refused):
+    """It is not as the write expected. `present`: the version that it has; 0 if there is none."""
+
+    def __init__(self, text: str, present: int = 0) -> None:
+        super().__init__(text)
+        self.present = present
+
+
 class Held(Refused):
     """Somebody else has it. `holder` says who: of a lock or an election a `Holder`, or None if that
     one has left since."""

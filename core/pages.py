@@ -6,7 +6,15 @@ asyncio `Pages` is a coroutine: a task can run it, it runs once, and nothing is 
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Generator,
+    Iterable,
+    Sequence,
+)
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -54,3 +62,46 @@ class Pages(Coroutine[Any, Any, Page[T]]):
             if page.after is None:
                 return
             page = await self._read(page.after)
+
+
+def paged(
+    read: Callable[[str], Awaitable[Sequence[T]]],
+    after: str,
+    limit: int,
+    key: Callable[[T], str] = str,
+) -> Pages[T]:
+    """Of `read(after)`, which gives `limit` rows unless they are the last."""
+
+    async def page(after: str) -> Page[T]:
+        rows = await read(after)
+        return Page(rows, following(rows, limit, key))
+
+    return Pages(page, after)
+
+
+def following(rows: Sequence[T], limit: int, key: Callable[[T], str]) -> str | None:
+    """`after` of a page behind which nobody has looked: a full one may have a next."""
+    return key(rows[-1]) if len(rows) >= limit else None
+
+
+class LocalPages(Page[T]):
+    """A page from this host's memory. Awaited, and with `async for`: as `Pages`, with all that was
+    acknowledged anywhere before."""
+
+    def __init__(
+        self, read: Callable[[str], Page[T]], catch_up: Callable[[], Awaitable[object]], after: str
+    ) -> None:
+        page = read(after)
+        super().__init__(page, page.after, page.cursor)
+        self._read, self._catch_up, self._from = read, catch_up, after
+
+    async def _page(self, after: str) -> Page[T]:
+        if after == self._from:
+            await self._catch_up()
+        return self._read(after)
+
+    def __await__(self) -> Generator[Any, None, Page[T]]:
+        return self._page(self._from).__await__()
+
+    def __aiter__(self) -> AsyncIterator[T]:
+        return aiter(Pages(self._page, self._from))

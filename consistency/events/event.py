@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import fitting
 from quorate.core.codec import show_parts
-from quorate.core.errors import LimitExceeded, Refused, UsageError
+from quorate.core.errors import CompareFailed, LimitExceeded, UsageError
 
 FORMAT: Final = 1
 STRONG: Final = "strong"
@@ -26,12 +26,8 @@ Version = dict[str, int]
 """Strand -> number of its last event that counts."""
 
 
-class VersionConflict(Refused):
+class VersionConflict(CompareFailed):
     """`expected_version` is not the log's present one. Nothing was appended."""
-
-    def __init__(self, text: str, present: int) -> None:
-        super().__init__(text)
-        self.present = present
 
 
 class Event(NamedTuple):

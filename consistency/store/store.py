@@ -38,6 +38,7 @@ from quorate.consistency.store.writes import Writes
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.fitting import check_text
+from quorate.core.pages import Pages, paged
 from quorate.core.retry import Retry
 from quorate.core.typed import V
 
@@ -303,16 +304,21 @@ class Store(TypedKeys, Generic[V]):
             raise WrongType(f"{self._core.what(key)} is a {view.type}, not a {kind}")
         return self._shown(key, view.value, None)
 
-    async def keys(
+    def keys(
         self,
         prefix: str = "",
         *,
         after: str = "",
         limit: int = 1000,
         timeout: float | None = None,
+    ) -> Pages[str]:
+        """The keys that begin with `prefix` and come after `after`, in order, `limit` to a page: of
+        this host, and where it has not all of them of every host that can be reached."""
+        return paged(lambda at: self._keys_behind(prefix, at, limit, timeout), after, limit)
+
+    async def _keys_behind(
+        self, prefix: str, after: str, limit: int, timeout: float | None
     ) -> list[str]:
-        """The first `limit` keys that begin with `prefix` and come after `after`, in order: of this
-        host, and where it has not all of them of every host that can be reached."""
         check_text(prefix, "a prefix")
         check_text(after)
         until = self._plane.until(timeout)

@@ -1,6 +1,6 @@
 """Elections: one leader at a time, each with a higher term.
 
-The law of this file: the term is the leader's fencing token. `observe` shows the latest leader, not
+The law of this file: the term is the leader's fencing token. `watch` shows the latest leader, not
 every one there was: it is for following, the history is in the event log.
 """
 
@@ -16,6 +16,7 @@ from quorate.core.group.holders import Holder, holding
 from quorate.core.group.kv import Level
 from quorate.core.group.lines import proclaimed
 from quorate.core.group.once import Change
+from quorate.core.group.way import Way
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
@@ -118,11 +119,25 @@ class Election:
         record = await self._group.read(level, timeout, Machine.election, self.name)
         return list(holding(record).values())
 
-    async def observe(self) -> AsyncIterator[Leader]:
+    def watch(self) -> AsyncIterator[Leader]:
         """The present leader, then every change this host sees; raises `Stopped` when the host
         stops."""
-        seen: tuple[int, bytes] | None = None
-        while True:
-            record = await self._group.wait_elected(self.name, seen)
-            seen = proclaimed(record)
-            yield leader_of(self.name, record)
+        return _Leaders(self._group, self.name)
+
+    async def observe(self) -> AsyncIterator[Leader]:
+        """`watch`, as a generator."""
+        async for leader in self.watch():
+            yield leader
+
+
+class _Leaders(AsyncIterator[Leader]):
+    """No generator: a wait that ran out of time does not end it."""
+
+    def __init__(self, way: Way, name: str) -> None:
+        self._way, self._name = way, name
+        self._seen: tuple[int, bytes] | None = None
+
+    async def __anext__(self) -> Leader:
+        record = await self._way.wait_elected(self._name, self._seen)
+        self._seen = proclaimed(record)
+        return leader_of(self._name, record)

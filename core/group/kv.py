@@ -7,14 +7,18 @@ read; every answer of a write says where it was applied. Keys live in a namespac
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Literal, TypeVar, overload
 
 from quorate.core import codec, typed
-from quorate.core.errors import LimitExceeded, UsageError, WrongType
+from quorate.core.errors import UsageError, WrongType
 from quorate.core.fitting import check_text
 from quorate.core.group import txn as dsl
-from quorate.core.group.kv_answers import Deleted, Receipt, Record, TxnResult, record_of
+from quorate.core.group.expiring import check_ttl, write_for
+from quorate.core.group.followed import Followed, follow
+from quorate.core.group.kv_answers import Deleted, Receipt, Record, TxnResult, record_of, txn_result
+from quorate.core.group.lease_hold import Leased, lease_id
+from quorate.core.group.once import Change
 from quorate.core.group.sequences import Numbers
 from quorate.core.group.submitter import Applied
 from quorate.core.group.updates import change
@@ -23,7 +27,6 @@ from quorate.core.group.way import Way
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
-from quorate.core.machine.records import KvRecord
 from quorate.core.pages import Page, Pages
 from quorate.core.retry import Retry
 
@@ -32,11 +35,6 @@ __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_o
 T = TypeVar("T")
 Level = Literal["linearizable", "local"]
 RANGE_KEYS_MAX = 10_000
-
-
-def _row(key: str, row: list[Any]) -> KvRecord:
-    """A record as a transaction answers it: [value, create, mod, version, lease]."""
-    return KvRecord(key, *row)
 
 
 class KV:
@@ -65,35 +63,64 @@ class KV:
         key: str,
         value: Any,
         *,
-        lease: int = 0,
+        ttl: float | None = None,
+        lease: Leased | int = 0,
         timeout: float | None = None,
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> Receipt:
-        """Write a value; with a lease, the key dies with it. Raises `LeaseExpired`."""
+        """Write a value. The key ends after `ttl` seconds, or with its `lease`; a later write says
+        that anew. Raises `LeaseExpired`."""
         check_text(key)
         encoded = codec.encode_value(value)
-        command = commands.put(key, encoded, lease, self._ns)
-        if request_id is None and retry is None:
+        if request_id is None and retry is None and ttl is None and type(lease) is int:
             index, term, answer = await self._group.propose(
-                command, len(encoded) + len(key), timeout
+                commands.put(key, encoded, lease, self._ns), len(encoded) + len(key), timeout
             )
         else:
-            index, term, answer = await self._change(
-                key, command, len(encoded), timeout, request_id, retry
+            index, term, answer = await self._write(
+                key,
+                lambda held: commands.put(key, encoded, held, self._ns),
+                len(encoded),
+                ttl=ttl,
+                lease=lease,
+                change=Change(timeout=timeout, request_id=request_id, retry=retry),
             )
         if answer[0] == results.FAILED:
             results.raise_for(answer, f"put {key!r}")
         return Receipt(term, index, answer[0])
+
+    async def _write(
+        self,
+        key: str,
+        command: Callable[[int], Command],
+        size_bytes: int,
+        *,
+        ttl: float | None,
+        lease: Leased | int,
+        change: Change,
+    ) -> Applied:
+        """Have `command(the id of the key's lease)` applied."""
+        if ttl is None:
+            return await self._change(key, command(lease_id(lease)), size_bytes, **change)
+        commands.validate(command(0))
+        return await write_for(
+            self._group,
+            self._ns,
+            key,
+            lambda own, left_s, name: self._change(key, command(own), size_bytes, left_s, name),
+            ttl_ms=check_ttl(ttl, lease_id(lease)),
+            change=change,
+        )
 
     async def _change(
         self,
         key: str,
         command: Command,
         size_bytes: int,
-        timeout: float | None,
-        request_id: str | None,
-        retry: Retry | int | None,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
     ) -> Applied:
         """Have a command on `key` applied, once for a request id."""
         size_bytes += len(key)
@@ -113,8 +140,8 @@ class KV:
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> Deleted:
-        """Delete a key; with `version`, only if it has exactly that one (otherwise `Refused` is
-        raised)."""
+        """Delete a key; with `version`, only if it has exactly that one (otherwise
+        `CompareFailed` is raised)."""
         check_text(key)
         command = commands.delete(key, self._ns, version=-1 if version is None else version)
         index, term, answer = await self._change(key, command, 0, timeout, request_id, retry)
@@ -155,7 +182,8 @@ class KV:
         version: int | None = None,
         revision: int | None = None,
         expected: Any = ...,
-        lease: int = 0,
+        ttl: float | None = None,
+        lease: Leased | int = 0,
         timeout: float | None = None,
         request_id: str | None = None,
         retry: Retry | int | None = None,
@@ -163,7 +191,7 @@ class KV:
         """Write only if the key has this `version`, or `revision`, or `expected` value; 0 (None):
         does not exist.
 
-        Raises `Refused` if it has not; nothing is written then.
+        Raises `CompareFailed` if it has not; nothing is written then.
         """
         check_text(key)
         given = [version is not None, revision is not None, expected is not ...]
@@ -177,17 +205,21 @@ class KV:
             else dsl.value(key) == expected
         )
         encoded = codec.encode_value(value)
-        command = commands.compare_and_set(
+        index, term, answer = await self._write(
             key,
-            encoded,
-            target=compare.target,
-            operator=compare.operator,
-            operand=compare.operand,
+            lambda held: commands.compare_and_set(
+                key,
+                encoded,
+                target=compare.target,
+                operator=compare.operator,
+                operand=compare.operand,
+                lease=held,
+                ns=self._ns,
+            ),
+            len(encoded),
+            ttl=ttl,
             lease=lease,
-            ns=self._ns,
-        )
-        index, term, answer = await self._change(
-            key, command, len(encoded), timeout, request_id, retry
+            change=Change(timeout=timeout, request_id=request_id, retry=retry),
         )
         results.raise_for(answer, f"compare and set {key!r}")
         return Receipt(term, index, answer[0])
@@ -261,31 +293,7 @@ class KV:
                 shape=dsl.shape(command),
             )
         results.raise_for(answer, "transaction")
-        return self._txn_result(Receipt(term, index, answer[0]), answer, then, otherwise)
-
-    def _txn_result(
-        self, receipt: Receipt, answer: list[Any], then: Sequence[Any], otherwise: Sequence[Any]
-    ) -> TxnResult:
-        succeeded = bool(answer[1])
-        found: list[Any] = []
-        parts = then if succeeded else otherwise
-        for part, row in zip(parts, answer[2], strict=True):
-            if isinstance(part, dsl.Get | dsl.GetPrefix):
-                try:
-                    results.raise_for(row, f"transaction: get {part.key!r}")
-                except LimitExceeded as error:
-                    if not all(isinstance(one, dsl.Get | dsl.GetPrefix) for one in parts):
-                        error.outcome = "applied"  # only this answer did not fit
-                    raise
-            if isinstance(part, dsl.GetPrefix):
-                after = row[-1][0] if len(row) == part.limit else None
-                records = (record_of(KvRecord(*one)) for one in row)
-                found.append(Page(records, after, receipt.revision + 1))
-            elif isinstance(part, dsl.Get):
-                found.append(None if row is None else record_of(_row(part.key, row)))
-            else:
-                found.append(row[0] if isinstance(part, dsl.Put) else row[0] > 0)
-        return TxnResult(succeeded, found, receipt)
+        return txn_result(Receipt(term, index, answer[0]), answer, then, otherwise)
 
     # --- reads -----------------------------------------------------------------------------------
 
@@ -368,3 +376,12 @@ class KV:
         """
         first = first_revision(after, from_revision)
         return self._group.watch("kv", prefix, self._ns, first)
+
+    async def follow(self, prefix: str = "", *, timeout: float | None = None) -> Followed:
+        """A live copy of the keys that begin with `prefix`, read without `await`; `timeout` is for
+        each page of them."""
+        return await follow(
+            self._group,
+            lambda after, limit: self.range(prefix, after=after, limit=limit, timeout=timeout),
+            lambda cursor: self.watch(prefix, after=cursor),
+        )

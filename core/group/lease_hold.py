@@ -10,6 +10,9 @@ in again.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Protocol, cast
+
+from quorate.core.errors import LeaseExpired
 
 DRIFT_RATIO = 0.05
 """Clock rates may differ by this much, far more than real ones do."""
@@ -17,6 +20,23 @@ MARGIN_S = 0.1
 """Time for the holder's code to be stopped, beside the drift."""
 ATTEMPTS_PER_PERIOD_MAX = 4
 RETRY_MIN_S = 0.05
+
+
+class Leased(Protocol):
+    """A `Lease`, also one of `quorate.sync`."""
+
+    @property
+    def id(self) -> int: ...
+    @property
+    def lost(self) -> str: ...
+
+
+def lease_id(lease: Leased | int) -> int:
+    """Of a lease that may be built on. Raises `LeaseExpired` for one that its holder has lost; what
+    is no lease is left to the check of the command."""
+    if why := getattr(lease, "lost", ""):
+        raise LeaseExpired(f"{lease!r} is lost: {why}")
+    return cast(int, getattr(lease, "id", lease))
 
 
 def margin_s(ttl_s: float) -> float:

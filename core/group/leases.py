@@ -20,7 +20,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.lease_hold import LeaseHold
+from quorate.core.group.lease_hold import LeaseHold, lease_id
 from quorate.core.group.once import Change
 from quorate.core.group.undoing import Undoing
 from quorate.core.group.way import Way
@@ -231,11 +231,7 @@ class Leases:
     def require(self, lease: Lease | int | None) -> int:
         """The id of a lease that may be built on. Raises `LeaseExpired` for one that is lost here
         already."""
-        if isinstance(lease, Lease):
-            if lease.lost:
-                raise LeaseExpired(f"lease {lease.id} is lost: {lease.lost}")
-            return lease.id
-        return lease or 0
+        return lease_id(lease or 0)
 
     # --- news ------------------------------------------------------------------------------------
 

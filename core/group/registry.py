@@ -20,6 +20,7 @@ from quorate.core.machine import commands, patterns, results
 from quorate.core.machine.commands import Command, Policy
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
+from quorate.core.pages import Page, Pages
 from quorate.core.retry import Retry
 
 LIST_NAMES_MAX = 10_000
@@ -150,7 +151,7 @@ class Registry:
         row = await self._group.read(level, timeout, Machine.name, check_text(name, "a name"))
         return None if row is None else name_of(row)
 
-    async def list(
+    def list(
         self,
         pattern: str | None = None,
         *,
@@ -159,26 +160,36 @@ class Registry:
         after: str = "",
         level: Level = "local",
         timeout: float | None = None,
-    ) -> list[Name]:
+    ) -> Pages[Name]:
         """Bindings in name order: those that match `pattern` (`*` is anything) and begin with
         `prefix`; go on `after`."""
-        if not 0 < limit <= LIST_NAMES_MAX:
-            raise UsageError(f"limit must be 1 to {LIST_NAMES_MAX}, not {limit!r}")
-        for text in (prefix, after, "" if pattern is None else pattern):
-            check_text(text, "a part of a name")
-        rows = await self._group.read(
-            level, timeout, Machine.names_page, prefix, pattern, after, limit
-        )
-        return [name_of(row) for row in rows]
 
-    async def find(
-        self, text: str, *, limit: int = 1000, level: Level = "local", timeout: float | None = None
-    ) -> list[Name]:
+        async def read(after: str) -> Page[Name]:
+            if not 0 < limit <= LIST_NAMES_MAX:
+                raise UsageError(f"limit must be 1 to {LIST_NAMES_MAX}, not {limit!r}")
+            for text in (prefix, after, "" if pattern is None else pattern):
+                check_text(text, "a part of a name")
+            rows, more, revision = await self._group.read(
+                level, timeout, Machine.names_page, prefix, pattern, after, limit
+            )
+            return Page(map(name_of, rows), rows[-1].name if more else None, revision + 1)
+
+        return Pages(read, after)
+
+    def find(
+        self,
+        text: str,
+        *,
+        limit: int = 1000,
+        after: str = "",
+        level: Level = "local",
+        timeout: float | None = None,
+    ) -> Pages[Name]:
         """Bindings whose name contains `text`."""
         if "*" in check_text(text, "a part of a name"):
             raise UsageError(f"{text!r} has a star: use list(pattern) for patterns")
         pattern = patterns.containing(text)
-        return await self.list(pattern, limit=limit, level=level, timeout=timeout)
+        return self.list(pattern, limit=limit, after=after, level=level, timeout=timeout)
 
     async def count(
         self, prefix: str = "", *, level: Level = "local", timeout: float | None = None

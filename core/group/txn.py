@@ -17,6 +17,7 @@ from zlib import crc32
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.fitting import check_text
+from quorate.core.group.lease_hold import Leased, lease_id
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command, Operator, Target
 
@@ -173,9 +174,9 @@ def _behind(prefix: str) -> str | None:
 Operation = Put | Get | GetPrefix | Delete
 
 
-def put(key: str, value: Any, *, lease: int = 0) -> Put:
+def put(key: str, value: Any, *, lease: Leased | int = 0) -> Put:
     """For `Then` and `Else`: write `value`, any value CBOR can hold."""
-    return Put(key, codec.encode_value(value), lease)
+    return Put(key, codec.encode_value(value), lease_id(lease))
 
 
 def get(key: str) -> Get:

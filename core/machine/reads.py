@@ -166,9 +166,10 @@ class MachineReads(AgentReads):
 
     def names_page(
         self, prefix: str, pattern: str | None, after: str, limit: int
-    ) -> list[Registration]:
-        """`names`, for `Group.read`, which hands on no keywords."""
-        return self.names(prefix, pattern=pattern, limit=limit, after=after)
+    ) -> tuple[list[Registration], bool, int]:
+        """As `kv_page`."""
+        rows = self.names(prefix, pattern=pattern, limit=limit + 1, after=after)
+        return rows[:limit], len(rows) > limit, self.revision
 
     def names_count(self, prefix: str = "") -> int:
         """How many names are registered (at once), or how many of them begin with `prefix` (by

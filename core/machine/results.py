@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Any, Final, cast
 
 from quorate.core.errors import (
+    CompareFailed,
     LeaseExpired,
     LimitExceeded,
     LockLost,
@@ -71,7 +72,7 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
         "the client acknowledged this sequence before, so its answer is forgotten",
     ),
     "session_window_full": (Overloaded, "the session has too many unacknowledged commands"),
-    "compare_failed": (Refused, "the compare failed: the key is not as expected"),
+    "compare_failed": (CompareFailed, "the compare failed: the key is not as expected"),
     "lease_expired": (LeaseExpired, "the lease expired, was revoked, or never existed"),
     "lease_exists": (Refused, "a lease with this id exists already"),
     "lease_full": (LimitExceeded, "too much hangs on this lease already: use several leases"),
@@ -128,7 +129,7 @@ def raise_for(result: Any, what: str = "") -> Any:
     if kind is SessionExpired:
         raise SessionExpired(text, outcome="unknown")
     if code == "compare_failed" and info is not None:
-        text += f" (it has version {info[0]} of revision {info[1]})"
+        raise CompareFailed(f"{text} (it has version {info[0]} of revision {info[1]})", info[0])
     raise kind(text)
 
 

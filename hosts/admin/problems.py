@@ -62,7 +62,8 @@ def outcome_status(error: QuorateError) -> int:
 
 def problem(error: QuorateError, leader: Mapping[str, Any] | None = None) -> dict[str, Any]:
     """The body for `error`. `leader`: {host, admin} where a caller may try instead."""
-    name = type(error).__name__
+    # Programs know a compare that failed by the type of its family.
+    name = "Refused" if type(error) is errors.CompareFailed else type(error).__name__
     body: dict[str, Any] = {
         "type": f"urn:quorate:problem:{slug(name)}",
         "title": title(name),

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Unpack, cast
 
 from quorate.core.group.once import Change
-from quorate.core.group.watch import Watch
+from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
 from quorate.core.pages import Page
 from quorate.core.retry import Retry
@@ -121,5 +121,7 @@ class RemoteAgents(Agents):
     def topic(self, name: str, *, type: Any = None, **options: Any) -> RemoteTopic:
         return RemoteTopic(self._way, name, type, **options)
 
-    def watch(self, prefix: str = "", *, from_revision: int | None = None) -> Watch:
-        return self._way.watch("agent", prefix, None, from_revision)
+    def watch(
+        self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
+    ) -> Watch:
+        return self._way.watch("agent", prefix, None, first_revision(after, from_revision))

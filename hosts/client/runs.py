@@ -13,14 +13,13 @@ from typing import Any, TypeVar, Unpack, cast
 
 from quorate.core.errors import NotFound, QuorateError, UsageError
 from quorate.core.group.once import Change
-from quorate.core.pages import Page
+from quorate.core.pages import LocalPages, Page
 from quorate.hosts.agents.messaging.known import KNOWN, Known
 from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.agents.runs.following import RunPieces, RunWatch
 from quorate.hosts.agents.runs.rows import check_id
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.runs import (
-    RunPages,
     Runs,
     _Call,  # pyright: ignore[reportPrivateUsage]  # of the class that is inherited from
     _taken,  # pyright: ignore[reportPrivateUsage]  # the same
@@ -96,7 +95,7 @@ class RemoteRun(Run[R]):
         return cast(RunPieces, Following(self._way.link, "run.pieces", self.id, cursor=after))
 
 
-@refuses_the_rest("runs", "answer_of")
+@refuses_the_rest("runs", "schedules", "answer_of")
 class RemoteRuns(Runs):
     """See the law above."""
 
@@ -139,8 +138,8 @@ class RemoteRuns(Runs):
     async def forget(self, name: str, **change: Unpack[Change]) -> None:
         await self._way.order("runs.forget", name, **change)
 
-    async def schedules(
-        self, *, after: str = "", limit: int = 1000, timeout: float | None = None
+    async def _read_schedules(
+        self, after: str, limit: int, timeout: float | None
     ) -> Sequence[Schedule]:
         return await self._way.link.read("runs.schedules", self._way.seconds(timeout), after, limit)
 
@@ -154,7 +153,7 @@ class RemoteRuns(Runs):
 
     def list(
         self, pattern: str = "*", *, status: str = "", after: str = "", limit: int = 1000
-    ) -> RunPages:
+    ) -> LocalPages[Run[Any]]:
         link = self._way.link
 
         async def read(after: str) -> Page[Run[Any]]:
@@ -163,4 +162,4 @@ class RemoteRuns(Runs):
             )
             return Page((RemoteRun[Any](self._way, row["id"], None, row) for row in rows), *more)
 
-        return cast(RunPages, AskedPages(read, after))
+        return cast(LocalPages[Run[Any]], AskedPages(read, after))

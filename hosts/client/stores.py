@@ -78,7 +78,7 @@ class RemoteSession(Session):
         return "<Session of a client>"
 
 
-@refuses_the_rest("store", "shared", "persistent")
+@refuses_the_rest("store", "keys", "shared", "persistent")
 class RemoteStore(Store):
     """`settings`: the options of `Host.store`, which the member checks at each call."""
 
@@ -149,8 +149,12 @@ class RemoteStore(Store):
     async def read_crdt(self, key: str, kind: str, among: Among = None, **options: Any) -> Any:
         return await self._look("read_crdt", options, key, kind, among)
 
-    async def keys(self, prefix: str = "", **options: Any) -> list[str]:
-        return await self._look("keys", options, prefix)
+    async def _keys_behind(
+        self, prefix: str, after: str, limit: int, timeout: float | None
+    ) -> list[str]:
+        return await self._look(
+            "keys", {"after": after, "limit": limit, "timeout": timeout}, prefix
+        )
 
     def __repr__(self) -> str:
         return f"<Store {self.name!r} of a client>"

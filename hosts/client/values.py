@@ -15,6 +15,7 @@ from quorate.consistency.store.tokens import Past
 from quorate.core import codec
 from quorate.core.errors import AgentError, LimitExceeded, QuorateError, UsageError
 from quorate.core.machine import records
+from quorate.core.pages import Page
 from quorate.hosts.agents.api.pages import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.model.durable import TakenBack
@@ -54,6 +55,8 @@ def _packed(value: Any, depth: int) -> Any:
     kind = type(cast(object, value))
     if kind in _SCALARS:
         return value
+    if kind is Page:
+        return _packed(list(value), depth)
     if kind is TakenBack:
         return ["TakenBack", value.pieces]
     if isinstance(value, QuorateError):

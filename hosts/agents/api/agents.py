@@ -35,9 +35,10 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.once import Change
-from quorate.core.group.watch import Watch
+from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
+from quorate.core.pages import Page, following
 from quorate.core.retry import Retry
 from quorate.core.typed import V
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
@@ -620,11 +621,12 @@ class Agents:
         if not 0 < limit <= LIST_AGENTS_MAX:
             raise UsageError(f"limit must be 1 to {LIST_AGENTS_MAX}, not {limit!r}")
 
-        def read(after: str) -> list[AgentInfo]:
+        def read(after: str) -> Page[AgentInfo]:
             rows = self._group.machine.agents(prefix, pattern=pattern, limit=limit, after=after)
-            return [self._info(row) for row in rows]
+            last = following(rows, limit, lambda row: row.name)
+            return Page(map(self._info, rows), last, self._group.machine.revision + 1)
 
-        return AgentPages(read, lambda: self._remote.catch_up(self._until(None)), after, limit)
+        return AgentPages(read, lambda: self._remote.catch_up(self._until(None)), after)
 
     def _info(self, record: AgentRecord) -> AgentInfo:
         place = self._location(record)
@@ -639,20 +641,21 @@ class Agents:
             record.owners,
         )
 
-    def find(self, text: str, *, limit: int = 1000) -> AgentPages:
+    def find(self, text: str, *, limit: int = 1000, after: str = "") -> AgentPages:
         """Living agents whose name contains `text`; as `list`."""
         if not text or "*" in text:
             raise UsageError(f"{text!r}: give a text without a star; list(pattern) takes patterns")
-        return self.list(patterns.containing(text), limit=limit)
+        return self.list(patterns.containing(text), limit=limit, after=after)
 
     def count(self, prefix: str = "") -> int:
         """How many agents live (whose name begins with `prefix`)."""
         return self._group.machine.agents_count(prefix)
 
-    def watch(self, prefix: str = "", *, from_revision: int | None = None) -> Watch:
+    def watch(
+        self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
+    ) -> Watch:
         """Every start, move, change and end of agents whose name begins with `prefix`."""
-        group = self._group
-        return Watch(group, prefix, space="agent", from_revision=from_revision)
+        return self._group.watch("agent", prefix, None, first_revision(after, from_revision))
 
     def history(self, name: str, *, limit: int = 1000) -> list[dict[str, Any]]:
         """What the group did to the agent of this name, as far back as this host's events go: the

@@ -200,6 +200,8 @@ def error_parts(error: BaseException) -> list[Any]:
         return ["AgentError", more["text"], error.outcome, more]
     if isinstance(error, QuorateError):
         name = next(c.__name__ for c in type(error).__mro__ if c.__name__ in _KNOWN)
+        if name == "CompareFailed":  # hosts of the first release know its family only
+            name = "Refused"
         return [name, writable(text_of(error)[:TEXT_CHARS_MAX]), error.outcome, _more_of(error)]
     text = f"{type(error).__name__}: {text_of(error)}"[:TEXT_CHARS_MAX]
     return ["OutcomeUnknown", writable(text), "unknown", {}]
@@ -212,6 +214,8 @@ def _more_of(error: QuorateError) -> dict[str, Any]:
         return {"request_id": error.request_id}
     if isinstance(error, errors.RunStarted):
         return {"run": error.run}
+    if isinstance(error, errors.CompareFailed):
+        return {"present": error.present}
     return {}
 
 
@@ -231,6 +235,8 @@ def error_of(parts: list[Any]) -> QuorateError:
     if known is Moved:
         host, epoch = details.get("host", ""), details.get("epoch", 0)
         return Moved(text, host=str(host), epoch=epoch if type(epoch) is int else 0)
+    if known is errors.Refused and type(details.get("present")) is int:
+        return errors.CompareFailed(text, details["present"])
     if known is None:
         known = errors.OutcomeUnknown if outcome == "unknown" else errors.NotCommitted
     error = known(text)

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import fnmatch
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Sequence
+from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, Unpack, cast
 
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.once import Change
+from quorate.core.pages import LocalPages, Page, Pages, following, paged
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
@@ -146,11 +147,18 @@ class Runs:
         attempt = partial(self._schedules.set, check_schedule_name(name), None)
         await self._group.once.again(attempt, **change)
 
-    async def schedules(
+    def schedules(
         self, *, after: str = "", limit: int = 1000, timeout: float | None = None
-    ) -> Sequence[Schedule]:
+    ) -> Pages[Schedule]:
         """The schedules whose names come `after` this one. Raises `Unavailable`."""
         _check_limit(limit)
+        return paged(
+            lambda at: self._read_schedules(at, limit, timeout), after, limit, lambda one: one.name
+        )
+
+    async def _read_schedules(
+        self, after: str, limit: int, timeout: float | None
+    ) -> Sequence[Schedule]:
         await self._group.read_point("linearizable", timeout)
         return self._schedules.read(after, limit)
 
@@ -178,18 +186,18 @@ class Runs:
 
     def list(
         self, pattern: str = "*", *, status: str = "", after: str = "", limit: int = 1000
-    ) -> RunPages:
+    ) -> LocalPages[Run[Any]]:
         """Runs by their ids: a page from this host's memory; awaited, as the cluster has it now;
         `async for`: all of them. `pattern`: with stars. Raises `UsageError`."""
         if status not in STATUSES:
             raise UsageError(f"status={status!r}: use one of {', '.join(STATUSES[1:])}")
         _check_limit(limit)
-        return RunPages(self._read, self._catch_up, (pattern, status, after, limit))
+        return LocalPages(lambda at: self._read(pattern, status, at, limit), self._catch_up, after)
 
     async def _catch_up(self) -> None:
         await self._group.read_point("linearizable", None)
 
-    def _read(self, pattern: str, status: str, after: str, limit: int) -> list[Run[Any]]:
+    def _read(self, pattern: str, status: str, after: str, limit: int) -> Page[Run[Any]]:
         found: list[Run[Any]] = []
         prefix = pattern.partition("*")[0] if "[" not in pattern and "?" not in pattern else ""
         start = after + "\0" if after else ""
@@ -199,41 +207,5 @@ class Runs:
                 found.append(run)
                 if len(found) == limit:
                     break
-        return found
-
-
-class RunPages(list[Run[Any]]):
-    """See `Runs.list`."""
-
-    def __init__(
-        self,
-        read: Callable[[str, str, str, int], list[Run[Any]]],
-        catch_up: Callable[[], Awaitable[object]],
-        asked: tuple[str, str, str, int],
-    ) -> None:
-        super().__init__(read(*asked))
-        self._read = read
-        self._catch_up = catch_up
-        self._asked = asked
-
-    @property
-    def after(self) -> str | None:
-        """For the next page; None: this was the last."""
-        return self[-1].id if len(self) >= self._asked[3] else None
-
-    def __await__(self) -> Generator[Any, None, RunPages]:
-        return self._now().__await__()
-
-    async def _now(self) -> RunPages:
-        await self._catch_up()
-        return RunPages(self._read, self._catch_up, self._asked)
-
-    async def __aiter__(self) -> AsyncIterator[Run[Any]]:
-        page = await self
-        while True:
-            for one in page:
-                yield one
-            if page.after is None:
-                return
-            pattern, status, _, limit = self._asked
-            page = RunPages(self._read, self._catch_up, (pattern, status, page.after, limit))
+        last = following(found, limit, lambda run: run.id)
+        return Page(found, last, self._group.machine.revision + 1)

@@ -20,7 +20,8 @@ from quorate.consistency.store.store import Parts
 from quorate.consistency.store.typed_keys import TypedKeys
 from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
-from quorate.core.errors import NoQuorum, Refused, Siblings, UsageError, WrongType
+from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
+from quorate.core.pages import Pages, paged
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.caching import AgentCache
@@ -135,8 +136,8 @@ class AgentState(TypedKeys):
 
     async def cas(self, key: str, value: Any, *, version: int) -> TurnReceipt:
         """Write strongly, only if the key has this version: `seq` of the `Version` that a
-        linearizable `get_entry` shows; 0: it does not exist. Raises `Refused` at once if it has
-        another one. A turn needs it only to compare with what an earlier turn read."""
+        linearizable `get_entry` shows; 0: it does not exist. Raises `CompareFailed` at once if it
+        has another one. A turn needs it only to compare with what an earlier turn read."""
         data = codec.encode_value(value)
         if type(version) is not int or version < 0:
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
@@ -148,9 +149,8 @@ class AgentState(TypedKeys):
         view = await self._reads.view(full, "linearizable", buffer, None, until)
         present = view.version.seq if view.version is not None and view.exists else 0
         if version != present:
-            raise Refused(
-                f"{self._keys.what(full)} has version {present}, not {version}; nothing was written"
-            )
+            found = f"{self._keys.what(full)} has version {present}, not {version}"
+            raise CompareFailed(f"{found}; nothing was written", present)
         return buffer.put(full, data, Asked("strong"))
 
     async def operate(
@@ -231,18 +231,12 @@ class AgentState(TypedKeys):
         until = self._plane.until(options.get("timeout"))
         return await self._reads.view(full, level, self._mine(), options.get("session"), until)
 
-    async def keys(
-        self,
-        prefix: str = "",
-        *,
-        after: str = "",
-        limit: int = 1000,
-        timeout: float | None = None,
-    ) -> list[str]:
-        """The first `limit` keys of the agent that begin with `prefix` and come after `after`, in
-        order; in a turn as the turn left them."""
-        until = self._plane.until(timeout)
-        return await self._listing.keys(prefix, after, limit, self._mine(), until)
+    def keys(
+        self, prefix: str = "", *, after: str = "", limit: int = 1000, timeout: float | None = None
+    ) -> Pages[str]:
+        """The agent's keys with `prefix` behind `after`; in a turn as the turn left them."""
+        keys, until = self._listing.keys, self._plane.until
+        return paged(lambda at: keys(prefix, at, limit, self._mine(), until(timeout)), after, limit)
 
     # --- layers, logs, caches ---------------------------------------------------------------------
 
