@@ -77,7 +77,7 @@ async def fill(cluster: Cluster, megabytes: int) -> None:
 async def run(megabytes: int, folder: Path) -> None:
     """Everything, one after the other."""
     file = folder / "all.backup"
-    async with Cluster.local(3, folder=folder / "old") as cluster:
+    async with Cluster.local(3, folder=folder / "old", tune_interpreter=True) as cluster:
         await fill(cluster, megabytes)
         with measured("backup"):
             info = await cluster.hosts["a"].backup(file)

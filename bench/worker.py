@@ -144,6 +144,7 @@ class Worker:
 async def serve(settings: dict[str, Any], kind: type[Worker]) -> None:
     """One host, until the harness says stop or goes away."""
     began = time.monotonic_ns()
+    settings.setdefault("tune_interpreter", True)
     host = quorate.Host(settings.pop("id"), data=settings.pop("data"), **settings)
     async with host:
         hello = {"began_ns": began, "listening_ns": time.monotonic_ns(), "address": host.address}

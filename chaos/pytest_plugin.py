@@ -145,22 +145,41 @@ def _chaos_run(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Any]:
 
 
 @pytest.fixture
-def cluster(_chaos_run: Any) -> ChaosCluster:
+def chaos_cluster(_chaos_run: Any) -> ChaosCluster:
     """A `ChaosCluster` as the marker `chaos` says: three hosts behind proxies."""
     loop, run = _chaos_run
     return ChaosCluster(loop, run)
 
 
 @pytest.fixture
-def nemesis(_chaos_run: Any) -> ChaosNemesis:
+def chaos_nemesis(_chaos_run: Any) -> ChaosNemesis:
     """The marker's faults, to be run by the test."""
     return ChaosNemesis(_chaos_run[1])
 
 
 @pytest.fixture
-def history(_chaos_run: Any) -> ChaosHistory:
+def chaos_history(_chaos_run: Any) -> ChaosHistory:
     """What the workload's clients recorded."""
     return ChaosHistory(_chaos_run[1])
+
+
+def _for_marked_tests(name: str) -> Any:
+    """A short name, which a test of anything else may ask for by mistake."""
+
+    def fixture(request: pytest.FixtureRequest) -> Any:
+        if request.node.get_closest_marker("chaos") is None:
+            pytest.fail(
+                f"the fixture {name!r} that was found is quorate's, for tests with "
+                f"@pytest.mark.chaos: mark this one, ask for chaos_{name}, or define your own",
+                pytrace=False,
+            )
+        return request.getfixturevalue(f"chaos_{name}")
+
+    fixture.__doc__ = f"`chaos_{name}`, in tests that are marked `chaos`."
+    return pytest.fixture(fixture, name=name)
+
+
+cluster, nemesis, history = map(_for_marked_tests, ("cluster", "nemesis", "history"))
 
 
 @pytest.fixture

@@ -65,6 +65,7 @@ class OwnAddress:
         self._file = folder / folders.ADDRESS
         self._listening = settings.listen
         self._told = ""
+        self._found: str | None = None
         with suppress(OSError, UnicodeDecodeError):
             self._told = self._file.read_text(encoding="utf-8").strip()
 
@@ -72,15 +73,19 @@ class OwnAddress:
         """The host listens there, with the real port."""
         self._listening = address
 
+    def on_found(self, address: str | None) -> None:
+        """Where the name of `peers` leads to this host, if it does."""
+        self._found = address or self._found
+
     @property
     def address(self) -> str | None:
-        """`advertise`, else this host's own entry in `peers`, else where it listens. None when that
-        is every address of the machine."""
+        """`advertise`, else this host's own entry in `peers`, else where it listens. When that is
+        every address of the machine: where it was found, or None."""
         settings = self._settings
-        known = settings.advertise or settings.peers.get(self._host_id) or self._listening
+        known = settings.advertise or settings.listed_peers.get(self._host_id) or self._listening
         host, port = addresses.parse(known)
         if addresses.is_wildcard(host):
-            return None
+            return self._found
         return addresses.join(host, port or addresses.parse(self._listening)[1])
 
     def about(self) -> About:
@@ -91,7 +96,7 @@ class OwnAddress:
     def founders(self) -> dict[str, str]:
         """The hosts of a new group and their addresses, this one included."""
         own = self.address or _on_this_machine(self._listening)
-        peers = {**self._settings.peers, self._host_id: own}
+        peers = {**self._settings.listed_peers, self._host_id: own}
         return {peer: _on_this_machine(address) for peer, address in peers.items()}
 
     def moved_to(self, configuration: Configuration) -> str | None:
@@ -141,7 +146,7 @@ class PeerBook:
     ) -> None:
         self._host_id = host_id
         self._mesh = mesh
-        self._configured = settings.peers
+        self._configured = settings.listed_peers
         self._overridden = settings.dial
         self._call_later = call_later
         self._members: dict[str, str | None] = {}
@@ -179,6 +184,15 @@ class PeerBook:
     def _dial_told(self, peer: str, address: str) -> None:
         if not self._stopped and peer in self._mesh.peers and not self._mesh.is_up(peer):
             self._mesh.add_peer(peer, address)
+
+    def on_found(self, found: Mapping[str, str]) -> None:
+        """Where the name of `peers` leads. Once there is a group, only its members count."""
+        self._configured = found
+        if not self._joined:
+            self._members |= found
+        for peer, address in found.items():
+            if peer in self._members and not self._mesh.is_up(peer):
+                self._mesh.add_peer(peer, address)
 
     def on_stranger(self, peer: str, about: About) -> None:
         """A host that is not known here proved its id, while this one waits to be joined to a

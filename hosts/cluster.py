@@ -12,11 +12,12 @@ import string
 import tempfile
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, Unpack
 
 from quorate.core.errors import ConfigError, Timeout, UsageError
 from quorate.core.wire.ports import free_addresses
 from quorate.hosts.host import Host
+from quorate.hosts.keywords import HostSettings
 
 HOSTS_MAX = 9
 LEADER_POLL_S = 0.01
@@ -37,14 +38,16 @@ class Cluster:
         """The hosts that run now, by id."""
 
     @classmethod
-    def local(cls, count: int = 3, *, folder: str | Path | None = None, **settings: Any) -> Cluster:
+    def local(
+        cls, count: int = 3, *, folder: str | Path | None = None, **settings: Unpack[HostSettings]
+    ) -> Cluster:
         """So many hosts named a, b, c, ...; `settings` are handed to each. The folder goes with
         the cluster unless given."""
-        return cls(count, folder, settings)
+        return cls(count, folder, dict(settings))
 
-    def make(self, host_id: str, **more: Any) -> Host:
+    def make(self, host_id: str, **more: Unpack[HostSettings]) -> Host:
         """A host of this cluster, not started."""
-        settings = {**self._settings, **more}
+        settings: dict[str, Any] = {**self._settings, **more}
         peers = settings.pop("peers", self.peers)
         return Host(host_id, data=self.folder / host_id, peers=peers, **settings)
 
@@ -97,7 +100,7 @@ class Cluster:
             raise UsageError(f"host {host_id!r} does not run; running: {', '.join(self.hosts)}")
         return self.hosts.pop(host_id)
 
-    async def restart(self, host_id: str, **more: Any) -> Host:
+    async def restart(self, host_id: str, **more: Unpack[HostSettings]) -> Host:
         """Start a host again from its folder, or a new one with `join=True` and `listen=`."""
         if host_id in self.hosts:
             await self.stop_host(host_id)

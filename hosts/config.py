@@ -48,9 +48,11 @@ class Settings:
     advertise: str | None = None
     """What others dial instead, "address:port", when the host listens on every address (`0.0.0.0`,
     `::`) or behind a translation; port 0 stands for the port it listens on."""
-    peers: Mapping[str, str] = field(default_factory=dict[str, str])
+    peers: Mapping[str, str] | str = field(default_factory=dict[str, str])
     """The hosts of a new cluster, this one included: id -> "address:port". Empty: a cluster of
-    this host alone."""
+    this host alone. "dns:name:port": the hosts at the addresses of this name."""
+    founders: int = 3
+    """With a name for `peers`: a new group is founded when it leads to exactly so many hosts."""
     join: bool = False
     """Start empty and wait to be added to a running cluster; never found a new one."""
     found: bool = False
@@ -121,14 +123,27 @@ class Settings:
     log_map_bytes_max: int = 64 * 1024**3
     """How far the file of the group's log may grow; less than 32 MiB counts as that. Writes wait
     while the log makes room, so a small one costs speed."""
-    tune_interpreter: bool = True
-    """Set the interpreter's thread switch interval to 0.5 ms once (`sys.setswitchinterval`).
+    tune_interpreter: bool = False
+    """Fit the whole process to a host, for good: see `hosts/interpreter.py`."""
 
-    The storage thread hands the interpreter lock back and forth with the loop at every commit;
-    with Python's default of 5 ms each hand-over can stall the loop for that long. """
+    @property
+    def listed_peers(self) -> Mapping[str, str]:
+        """Those that need not be looked for."""
+        return {} if isinstance(self.peers, str) else self.peers
+
+    @property
+    def peers_name(self) -> str | None:
+        """The "name:port" under which the others are looked for."""
+        return self.peers.removeprefix("dns:") if isinstance(self.peers, str) else None
 
     def __post_init__(self) -> None:
-        for host_id in (*self.peers, *self.dial):
+        if (name := self.peers_name) is not None and (
+            name == self.peers or not addresses.parse(name)[1]
+        ):
+            raise ConfigError(
+                f'peers must map host ids to addresses, or be "dns:name:port", not {self.peers!r}'
+            )
+        for host_id in (*self.listed_peers, *self.dial):
             check_host_id(host_id)
         if self.advertise is not None:
             host, _port = addresses.parse(self.advertise)
@@ -163,7 +178,7 @@ class Settings:
         for name, amount in self.capacity.items():
             if amount < 0:
                 raise ConfigError(f"capacity of {name!r} must not be below 0, it is {amount!r}")
-        for name in ("admin_connections_max", "calls_pending_max"):
+        for name in ("admin_connections_max", "calls_pending_max", "founders"):
             if getattr(self, name) < 1:
                 raise ConfigError(f"{name} must be at least 1, not {getattr(self, name)}")
         if self.secret is not None and self.tls is not None:
@@ -213,8 +228,8 @@ def suggestion(key: str, known: Iterable[str]) -> str:
 
 def _checked(where: str, value: Any, hint: Any) -> Any:
     if typing.get_origin(hint) in (types.UnionType, typing.Union):
-        if value is None:
-            return None
+        if type(value) in typing.get_args(hint):
+            return value
         hint = next(option for option in typing.get_args(hint) if option is not type(None))
     if hint is TlsFiles:
         return _tls(where, value)

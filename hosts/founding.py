@@ -114,6 +114,7 @@ class Founding:
         self._driver: RaftDriver | None = None
         self._mesh: Links | None = None
         self._peers: Mapping[str, str] = {}
+        self._unfound = "it was not looked up yet"
 
     def start(self, driver: RaftDriver, mesh: Links, peers: Mapping[str, str]) -> None:
         """`peers`: the hosts of a new group and their addresses, this one included."""
@@ -181,6 +182,11 @@ class Founding:
         else:
             self._look()
 
+    def on_found(self, peers: Mapping[str, str], trouble: str) -> None:
+        """The hosts that the name of `peers` leads to now, with this one, and why that may not be
+        all of them."""
+        self._peers, self._unfound = peers, trouble
+
     def _look(self) -> None:
         """Something may have changed: found, go on waiting, or be done."""
         self.stop()
@@ -210,6 +216,15 @@ class Founding:
             return Verdict(
                 "its copy differed from the other hosts' and was set aside: it is taken in anew "
                 "when a majority of the group's voters is there without it"
+            )
+        name, wanted = self._settings.peers_name, self._settings.founders
+        unsure = self._unfound and not self._settings.found
+        if name is not None and (len(self._peers) != wanted or unsure):
+            return Verdict(
+                f"by the name {name} it knows {_and(list(self._peers))}"
+                f"{f' ({self._unfound})' if self._unfound else ''}: a new group is founded by "
+                f"exactly {wanted} hosts (`founders`) when all addresses answer; one that runs "
+                f"takes it in with `quorate member add {self._host_id} ADDRESS`"
             )
         answers = {host: self._about(host) for host in self._peers if host != self._host_id}
         folder, ahead = self._journal.folder_id, self._settings.found

@@ -1,7 +1,7 @@
 """The interpreter under a host: two settings of the whole process, made once.
 
-The law of this file: nothing else in the package changes the interpreter, and
-`tune_interpreter=False` leaves it alone.
+The law of this file: nothing else in the package changes the interpreter, and this only for
+`tune_interpreter=True`, which processes say that are nothing but a host.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ COLLECTOR_THRESHOLDS = (50_000, 20, 50)
 
 
 def tune_interpreter() -> None:
-    """Fit the interpreter to a host: see `Settings.tune_interpreter`.
+    """Fit the interpreter to a host.
 
     The storage thread must not wait 5 ms for the interpreter lock, and the collector must not walk
     thousands of commands in flight again and again: they form no cycles, and what is alive at start

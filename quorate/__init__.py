@@ -29,6 +29,7 @@ if TYPE_CHECKING:
         CircularAsk,
         ClusterAtCapacity,
         Compacted,
+        CompareFailed,
         ConfigError,
         CorruptStorage,
         Fenced,
@@ -78,6 +79,7 @@ if TYPE_CHECKING:
     )
     from quorate.core.group.barriers import Barrier
     from quorate.core.group.elections import Election, Leader, Leadership
+    from quorate.core.group.followed import Followed
     from quorate.core.group.guards.breaker import Breaker
     from quorate.core.group.guards.limit import Budget, Limit
     from quorate.core.group.holders import Holder
@@ -129,6 +131,7 @@ if TYPE_CHECKING:
     from quorate.hosts.config import Settings, TlsFiles
     from quorate.hosts.health.answer import Health, Problem
     from quorate.hosts.host import Host, host_of
+    from quorate.hosts.keywords import HostSettings
     from quorate.hosts.program import run
     from quorate.hosts.queues.job import Job
     from quorate.hosts.queues.queue import Queue
@@ -146,6 +149,7 @@ _HOMES = {
     "quorate.consistency.store.session": ("Session",),
     "quorate.consistency.store.store": ("Store",),
     "quorate.core.errors": (
+        "CompareFailed",
         "JobFailed",
         "JobLost",
         "AgentError",
@@ -244,6 +248,8 @@ _HOMES = {
     "quorate.hosts.queues.working": ("Stage",),
     "quorate.hosts.agents.api.pool": ("Pool",),
     "quorate.hosts.agents.api.supervisor": ("Child", "Supervisor"),
+    "quorate.core.group.followed": ("Followed",),
+    "quorate.hosts.keywords": ("HostSettings",),
     "quorate.hosts.agents.runs.runs": ("Runs",),
     "quorate.hosts.agents.runs.steps": ("emit", "receive", "sleep", "step"),
     "quorate.hosts.agents.model.blocking": ("blocking",),
@@ -279,6 +285,7 @@ __all__ = [
     "Cluster",
     "ClusterAtCapacity",
     "Compacted",
+    "CompareFailed",
     "ComputationFailed",
     "ConfigError",
     "ConflictEntry",
@@ -290,6 +297,7 @@ __all__ = [
     "Event",
     "EventLog",
     "Fenced",
+    "Followed",
     "Forbidden",
     "ForgedToken",
     "Goal",
@@ -297,6 +305,7 @@ __all__ = [
     "Held",
     "Holder",
     "Host",
+    "HostSettings",
     "If",
     "InvariantBroken",
     "Job",
@@ -414,8 +423,8 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Any:
-    if name == "ai":  # not among all names: it comes with an extra
-        return import_module("quorate.ai")
+    if name in ("ai", "sync"):  # modules, and so not among all names
+        return import_module(f"quorate.{name}")
     home = _HOME_OF.get(name)
     if home is None:
         raise AttributeError(f"module 'quorate' has no attribute {name!r}")

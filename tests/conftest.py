@@ -12,6 +12,7 @@ import signal
 from hypothesis import Phase, settings
 from hypothesis.internal.conjecture import providers
 
+from quorate.hosts.interpreter import tune_interpreter
 from tests import fair_time
 
 # Explaining a failure traces every line of every example, which holds up hosts in this process.
@@ -24,6 +25,7 @@ if os.environ.get("QUORATE_SOAK") != "1":
     providers._get_local_constants = lambda: providers._local_constants
 
 fair_time.install()
+tune_interpreter()  # these processes are little but hosts
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -59,7 +59,7 @@ class LabWorker(Obedient):
         self._seed = int(settings.get("seed", 0))
         self._name = f"{host.id}.{settings.get('incarnation', 1)}"
         self._resource = Resource(settings.get("resource"))
-        self._peers = tuple(settings.get("peers") or host.settings.peers)
+        self._peers = tuple(settings.get("peers") or host.settings.listed_peers)
         self._clients: set[asyncio.Task[None]] = set()
         self._loads = 0
         self._loading = False
@@ -214,7 +214,7 @@ async def main(settings: Answer) -> int:
         apply(str(plant))
     try:
         workload = workload_of(str(settings.get("workload", "")))
-        host = Host(**settings["host"])
+        host = Host(**{"tune_interpreter": True} | settings["host"])
         host_faults.prepare(host)
         await host.start()
         worker = LabWorker(host, workload, settings)

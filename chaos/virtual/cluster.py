@@ -197,7 +197,7 @@ class VirtualCluster(Cluster):
         self.peers = {host_id: f"{host_id}:1" for host_id in world.machines}
         self.hosts = {}
         self.folder, self._own_folder = PLACE, False
-        self._settings = {"tune_interpreter": False, **settings}
+        self._settings = settings
         for host_id in world.machines:
             self._machine(host_id)
         troubles = plan(seed, kinds_of(trouble), per_s, PLAN_S)

@@ -98,6 +98,9 @@ class VirtualLinks:
             del self._up[peer]
             self._on_down(peer)
 
+    async def who_is_at(self, address: str) -> str:
+        raise OSError("in virtual time hosts are reached by their ids: list them in peers")
+
     def set_override(self, peer: str, address: str | None) -> None:
         """See `Mesh.set_override`. Nobody but the peer itself listens here, so an address cuts the
         way to it."""

@@ -111,7 +111,7 @@ class Machine:
         )
         self.loop = LifeLoop(life, lambda text: self._news.on_trouble(self.id, text))
         self._loops.append(self.loop)
-        host = Host(self.id, data=PLACE / self.id, tune_interpreter=False, **self.settings)
+        host = Host(self.id, data=PLACE / self.id, **self.settings)
         self.take(host, life)
         self.spawn(self._begin(host))
 

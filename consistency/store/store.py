@@ -305,12 +305,7 @@ class Store(TypedKeys, Generic[V]):
         return self._shown(key, view.value, None)
 
     def keys(
-        self,
-        prefix: str = "",
-        *,
-        after: str = "",
-        limit: int = 1000,
-        timeout: float | None = None,
+        self, prefix: str = "", *, after: str = "", limit: int = 1000, timeout: float | None = None
     ) -> Pages[str]:
         """The keys that begin with `prefix` and come after `after`, in order, `limit` to a page: of
         this host, and where it has not all of them of every host that can be reached."""

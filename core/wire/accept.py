@@ -155,7 +155,7 @@ class Inbound(asyncio.Protocol):
                 if isinstance(effect, Send):
                     self._write(frame(Kind.HANDSHAKE, effect.payload))
                 elif isinstance(effect, Refusal):
-                    self.close(effect)
+                    (self._end_with if effect.code is Code.HERE_IS else self.close)(effect)
                     return
                 else:
                     self._become_established(effect)
@@ -220,6 +220,9 @@ class Inbound(asyncio.Protocol):
             refusal.text,
             refusal.code,
         )
+        self._end_with(refusal)
+
+    def _end_with(self, refusal: Refusal) -> None:
         if self._transport is not None:
             self._write(frame(Kind.CLOSE, encode_reason(refusal)))
             self._transport.close()

@@ -33,6 +33,8 @@ NONCE_BYTES: Final = 32
 BOOT_BYTES: Final = 16
 ID_CHARS_MAX: Final = 255
 REASON_CHARS_MAX: Final = 400
+ANYBODY: Final = "*"
+"""In a hello, in place of an id: who is there? See `asking.py`."""
 
 
 class Code(StrEnum):
@@ -55,6 +57,8 @@ class Code(StrEnum):
     CROWDED = "crowded"
     REMOVED = "removed"
     CLOSING = "closing"
+    HERE_IS = "here_is"
+    """The answer to `ANYBODY`; its text is the id."""
 
 
 PASSING: Final = frozenset({Code.BUSY, Code.CLOSING, Code.CROWDED, Code.DEADLINE, Code.STALE})
@@ -251,6 +255,8 @@ class Acceptor(Handshake):
         me, peer, to = self.me, _id(message, "from"), _id(message, "to")
         if _id(message, "cluster") != me.cluster_id:
             raise _Refuse(Code.CLUSTER, "this host belongs to another cluster: check cluster_id")
+        if to == ANYBODY:
+            raise _Refuse(Code.HERE_IS, me.host_id)
         boot = _bytes(message, "boot", BOOT_BYTES)
         if boot == me.boot:
             raise _Refuse(Code.SELF, "this address leads back to the host that dialled it")

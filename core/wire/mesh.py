@@ -19,6 +19,7 @@ from quorate.core.wire import address as addresses
 from quorate.core.wire import report
 from quorate.core.wire.about import About, checked
 from quorate.core.wire.accept import Listener, bind
+from quorate.core.wire.asking import who_is_at
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth
 from quorate.core.wire.certificates import Certificates
 from quorate.core.wire.handshake import BOOT_BYTES, ID_CHARS_MAX, Code, Me, Refusal
@@ -228,6 +229,11 @@ class Mesh:
         task.add_done_callback(self._closing.discard)
         if was_up:
             self._hooks.on_peer_down(peer)
+
+    async def who_is_at(self, address: str) -> str:
+        """The id that the host at a numeric address tells, unproven. Raises OSError."""
+        assert self._shared is not None
+        return await who_is_at(address, self._shared)
 
     def set_override(self, peer: str, address: str | None) -> None:
         """Dial `peer` at another address than its own (a proxy, NAT); None takes it back. The

@@ -25,6 +25,7 @@ log = logging.getLogger("quorate")
 async def run(args: argparse.Namespace) -> int:
     """Run the host of these options; the exit code of the process."""
     values = gather(args)
+    values.setdefault("tune_interpreter", True)  # the process is nothing else
     handler = logging.StreamHandler()
     handler.setFormatter(LogLines("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     logging.basicConfig(handlers=[handler], level="WARNING")

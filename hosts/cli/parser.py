@@ -139,8 +139,10 @@ def _host(commands: Subparsers) -> None:
         action="append",
         default=[],
         metavar="ID=HOST:PORT",
-        help="a host of the new cluster; once for each (itself may be left out)",
+        help="a host of the new cluster; once for each (itself may be left out); or, once, "
+        "dns:NAME:PORT for all",
     )
+    host.add_argument("--founders", type=int, help="with dns:, how many hosts found a group (3)")
     host.add_argument("--join", action="store_true", help="wait to be added to a running cluster")
     host.add_argument(
         "--found",

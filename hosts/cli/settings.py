@@ -12,7 +12,7 @@ from typing import Any, cast
 from quorate.core.errors import ConfigError
 from quorate.hosts.config import SECRETS, load_toml
 
-PLAIN = ("id", "data", "listen", "advertise", "cluster", "secret", "admin")
+PLAIN = ("id", "data", "listen", "advertise", "cluster", "secret", "admin", "founders")
 TLS = {
     "tls": {"tls_cert": "certificate", "tls_key": "key", "tls_ca": "authority"},
     "admin_tls": {"admin_tls_cert": "certificate", "admin_tls_key": "key"},
@@ -40,7 +40,9 @@ def gather(args: argparse.Namespace) -> dict[str, Any]:
         values["agents"] = args.agents
     if args.label:
         values["labels"] = dict(label(text) for text in args.label)
-    if args.peer:
+    if len(args.peer) == 1 and args.peer[0].startswith("dns:"):
+        values["peers"] = args.peer[0]
+    elif args.peer:
         values["peers"] = dict(peer(text) for text in args.peer)
     for name in ("id", "data"):
         if not values.get(name):

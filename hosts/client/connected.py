@@ -15,15 +15,10 @@ from typing import Any, Final
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.core.errors import ConfigError, QuorateError, UsageError
-from quorate.core.group.barriers import Barrier
 from quorate.core.group.claims import Claims
-from quorate.core.group.elections import Election
-from quorate.core.group.guards.breaker import Breaker, Failures
 from quorate.core.group.guards.guards import Guards
-from quorate.core.group.guards.limit import Limit
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import TTL_MIN_S, Leases
-from quorate.core.group.locks import Lock, check_slots, slots_of_lock
 from quorate.core.group.registry import Registry
 from quorate.core.group.way import TIMEOUT_MAX_S
 from quorate.core.retry import Retry
@@ -161,52 +156,13 @@ class Connected(Client):
     def runs(self) -> Runs:
         return self._parts.runs
 
-    def lock(
-        self,
-        name: str,
-        *,
-        shared: bool = False,
-        ttl: float | None = None,
-        timeout: float | None = None,
-        wait: bool = True,
-        holder: str | None = None,
-    ) -> Lock:
-        claims, slots = self._parts.claims, slots_of_lock(shared)
-        seconds = claims.group.seconds(timeout)
-        return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
+    @property
+    def _claims(self) -> Claims:
+        return self._parts.claims
 
-    def semaphore(
-        self,
-        name: str,
-        slots: int,
-        *,
-        ttl: float | None = None,
-        timeout: float | None = None,
-        wait: bool = True,
-        holder: str | None = None,
-    ) -> Lock:
-        claims, slots = self._parts.claims, check_slots(slots)
-        seconds = claims.group.seconds(timeout)
-        return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
-
-    def barrier(self, name: str, parties: int, *, ttl: float | None = None) -> Barrier:
-        return Barrier(self._parts.claims, name, parties, ttl)
-
-    def election(self, name: str) -> Election:
-        return Election(self._parts.claims, name)
-
-    def limit(self, name: str, amount: float | None = None, *, per: float | None = None) -> Limit:
-        return Limit(self._parts.guards, name, amount, per)
-
-    def breaker(
-        self,
-        name: str,
-        *,
-        failures: int | None = None,
-        rest: float | None = None,
-        on: Failures = Exception,
-    ) -> Breaker:
-        return Breaker(self._parts.guards, name, failures=failures, rest=rest, on=on)
+    @property
+    def _guards(self) -> Guards:
+        return self._parts.guards
 
     def store(self, name: str, **options: Any) -> Store:
         if options.pop("merge", None) is not None:

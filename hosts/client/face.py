@@ -1,6 +1,6 @@
 """`quorate.Client`: what a host and a connection to the cluster have in common.
 
-The law of this file: names only. The docstrings of `Host` say what they mean.
+The law of this file: names, and the handles that both make in the same way. It keeps nothing.
 """
 
 from __future__ import annotations
@@ -9,16 +9,19 @@ from abc import ABC, abstractmethod
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
+from quorate.core.group.barriers import Barrier
+from quorate.core.group.claims import Claims
+from quorate.core.group.elections import Election
+from quorate.core.group.guards.breaker import Breaker, Failures
+from quorate.core.group.guards.guards import Guards
+from quorate.core.group.guards.limit import Limit
+from quorate.core.group.locks import Lock, check_slots, slots_of_lock
+
 if TYPE_CHECKING:
     from quorate.consistency.store.session import Session
     from quorate.consistency.store.store import Store
-    from quorate.core.group.barriers import Barrier
-    from quorate.core.group.elections import Election
-    from quorate.core.group.guards.breaker import Breaker, Failures
-    from quorate.core.group.guards.limit import Limit
     from quorate.core.group.kv import KV
     from quorate.core.group.leases import Leases
-    from quorate.core.group.locks import Lock
     from quorate.core.group.registry import Registry
     from quorate.core.retry import Retry
     from quorate.core.typed import V
@@ -59,7 +62,14 @@ class Client(ABC):
     def runs(self) -> Runs:
         """Runs of durable methods, and their schedules."""
 
+    @property
     @abstractmethod
+    def _claims(self) -> Claims: ...
+
+    @property
+    @abstractmethod
+    def _guards(self) -> Guards: ...
+
     def lock(
         self,
         name: str,
@@ -70,9 +80,16 @@ class Client(ABC):
         wait: bool = True,
         holder: str | None = None,
     ) -> Lock:
-        """A lock, to be taken with `async with`; the body is cancelled when it is lost."""
+        """A lock, to be taken with `async with`; the body is cancelled when the lock is lost.
 
-    @abstractmethod
+        `shared`: together with other readers. `ttl`: an own lease of so many seconds; None: this
+        host's session lease. `timeout`: how long to stand in line in seconds; None: the host's
+        default. `wait=False`: raise `Held` if it is held. `holder`: the name that others are told;
+        None: this host's id."""
+        claims, slots = self._claims, slots_of_lock(shared)
+        seconds = claims.group.seconds(timeout)
+        return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
+
     def semaphore(
         self,
         name: str,
@@ -84,20 +101,23 @@ class Client(ABC):
         holder: str | None = None,
     ) -> Lock:
         """A lock that `slots` callers may hold at once."""
+        claims, slots = self._claims, check_slots(slots)
+        seconds = claims.group.seconds(timeout)
+        return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
 
-    @abstractmethod
     def barrier(self, name: str, parties: int, *, ttl: float | None = None) -> Barrier:
-        """Where callers wait until `parties` are there."""
+        """Where callers wait until `parties` are there. A dead one counts for `ttl` s (10)."""
+        return Barrier(self._claims, name, parties, ttl)
 
-    @abstractmethod
     def election(self, name: str) -> Election:
-        """An election: `campaign`, `leader`, `observe`."""
+        """An election: `campaign`, `leader`, `watch`."""
+        return Election(self._claims, name)
 
-    @abstractmethod
     def limit(self, name: str, amount: float | None = None, *, per: float | None = None) -> Limit:
-        """A budget of the whole cluster: `amount` in any `per` seconds."""
+        """A budget of the whole cluster: `amount` in any `per` seconds (at first 60). What is left
+        out stays as the cluster has it."""
+        return Limit(self._guards, name, amount, per)
 
-    @abstractmethod
     def breaker(
         self,
         name: str,
@@ -106,7 +126,9 @@ class Client(ABC):
         rest: float | None = None,
         on: Failures = Exception,
     ) -> Breaker:
-        """A circuit breaker of the whole cluster, to be entered with `async with`."""
+        """A circuit breaker of the whole cluster: after `failures` (at first 5) blocks in a row
+        that raised `on`, entering raises `BreakerOpen` for `rest` seconds (at first 30)."""
+        return Breaker(self._guards, name, failures=failures, rest=rest, on=on)
 
     @abstractmethod
     def store(

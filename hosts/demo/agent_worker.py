@@ -333,7 +333,7 @@ class AgentWorker(Obedient):
 
 async def main(settings: Answer) -> int:
     """Run the host of `settings["host"]` until it is told to stop."""
-    host = Host(**settings["host"])
+    host = Host(**settings["host"], tune_interpreter=True)
     try:
         await host.start()
         worker = AgentWorker(host)

@@ -126,7 +126,7 @@ def shown(receipt: Receipt) -> Answer:
 async def main(settings: Answer) -> int:
     """Run the host of `settings["host"]` until it is told to stop."""
     try:
-        async with Host(**settings["host"]) as host:
+        async with Host(**settings["host"], tune_interpreter=True) as host:
             with suppress(asyncio.CancelledError):
                 await LevelWorker(host).serve()
     except QuorateError as error:

@@ -191,7 +191,7 @@ class Worker:
 async def main(settings: dict[str, Any]) -> int:
     """Run the worker of `settings` until it is told to stop."""
     try:
-        async with Host(**settings["host"]) as host:
+        async with Host(**settings["host"], tune_interpreter=True) as host:
             with suppress(asyncio.CancelledError):
                 await Worker(host, settings).serve()
     except QuorateError as error:

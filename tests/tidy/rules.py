@@ -128,7 +128,7 @@ SHELLS: dict[str, str] = {
             *("own_loop", "submitter", "subscriptions", "undoing", "watch"),
         )
     },
-    **{f"core/group/{name}.py": _CALLERS for name in ("barriers", "rows", "sequences")},
+    **{f"core/group/{name}.py": _CALLERS for name in ("barriers", "followed", "rows", "sequences")},
     **{
         f"core/group/guards/{name}.py": _CALLERS
         for name in ("breaker", "circuit", "errand", "guards", "limit", "purse")
@@ -141,7 +141,7 @@ SHELLS: dict[str, str] = {
         f"core/wire/{name}.py": _SOCKETS
         for name in (
             *("accept", "certificates", "dial", "dialled", "link", "mesh", "ports", "reception"),
-            *("shared", "tls"),
+            *("asking", "shared", "tls"),
         )
     },
     **{

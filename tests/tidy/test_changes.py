@@ -32,7 +32,17 @@ PARTS: tuple[type, ...] = (
 )
 READS = frozenset(
     (
-        *("contains", "count", "describe", "find", "get", "get_entry", "get_record", "inspect"),
+        *(
+            "contains",
+            "count",
+            "describe",
+            "find",
+            "get",
+            "get_entry",
+            "follow",
+            "get_record",
+            "inspect",
+        ),
         *("given_now", "keys", "leader", "list", "range", "read", "read_crdt", "ready", "rebuild"),
         *("siblings", "value", "version", "wait_stopped", "wait_until", "whereis", "backup"),
         *("health", "holders"),
