@@ -55,6 +55,8 @@ class Pending:
     deadline: float
     owner: Any = None
     """The shell, which is told of the deadline."""
+    called_at: float | None = None
+    """None: nobody called, it opens a session."""
     bucket: dict[Any, None] | None = None
     sequence: int = 0
     copies: int = 0

@@ -16,6 +16,7 @@ from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.outcomes import Ending, Retry, ending_error, refusal_error, row_of
+from quorate.core.histogram import Histogram
 
 ROUNDS_MAX = 4
 ROUND_SILENCE_S = 0.5
@@ -32,12 +33,12 @@ class ReadDriver(Protocol):
 class Read:
     """One caller that waits for a read point."""
 
-    __slots__ = ("bucket", "deadline", "reads", "waiter")
+    __slots__ = ("bucket", "called_at", "reads", "waiter")
 
-    def __init__(self, reads: Reads, waiter: asyncio.Future[int], deadline: float) -> None:
+    def __init__(self, reads: Reads, waiter: asyncio.Future[int], called_at: float) -> None:
         self.reads = reads
         self.waiter = waiter
-        self.deadline = deadline
+        self.called_at = called_at
         self.bucket: dict[Any, None] | None = None
 
     def on_deadline(self, now: float) -> None:
@@ -79,6 +80,8 @@ class Reads:
         self._closed: Ending | None = None
         self._reads_total = 0
         self._rounds_total = 0
+        self.latency = Histogram()
+        """From the call to its read point; those of one round count as the oldest of them."""
         deadlines.watch(self)
 
     async def wait_read_point(self, timeout_s: float) -> int:
@@ -99,9 +102,9 @@ class Reads:
             raise ending_error(self._closed)
         if len(self._waiting) >= READS_WAITING_MAX:
             raise Overloaded(f"{READS_WAITING_MAX} reads wait on this host already; slow down")
-        deadline = self._clock.monotonic() + timeout_s
-        read = Read(self, self._make_future(), deadline)
-        read.bucket = self._deadlines.add(deadline, read)
+        now = self._clock.monotonic()
+        read = Read(self, self._make_future(), now)
+        read.bucket = self._deadlines.add(now + timeout_s, read)
         self._waiting[read] = None
         self._reads_total += 1
         self._plan_flush()
@@ -170,6 +173,9 @@ class Reads:
         if index is None:
             self._on_refused(round_, refusal)
             return
+        if round_.members:
+            waited_s = self._clock.monotonic() - next(iter(round_.members)).called_at
+            self.latency.observe(waited_s, len(round_.members))
         for read in round_.members:
             if read.bucket is not None:
                 read.bucket.pop(read, None)

@@ -24,6 +24,7 @@ from quorate.core.group.pending import (
     Waiter,
 )
 from quorate.core.group.proposer import Proposer
+from quorate.core.histogram import Histogram
 
 Applied = tuple[int, int, Any]
 """(index, term, result): where a command was applied and what the machine said."""
@@ -76,6 +77,8 @@ class Submitter:
             no_leader_since=clock.monotonic(),
         )
         self._flush_planned = False
+        self.latency = Histogram()
+        """From the call to its answer; those of one entry count as the oldest of them."""
         deadlines.watch(self)
 
     def use_encoder(self, encode: EncodeBatch) -> None:
@@ -98,9 +101,10 @@ class Submitter:
     def submit_nowait(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Pending:
         """Queue `command`; the answer arrives at `pending.waiter`. Raises `Overloaded`,
         `Stopped`."""
-        deadline = self._clock.monotonic() + timeout_s
+        now = self._clock.monotonic()
+        deadline = now + timeout_s
         pending = Pending(
-            command, size_bytes + COMMAND_OVERHEAD_BYTES, self._make_future(), deadline, self
+            command, size_bytes + COMMAND_OVERHEAD_BYTES, self._make_future(), deadline, self, now
         )
         self.proposer.add(pending)
         pending.bucket = self._deadlines.add(deadline, pending)
@@ -120,9 +124,14 @@ class Submitter:
 
     def on_applied(self, index: int, term: int, results: Sequence[tuple[int, int, Any]]) -> None:
         """The machine applied an entry: settle our commands in it."""
-        settled = self.proposer.on_results(results, self._clock.monotonic())
+        now = self._clock.monotonic()
+        settled = self.proposer.on_results(results, now)
         if not settled:
             return
+        for uncalled, (pending, _) in enumerate(settled):
+            if pending.called_at is not None:
+                self.latency.observe(now - pending.called_at, len(settled) - uncalled)
+                break
         expired: list[Pending] = []
         is_session_expired = self._is_session_expired
         for pending, result in settled:

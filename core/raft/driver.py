@@ -4,8 +4,7 @@ The law is one function, `_turn`: decide, then persist, then send, then apply. E
 happens in one turn of the loop is gathered and served by one flush; the flush runs off the loop, so
 that heartbeats and elections go on while a disk is slow.
 
-It runs on a real event loop or in the simulator: time, scheduling, network, storage and state are
-handed in.
+It runs on a real loop or in the simulator: time, timers, network, storage and state are handed in.
 """
 
 from __future__ import annotations
@@ -16,6 +15,7 @@ from typing import Any
 
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.errors import StorageFull
+from quorate.core.histogram import Histogram
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.engine import HardenedRaft, MalformedMessage
 from quorate.core.raft.entries import batches_of
@@ -79,6 +79,7 @@ class RaftDriver:
         self._read_points = ReadPoints()
         self._known_leader: tuple[str | None, int] = (None, 0)
         self.turns = 0
+        self.syncs = Histogram()
 
     # --- life -------------------------------------------------------------------------------------
 
@@ -254,6 +255,8 @@ class RaftDriver:
             self.journal.poll()  # the storage thread starts now, not after the rest of the turn
 
     def _persisted(self, error: Exception | None) -> None:
+        if self._flush_began is not None:
+            self.syncs.observe(self._clock.monotonic() - self._flush_began)
         self._flush_began = None
         if not self._running:
             return

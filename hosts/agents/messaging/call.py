@@ -7,9 +7,11 @@ it was not begun.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any, Protocol
 
 from quorate.core.errors import OutcomeUnknown
+from quorate.core.histogram import Histogram
 from quorate.hosts.agents.messaging.known import Known
 from quorate.hosts.agents.messaging.routes import Route
 from quorate.hosts.agents.model.message import Message
@@ -21,6 +23,9 @@ class Caller(Protocol):
 
     asks: int
     """How many questions wait for their answer."""
+    latency: Histogram
+    """From a question to its end, whichever that is; without streams."""
+    now: Callable[[], float]
 
     def on_late(self, message: Sent, /) -> None:
         """Its deadline passed."""
@@ -47,6 +52,7 @@ class Sent(Message):
     """A message of this host: it ends at its deadline by itself."""
 
     __slots__ = (
+        "asked_at",
         "bucket",
         "caller",
         "known",
@@ -62,6 +68,7 @@ class Sent(Message):
         super().__init__(kind, method, **more)
         self.caller = caller
         self.target = target
+        self.asked_at: float | None = None
         self.bucket: dict[Any, None] | None = None
         self.peer = ""
         """The host it was sent to; empty while it is on this one."""
@@ -114,7 +121,10 @@ class Sent(Message):
             self.bucket.pop(self, None)
             self.bucket = None
         if self.kind == "ask" and not self.ended:
-            self.caller.asks -= 1
+            caller = self.caller
+            caller.asks -= 1
+            if self.asked_at is not None:
+                caller.latency.observe(caller.now() - self.asked_at)
         turn = self.turn
         if turn is not None:
             self.turn = None

@@ -21,6 +21,7 @@ from quorate.core.errors import (
     Stopped,
     Timeout,
 )
+from quorate.core.histogram import Histogram
 from quorate.core.tracing import along, in_use
 from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
@@ -66,7 +67,7 @@ class Calls:
     ) -> None:
         """`stand_in(record)`: who answers for an agent in a part without a majority."""
         self._world = world
-        self._clock = world.group.clock.monotonic
+        self.now: Callable[[], float] = world.group.clock.monotonic
         self._here = activations.here
         self._methods = MethodsHere(activations.here, directory, classes)
         self.method_of, self._said_s = self._methods.find, self._methods.timeout_s
@@ -79,6 +80,7 @@ class Calls:
         self._timeout_s = world.settings.timeout_s
         self.asks_max = world.settings.calls_pending_max
         self.asks = 0
+        self.latency = Histogram()
         self._left: dict[tuple[str, int], int] = {}
         """(agent, epoch) that left this host in good order -> the epoch of its next place."""
         self._stopped: QuorateError | None = None
@@ -132,7 +134,8 @@ class Calls:
         if options or self._slow:
             said_s = options.get("timeout") if options else None
             timeout_s = said_s or self._said_s(target, method, message.known) or timeout_s
-        message.deadline = self._clock() + timeout_s
+        message.asked_at = self.now()
+        message.deadline = message.asked_at + timeout_s
         message.bucket = self._deadlines.add(message.deadline, message)
         self._send(target, message)
         return message
@@ -182,7 +185,7 @@ class Calls:
             self._own_loop.call(lambda: self.guaranteed.tell(target, method, args, kwargs, options))
             return
         message = self._make("tell", target, method, args, kwargs, options)
-        message.deadline = self._clock() + TELL_KEPT_S
+        message.deadline = self.now() + TELL_KEPT_S
         if self._own_loop.is_free():
             self._send(target, message)
         else:  # a thread tells
@@ -251,15 +254,12 @@ class Calls:
             except Fenced:
                 pass  # it is leaving: look where it goes
             except (MailboxFull, CircularAsk) as error:
-                self._refuse(message, error)
+                if message.kind == "tell":
+                    message.ended = True
+                    raise
+                message.fail(error)
                 return
         self.dispatch(target, message)
-
-    def _refuse(self, message: Message, error: QuorateError) -> None:
-        if message.kind == "tell":
-            message.ended = True
-            raise error
-        message.fail(error)
 
     # --- answers ----------------------------------------------------------------------------------
 
@@ -315,7 +315,7 @@ class Calls:
         message = Sent(self, parts[2], "tell", parts[4], options=parts[10])
         message.id, message.body = parts[1], parts[5]
         message.sender = Sender(self._host_id, parts[6], parts[7])
-        message.deadline = self._clock() + parts[9] / 1000
+        message.deadline = self.now() + parts[9] / 1000
         self.finder.came_back(parts[2], message, peer, (host, epoch))
 
     def on_left(self, name: str, epoch: int, next_epoch: int) -> None:

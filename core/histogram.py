@@ -1,0 +1,40 @@
+"""How long things take. Pure.
+
+The law of this file: a fixed amount of memory, numbers that only grow, and the same bounds for
+everything, so that the histograms of all hosts can be added up.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from itertools import accumulate
+from typing import Any, Final
+
+BOUNDS_S: Final = (
+    *(0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5),
+    *(1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 3600.0),
+)
+
+
+class Histogram:
+    """Of one kind of call."""
+
+    __slots__ = ("_counts", "sum_s")
+
+    def __init__(self) -> None:
+        self._counts = [0] * (len(BOUNDS_S) + 1)
+        self.sum_s = 0.0
+
+    def observe(self, took_s: float, calls: int = 1) -> None:
+        """So many calls took so long, each."""
+        self._counts[bisect_left(BOUNDS_S, took_s)] += calls
+        self.sum_s += took_s * calls
+
+    @property
+    def calls(self) -> int:
+        return sum(self._counts)
+
+    def statistics(self) -> dict[str, Any]:
+        """`buckets`: how many calls took up to so many seconds."""
+        buckets = dict(zip((*map(str, BOUNDS_S), "+Inf"), accumulate(self._counts), strict=True))
+        return {"calls": self.calls, "sum_s": self.sum_s, "buckets": buckets}
