@@ -189,7 +189,7 @@ class Parts:
         self.schedules = Schedules(world)
         self.calls.runs = self.runs = Runs(world, self.runs_here, self.schedules, self.directory)
         self.jobs = Jobs(world.group)
-        self.jobs_upkeep = Upkeep(world.group, self.jobs)
+        self.jobs_upkeep = Upkeep(world, self.jobs)
         self.run_collector = RunCollector(world)
         self.ownership = Ownership(world, self.bindings, this_host)
         self.restarts = Restarts(

@@ -7,44 +7,43 @@ own clock from when it first sees it: late perhaps, never early, whatever other 
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from collections.abc import Coroutine
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
-from quorate.core.errors import QuorateError
+from quorate.hosts.agents.model.duty import Duty
 from quorate.hosts.queues.jobs import CALL_S, Jobs
 from quorate.hosts.queues.rows import LATER, TAKEN, JobRow, Seen, look, rules_of
 
 if TYPE_CHECKING:
-    from quorate.core.group.group import Group
+    from quorate.hosts.agents.model.environment import AgentWorld
 
 PAGE_ROWS: Final = 500
 Changes = list[tuple[Seen, JobRow | None]]
 
 
-class Upkeep:
+class Upkeep(Duty):
     """One per host."""
 
-    def __init__(self, group: Group, jobs: Jobs) -> None:
-        self._group = group
+    def __init__(self, world: AgentWorld, jobs: Jobs) -> None:
+        super().__init__(world, "upkeep of queues")
         self._jobs = jobs
-        self._task: asyncio.Task[None] | None = None
         self._start = ""
         self._ends: dict[int, float] = {}
         """The revision of a take -> when it runs out; of the last round over all of them."""
         self._ends_now: dict[int, float] = {}
 
-    def on_beat(self) -> None:
-        if not self._group.leads:
-            self._ends, self._ends_now = {}, {}
-        elif (self._task is None or self._task.done()) and (changes := self._changes()):
-            self._task = asyncio.ensure_future(self._make(changes))
+    def _on_not_leading(self) -> None:
+        super()._on_not_leading()
+        self._ends, self._ends_now = {}, {}
+
+    def _round(self) -> Coroutine[Any, Any, None] | None:
+        return self._make(changes) if (changes := self._changes()) else None
 
     async def _make(self, changes: Changes) -> None:
         async def make(seen: Seen, new: JobRow | None) -> bool:
-            with suppress(QuorateError):  # it is still to be done at the next beat
-                return await self._jobs.change(seen, new, CALL_S)
-            return False
+            what = f"the upkeep of job {seen.id!r} in queue {seen.queue!r}"
+            return bool(await self._attempt(what, self._jobs.change(seen, new, CALL_S)))
 
         while sum(await asyncio.gather(*(make(*one) for one in changes))) >= PAGE_ROWS:
             changes = self._changes()
@@ -75,11 +74,3 @@ class Upkeep:
         if not self._start:
             self._ends, self._ends_now = self._ends_now, {}
         return over
-
-    def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-
-    async def wait_stopped(self) -> None:
-        if self._task is not None:
-            await asyncio.gather(self._task, return_exceptions=True)

@@ -6,13 +6,12 @@ when something happened meanwhile.
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from quorate.core.errors import AgentNotFound, QuorateError
+from quorate.core.errors import AgentNotFound
 from quorate.core.machine import commands
 from quorate.core.machine.effects import OPEN_RUNS
+from quorate.hosts.agents.model.duty import Duty
 from quorate.hosts.agents.model.envelope import error_parts
 from quorate.hosts.agents.runs.rows import (
     MAIL,
@@ -39,31 +38,16 @@ DELETES_AT_ONCE: Final = 100
 CALL_S: Final = 5.0
 
 
-class RunCollector:
+class RunCollector(Duty):
     """One per host."""
 
     def __init__(self, world: AgentWorld) -> None:
-        self._group = world.group
-        self._task: asyncio.Task[None] | None = None
-        self._loop = world.loop
+        super().__init__(world, "collect runs")
         self._runs_from = self._open_from = ""
         self._gone: dict[str, int] = {}
         """Open runs whose agent does not live -> when that was seen first (ms)."""
 
-    def on_beat(self) -> None:
-        """Now and then."""
-        if self._group.leads and (self._task is None or self._task.done()):
-            self._task = self._loop.create_task(self._tidy(), name="collect runs")
-
-    def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-
-    async def wait_stopped(self) -> None:
-        if self._task is not None:
-            await asyncio.gather(self._task, return_exceptions=True)
-
-    async def _tidy(self) -> None:
+    async def _round(self) -> None:
         machine, now_ms = self._group.machine, int(self._group.clock.wall() * 1000)
         page = machine.kv_range(start=self._runs_from, ns=RUNS, limit=PAGE_ROWS)
         self._runs_from = page[-1].key + "\0" if len(page) == PAGE_ROWS else ""
@@ -111,7 +95,5 @@ class RunCollector:
         await self._propose(commands.delete(row.key, RUNS, version=row.version))
 
     async def _propose(self, command: Command) -> bool:
-        with suppress(QuorateError):
-            await self._group.propose(command, 1000, CALL_S)
-            return True
-        return False
+        proposed = self._group.propose(command, 1000, CALL_S)
+        return await self._attempt("tidying up after runs", proposed) is not None

@@ -9,13 +9,14 @@ leader start one run together.
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections.abc import Coroutine
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
-from quorate.core.errors import QuorateError, Timeout, UsageError
+from quorate.core.errors import Timeout, UsageError
 from quorate.core.machine import commands, results
+from quorate.hosts.agents.model.duty import Duty
 from quorate.hosts.agents.runs.calendar import next_due_ms
 from quorate.hosts.agents.runs.rows import (
     FOREVER_MS,
@@ -79,13 +80,11 @@ def check_schedule_name(name: object) -> str:
     return check_id(name, "the name of a schedule", NAME_BYTES_MAX)
 
 
-class Schedules:
+class Schedules(Duty):
     """One per host."""
 
     def __init__(self, world: AgentWorld) -> None:
-        self._world = world
-        self._group = world.group
-        self._starting: asyncio.Future[list[None]] | None = None
+        super().__init__(world, "schedules")
 
     def _now_ms(self) -> int:
         return int(self._group.clock.wall() * 1000)
@@ -147,13 +146,16 @@ class Schedules:
 
     # --- on the leader's host ---------------------------------------------------------------------
 
-    def on_beat(self) -> None:
-        """Start what is due."""
-        if not self._group.leads or (self._starting is not None and not self._starting.done()):
-            return
+    def _round(self) -> Coroutine[Any, Any, None] | None:
         stop = _due_key(self._now_ms() + 1, "")
-        if due := self._group.machine.kv_range(stop=stop, ns=DUE, limit=STARTS_AT_ONCE):
-            self._starting = asyncio.gather(*(self._start(r.key.partition("*")[2]) for r in due))
+        due = self._group.machine.kv_range(stop=stop, ns=DUE, limit=STARTS_AT_ONCE)
+        return self._start_all([record.key.partition("*")[2] for record in due]) if due else None
+
+    async def _start_all(self, names: list[str]) -> None:
+        async def start(name: str) -> None:
+            await self._attempt(f"the start of schedule {name!r}", self._start(name))
+
+        await asyncio.gather(*map(start, names))
 
     async def _start(self, name: str) -> None:
         machine, now_ms = self._group.machine, self._now_ms()
@@ -172,13 +174,4 @@ class Schedules:
         if not busy and machine.kv_get(id_, RUNS) is None:
             run = RunRow(row.agent, row.method, row.body, now_ms, now_ms)
             row = row._replace(last=id_)
-        with suppress(QuorateError):  # it is still due at the next beat
-            await self._replace(name, record, row, run, CALL_S)
-
-    def stop(self) -> None:
-        if self._starting is not None:
-            self._starting.cancel()
-
-    async def wait_stopped(self) -> None:
-        if self._starting is not None:
-            await asyncio.gather(self._starting, return_exceptions=True)
+        await self._replace(name, record, row, run, CALL_S)
