@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.errors import LimitExceeded
+from quorate.core.group.pending import ProposerLimits
+from quorate.core.raft.config import RaftConfig
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth, ServerTls, SharedSecret
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.links import Links
@@ -73,3 +75,21 @@ def agent_settings_of(settings: Settings) -> AgentSettings:
         calls_pending_max=settings.calls_pending_max,
         drain_timeout_s=settings.drain_timeout_s,
     )
+
+
+def limits_of(settings: Settings) -> ProposerLimits:
+    """How much may wait for the group, and how long."""
+    return ProposerLimits(
+        inflight_ops_max=settings.inflight_ops_max,
+        waiting_ops_max=settings.waiting_ops_max,
+        leader_wait_s=settings.leader_wait_s,
+    )
+
+
+def raft_config_of(settings: Settings) -> RaftConfig:
+    """What a member of the group goes by."""
+    return RaftConfig(
+        heartbeat_s=settings.heartbeat_s,
+        election_min_s=settings.election_min_s,
+        election_max_s=settings.election_max_s,
+    ).within(settings.log_map_bytes_max)

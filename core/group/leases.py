@@ -108,6 +108,7 @@ class Leases:
         self._wake = asyncio.Event()
         self._stopped = False
         self._counts = dict.fromkeys(("granted", "lost", "keepalives", "unanswered"), 0)
+        self.on_lost: Callable[[int, str], None] = lambda lease, why: None
 
     def now(self) -> float:
         return self._group.clock.monotonic()
@@ -262,6 +263,8 @@ class Leases:
     def _lose(self, lease: Lease) -> None:
         if self._held.pop(lease.id, None) is not None:
             self._counts["lost"] += 1
+            if not self._stopped:
+                self.on_lost(lease.id, lease.lost)
             lease.become_lost()
 
     # --- the stream ------------------------------------------------------------------------------

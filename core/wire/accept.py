@@ -148,7 +148,8 @@ class Inbound(asyncio.Protocol):
                 raise ProtocolError("a dialler speaks before it is welcome")
             if kind == Kind.CLOSE:
                 code, text = decode_reason(payload)
-                log.info("%s gave the handshake up: %s (%s)", self._from, text, code)
+                level = self._shared.once(logging.INFO, "gave up", code, text)
+                log.log(level, "%s gave the handshake up: %s (%s)", self._from, text, code)
                 self.abort()
                 return
             for effect in self._handshake.on_payload(payload):
@@ -176,7 +177,7 @@ class Inbound(asyncio.Protocol):
             self._door.on_pong(self.peer, number_of(payload))
         else:
             code, text = decode_reason(payload)
-            log.info("%s closed its link to us: %s (%s)", self.peer, text, code)
+            log.debug("%s closed its link to us: %s (%s)", self.peer, text, code)
             self.abort()
 
     def _send_acks(self) -> None:
@@ -213,8 +214,9 @@ class Inbound(asyncio.Protocol):
         if self._over:
             return
         self._shared.counters.refuse(refusal.code)
+        level = logging.DEBUG if refusal.code in PASSING else logging.WARNING
         log.log(
-            logging.INFO if refusal.code in PASSING else logging.WARNING,
+            self._shared.once(level, self.peer, refusal.code, refusal.text),
             "connection of %s: %s (%s)",
             self.peer or self._from,
             refusal.text,
@@ -318,7 +320,8 @@ class Listener:
 
     def _pause(self, error: OSError) -> None:
         self._shared.counters.accept_errors += 1
-        log.error("cannot accept connections for a moment: %s", error)
+        level = self._shared.once(logging.ERROR, str(error))
+        log.log(level, "cannot accept connections for a moment: %s", error)
         self._shared.loop.remove_reader(self._sock.fileno())
         self._retry = self._shared.loop.call_later(self._shared.limits.accept_retry_s, self._listen)
 
@@ -332,7 +335,9 @@ class Listener:
             )
         except (OSError, TimeoutError) as error:  # ssl.SSLError is an OSError
             self._shared.counters.refuse(Code.AUTHENTICATION)
-            log.warning("TLS handshake refused: %s", error)
+            log.log(
+                self._shared.once(logging.WARNING, str(error)), "TLS handshake refused: %s", error
+            )
             inbound.abort()
         except BaseException:
             inbound.abort()

@@ -266,7 +266,7 @@ class Link:
         self.up, self.up_since_s, self.problem = True, now_s, ""
         self._paused = False
         self.peer_boot = established.boot
-        log.info("link to %s is up (%s)", self.peer, self.address)
+        log.debug("link to %s is up (%s)", self.peer, self.address)
         self._ping(now_s)
         self._on_up(self.peer)
 
@@ -277,7 +277,7 @@ class Link:
         self.reach.forget_pings()
         self._release()
         if was_up:
-            log.info("link to %s is down", self.peer)
+            log.debug("link to %s is down", self.peer)
             self._on_down(self.peer)
 
     def on_ack(self, number: int) -> None:
@@ -295,7 +295,9 @@ class Link:
     def _set_problem(self, text: str) -> None:
         if text and text != self.problem:
             self.problem = text
-            log.info("link to %s: %s", self.peer, text)
+            log.log(
+                self._shared.once(logging.INFO, self.peer, text), "link to %s: %s", self.peer, text
+            )
 
     def statistics(self) -> dict[str, object]:
         """Queued bytes and dropped or refused messages per lane, connects, write buffer, the last

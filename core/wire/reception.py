@@ -153,7 +153,7 @@ class Reception:
         if old is not None:
             state.retire(old)
             old.abort()
-        log.info("%s connected to us", inbound.peer)
+        log.debug("%s connected to us", inbound.peer)
         self.on_about(inbound.peer, inbound.about)
         state.link.kick()
 

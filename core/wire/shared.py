@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
 import ssl
 from collections import Counter
@@ -10,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 
 from quorate.core.clock import Clock
+from quorate.core.sparing import Lasting
 from quorate.core.wire.certificates import Certificates
 from quorate.core.wire.handshake import Me
 from quorate.core.wire.limits import WireLimits
@@ -66,8 +68,13 @@ class Shared:
         self.counters = Counters()
         self.sequence = 0
         """Grows with every connection this process dials, so that a late one is told by age."""
+        self._lasting = Lasting()
         self.reading = False
         self._flushes: list[Callable[[], None]] = []
+
+    def once(self, level: int, *what: object) -> int:
+        """The level for a line of the log that may come again with every dial."""
+        return level if self._lasting.begins(what, self.clock.monotonic()) else logging.DEBUG
 
     @property
     def client_tls(self) -> ssl.SSLContext | None:

@@ -42,7 +42,7 @@ LABELS = {
     "caches": "cache",
 }
 """Dictionaries whose keys are things, not fields: the key becomes a label of that name."""
-LEFT_OUT = frozenset(("applied", "acked", "actor"))
+LEFT_OUT = frozenset(("applied", "acked", "actor", "latency"))
 """Vectors and names of actors: as many as there ever were data folders, and no measure."""
 
 Sample = tuple[str, tuple[tuple[str, str], ...], float]

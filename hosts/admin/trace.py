@@ -14,6 +14,7 @@ from typing import Any, Final
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
+from quorate.core.sparing import WINDOW_S, Sometimes
 from quorate.core.wire.address import join
 
 log = logging.getLogger("quorate.admin")
@@ -29,37 +30,15 @@ TOLD: Final = (
 )
 """The fields that say what an order is about; arguments and values are nobody's business."""
 
-LINES_MAX: Final = 10
-"""Of one kind, within `WINDOW_S`."""
-WINDOW_S: Final = 60.0
 TEXT_CHARS_MAX: Final = 300
 
 
-class Sometimes:
-    """Says a line, unless it said `LINES_MAX` of them lately; then how many were left out."""
-
-    def __init__(self, say: Callable[[str], None]) -> None:
-        self._say = say
-        self._lines = 0
-        self._left_out = 0
-        self._end: asyncio.TimerHandle | None = None
-
-    def line(self, text: str) -> None:
-        if self._end is None:
-            self._end = asyncio.get_running_loop().call_later(WINDOW_S, self.flush)
-        self._lines += 1
-        if self._lines <= LINES_MAX:
-            self._say(text)
-        else:
-            self._left_out += 1
-
-    def flush(self) -> None:
-        """Begin anew."""
-        if self._end is not None:
-            self._end.cancel()
-        if self._left_out:
-            self._say(f"{self._left_out} more of these within {WINDOW_S:g} s")
-        self._end, self._lines, self._left_out = None, 0, 0
+def _sometimes(what: str) -> Sometimes[str]:
+    return Sometimes(
+        lambda text: log.warning("%s: %s", what, text),
+        lambda count, _: f"{count} more of these within {WINDOW_S:g} s",
+        lambda seconds, then: asyncio.get_running_loop().call_later(seconds, then),
+    )
 
 
 class Trace:
@@ -68,8 +47,8 @@ class Trace:
     def __init__(self) -> None:
         if orders.level == logging.NOTSET:
             orders.setLevel(logging.INFO)
-        self._refusals = Sometimes(lambda text: log.warning("refused: %s", text))
-        self._broken = Sometimes(lambda text: log.warning("not understood: %s", text))
+        self._refusals = _sometimes("refused")
+        self._broken = _sometimes("not understood")
         self._orders = self._refused = self._not_understood = 0
         self.http = logging.Logger("quorate.admin.http", logging.ERROR)
         """For the HTTP server, which has a traceback for each request that is none."""

@@ -7,7 +7,7 @@ time, chance, links and the group come from `world`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import SystemClock, Timer
@@ -44,6 +44,7 @@ class AgentEngine:
         self._watchdog: Watchdog | None = None
         self._beat: Timer | None = None
         self._look: Timer | None = None
+        self.tell_blocked: Callable[[Blocked], None] = lambda blocked: None
         self._beats = 0
         self._started = False
         self._stopped = False
@@ -71,7 +72,7 @@ class AgentEngine:
                 self.face.register(path)
 
     def _on_blocked(self, blocked: Blocked) -> None:
-        self._world.on_problem(str(blocked))
+        self.tell_blocked(blocked)
 
     def _on_class(self) -> None:
         """There is something to run: take part, or tell that there is more."""

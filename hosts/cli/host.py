@@ -10,31 +10,27 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
-import logging
 import os
 from contextlib import suppress
 
+from quorate.hosts.cli import logs
 from quorate.hosts.cli.settings import gather, secret_files
-from quorate.hosts.cli.terminal import LogLines, say
+from quorate.hosts.cli.terminal import say
 from quorate.hosts.host import Host
 from quorate.hosts.private import name_open_files
-
-log = logging.getLogger("quorate")
 
 
 async def run(args: argparse.Namespace) -> int:
     """Run the host of these options; the exit code of the process."""
     values = gather(args)
     values.setdefault("tune_interpreter", True)  # the process is nothing else
-    handler = logging.StreamHandler()
-    handler.setFormatter(LogLines("%(asctime)s %(levelname)s %(name)s: %(message)s"))
-    logging.basicConfig(handlers=[handler], level="WARNING")
+    host = Host(values.pop("id"), **values)
+    logs.set_up(host.id, args.log_level, args.log_format, host.settings.agents)
     name_open_files(secret_files(args))
-    async with Host(values.pop("id"), **values) as host:
+    async with host:
         _say_ready(host, as_json=args.json)
         with suppress(asyncio.CancelledError):  # a signal: see `quorate.hosts.program`
-            await host.wait_stopped()
-            log.error("host %s stopped itself: %s", host.id, host.failure)
+            await host.wait_stopped()  # its chronicle has told why
             return 1
     return 0
 

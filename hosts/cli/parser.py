@@ -167,6 +167,16 @@ def _host(commands: Subparsers) -> None:
     )
     host.add_argument("--admin-tls-cert", metavar="FILE", help="the admin API's certificate (PEM)")
     host.add_argument("--admin-tls-key", metavar="FILE", help="its key (PEM)")
+    host.add_argument(
+        "--log-level",
+        type=str.lower,
+        choices=("debug", "info", "warning", "error"),
+        default="info",
+        help="of quorate and of the packages of --agents (info)",
+    )
+    host.add_argument(
+        "--log-format", choices=("text", "json"), default="text", help="of standard error (text)"
+    )
     host.add_argument("--config", metavar="FILE", help="settings as TOML; options win over it")
 
 

@@ -8,7 +8,7 @@ import logging
 import aiohttp
 import pytest
 
-from quorate.hosts.admin.trace import LINES_MAX
+from quorate.core.sparing import LINES_MAX
 from tests.admin.stub import StubPort, run
 
 TOKEN = "a-token-of-enough-letters"

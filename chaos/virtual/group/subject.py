@@ -23,7 +23,7 @@ from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.troubles import KINDS
 from quorate.core import codec
-from quorate.hosts import runtime
+from quorate.hosts import adapters
 
 if TYPE_CHECKING:
     from quorate.chaos.virtual.machine import Machine
@@ -65,7 +65,7 @@ class GroupSubject(Subject):
     def changes(self) -> tuple[Change, ...]:
         return (
             *telling(self.watch, self.history),
-            (runtime, "RaftConfig", partial(runtime.RaftConfig, **self._raft)),
+            (adapters, "RaftConfig", partial(adapters.RaftConfig, **self._raft)),
             (disk, "Journal", partial(disk.Journal, cache_bytes_max=self._raft["cache_bytes_max"])),
         )
 

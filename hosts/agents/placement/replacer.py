@@ -11,7 +11,8 @@ that gets nowhere plans the next one `BACKOFF_MIN_S` to `BACKOFF_MAX_S` later.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterator
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
 from typing import Any, Final
 
 from quorate.core.clock import Timer
@@ -82,6 +83,9 @@ class Replacer:
         self._backoff_s = BACKOFF_MIN_S
         self._rest_s = 0.0
         """What a pass cost that got nowhere, times `RESTS`."""
+        self._failed_over = defaultdict[str, Counter[str]](Counter)
+        self.on_failed_over: Callable[[str, Mapping[str, int]], None] = lambda former, to: None
+        """Told after a pass: a host that lost agents, and who got how many of them."""
         self.waiting = 0
         """Agents without a place after the last pass."""
         self._counts: dict[str, int] = dict.fromkeys(
@@ -199,6 +203,8 @@ class Replacer:
                 await self._place([one for one in records if one is not None and not one.lease])
         finally:
             self.waiting = self._left if everything else self.waiting + self._left
+            while self._failed_over:
+                self.on_failed_over(*self._failed_over.popitem())
         if grace_s > 0 and self._left:
             self._look_within(grace_s, everything=True)
         else:
@@ -289,6 +295,8 @@ class Replacer:
             self._on_failed("unavailable")
         else:
             self._counts["placed"] += 1
+            if record.lease:
+                self._failed_over[record.host][host] += 1
             self._progress += 1
 
     async def _expire(self, record: AgentRecord, demand: Demand) -> None:

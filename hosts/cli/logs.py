@@ -1,0 +1,56 @@
+"""Where the log of `quorate host` goes: to standard error, as lines of text or of JSON.
+
+The law of this file: only the command sets up `logging`; a program that embeds a host does so
+itself. Libraries are heard from their warnings on, whatever the level.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from quorate.hosts.cli.terminal import LogLines, line
+
+FIELDS: Final = ("agent", "correlation_id", "trace_id", "span_id")
+
+
+class JsonLines(logging.Formatter):
+    """One record is one object in one line, its traceback too."""
+
+    def __init__(self, host_id: str) -> None:
+        super().__init__()
+        self._host_id = host_id
+
+    def format(self, record: logging.LogRecord) -> str:
+        told: dict[str, Any] = {
+            "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
+            "level": record.levelname.lower(),
+            "logger": record.name,
+            "host": self._host_id,
+            "message": record.getMessage(),
+        }
+        if event := getattr(record, "quorate_event", None):
+            told |= {"message": event["text"], "event": event["kind"], **event["about"]}
+        told |= {
+            name: value for name in FIELDS if (value := getattr(record, f"quorate_{name}", ""))
+        }
+        if record.exc_info:
+            told["exception"] = self.formatException(record.exc_info)
+        if record.stack_info:
+            told["stack"] = record.stack_info
+        return line(json.dumps(told, ensure_ascii=False, default=str))
+
+
+def set_up(host_id: str, level: str, form: str, agents: Iterable[str]) -> None:
+    """`level` holds for quorate, and for the packages of these classes (`module:Class`)."""
+    number = logging.getLevelNamesMapping()[level.upper()]
+    handler = logging.StreamHandler()
+    text = LogLines("%(asctime)s %(levelname)s %(name)s: %(message)s")
+    handler.setFormatter(JsonLines(host_id) if form == "json" else text)
+    logging.basicConfig(handlers=[handler], level=max(number, logging.WARNING))
+    logging.captureWarnings(form == "json")
+    for package in ("quorate", *(path.replace(":", ".").partition(".")[0] for path in agents)):
+        logging.getLogger(package).setLevel(number)

@@ -1,0 +1,1 @@
+"""Logs, metrics, certificates, and the files for those who operate a cluster."""
