@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import dataclasses
 import difflib
+import math
 import re
-import tomllib
 import types
 import typing
 from collections.abc import Iterable, Mapping, Sequence
@@ -19,6 +19,7 @@ from typing import Any, cast
 
 from quorate.core.errors import ConfigError
 from quorate.core.wire import address as addresses
+from quorate.hosts.saved_text import read_toml
 
 LEASE_S_MIN = 0.5
 SECRETS = ("secret", "admin_token", "admin_tokens")
@@ -239,6 +240,8 @@ def _checked(where: str, value: Any, hint: Any) -> Any:
         return _amounts(where, value)
     if typing.get_origin(hint) is not None:
         return _texts(where, value)
+    if isinstance(value, float) and math.isnan(value):
+        raise ConfigError(f"{where} must be {hint.__name__}, not nan")
     if hint is float and isinstance(value, int) and not isinstance(value, bool):
         return float(value)
     if not isinstance(value, hint) or (hint is int and isinstance(value, bool)):
@@ -248,10 +251,10 @@ def _checked(where: str, value: Any, hint: Any) -> Any:
 
 def _texts(where: str, value: Any) -> dict[str, str]:
     if not isinstance(value, Mapping):
-        raise ConfigError(f"{where} must map host ids to addresses, not {value!r}")
+        raise ConfigError(f"{where} must map names to texts, not {value!r}")
     pairs = cast(Mapping[Any, Any], value)
     if not all(isinstance(key, str) and isinstance(text, str) for key, text in pairs.items()):
-        raise ConfigError(f"{where} must map host ids to addresses, both texts, not {pairs!r}")
+        raise ConfigError(f"{where} must map names to texts in quotes, not {pairs!r}")
     return dict(pairs)
 
 
@@ -307,16 +310,11 @@ def _kind(value: object) -> str:
 def load_toml(path: str | Path) -> dict[str, Any]:
     """The values of a TOML file: `id`, `data` and everything in `Settings`. Raises
     `ConfigError`."""
-    path = Path(path)
-    try:
-        with path.open("rb") as file:
-            values = tomllib.load(file)
-    except OSError as error:
-        raise ConfigError(f"the settings file {path} cannot be read: {error.strerror}") from error
-    except tomllib.TOMLDecodeError as error:
-        raise ConfigError(f"the settings file {path} is not TOML: {error}") from error
+    values = read_toml(path)
     known = {"id", "data", *typing.get_type_hints(Settings)}
     for key in values:
         if key not in known:
             raise ConfigError(f"{path}: unknown setting {key!r}{suggestion(key, known)}")
+    for key in values.keys() & {"id", "data", "listen"}:
+        _checked(f"{path}: {key}", values[key], str)
     return values

@@ -13,6 +13,7 @@ import logging
 from pathlib import Path
 
 from quorate.core.errors import InvariantBroken
+from quorate.core.storage.file_errors import file_error
 from quorate.core.storage.folder import sync_folder, write_durably
 
 VERDICT = "DIVERGED"
@@ -43,11 +44,13 @@ def overrule(folder: Path) -> None:
 
 def set_aside(folder: Path) -> None:
     """Before the folder is opened: act on a verdict. Raises `InvariantBroken` where a person has to
-    decide."""
+    decide, and `StorageFailed`."""
     try:
         verdict = json.loads((folder / VERDICT).read_bytes())
     except FileNotFoundError:
         return
+    except OSError as error:
+        raise file_error(error, folder, "opening the data folder") from error
     if not verdict["outvoted"]:
         raise InvariantBroken(
             f"{verdict['why']}. No majority could tell which state is right, so the hosts that "

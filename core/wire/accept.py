@@ -263,7 +263,8 @@ async def bind(loop: asyncio.AbstractEventLoop, listen: str, *, tls: bool) -> so
     family, _type, _proto, _name, target = found[0]
     if not tls and not addresses.is_loopback(str(target[0])):
         raise ConfigError(
-            f"listen={listen!r} is reachable from other machines: give auth=MutualTls(…), "
+            f"listen={listen!r} is reachable from other machines: give "
+            "tls=quorate.TlsFiles(certificate, key, authority) (--tls-cert, --tls-key, --tls-ca), "
             "or listen on 127.0.0.1 (without TLS a host stays on loopback)"
         )
     sock = socket.socket(family, socket.SOCK_STREAM)

@@ -36,7 +36,7 @@ class SharedSecret:
         if len(self.secret) < SECRET_BYTES_MIN:
             raise ConfigError(
                 f"the cluster secret has {len(self.secret)} bytes, at least {SECRET_BYTES_MIN} "
-                "are needed: use secrets.token_bytes(32)"
+                "are needed: use secrets.token_urlsafe(32)"
             )
 
 

@@ -65,7 +65,7 @@ async def connect(
     for family, numeric, port in targets:
         if shared.client_tls is None and not addresses.is_loopback(numeric):
             failure = OSError(
-                "it is beyond loopback, and there is no TLS: give the host auth=MutualTls"
+                "it is beyond loopback, and there is no TLS: give the host tls=quorate.TlsFiles(…)"
             )
             continue
         try:

@@ -6,11 +6,12 @@ The law of this file: it only gathers; what a value may be is decided by `hosts/
 from __future__ import annotations
 
 import argparse
-from pathlib import Path
 from typing import Any, cast
 
 from quorate.core.errors import ConfigError
+from quorate.core.wire.auth import SharedSecret
 from quorate.hosts.config import SECRETS, load_toml
+from quorate.hosts.saved_text import read_bytes, text_of
 
 PLAIN = ("id", "data", "listen", "advertise", "cluster", "secret", "admin", "founders")
 TLS = {
@@ -56,13 +57,13 @@ def _gather_tokens(args: argparse.Namespace, values: dict[str, Any]) -> None:
     if not isinstance(values.get("admin_tokens", {}), dict):
         raise ConfigError(f"{args.config}: admin_tokens must be a table of tokens, by role")
     tokens = cast("dict[str, Any]", values.pop("admin_tokens", {}))
-    admin = read_secret(args.admin_token_file) if args.admin_token_file else args.token
+    admin = read_token(args.admin_token_file) if args.admin_token_file else args.token
     if admin is not None:
         values["admin_token"] = admin
         tokens.pop("admin", None)
     for role, file in (("read", args.read_token_file), ("operate", args.operate_token_file)):
         if file is not None:
-            tokens[role] = read_secret(file)
+            tokens[role] = read_token(file)
     if tokens:
         values["admin_tokens"] = tokens
 
@@ -102,11 +103,25 @@ def peer(text: str) -> tuple[str, str]:
 
 
 def read_secret(path: str) -> str:
-    """The text of a secret file without the line end. Raises `ConfigError`."""
-    try:
-        text = Path(path).read_text(encoding="utf-8").strip()
-    except (OSError, UnicodeDecodeError) as error:
-        raise ConfigError(f"the secret file {path} cannot be read: {error}") from error
+    """The text of a secret file without the line end, or random bytes. Raises `ConfigError`."""
+    data = read_bytes(path, f"the secret file {path}")
+    try:  # a mark of UTF-8 is part of it: hosts of the last release prove it so
+        text = data.decode().replace("\r\n", "\n").replace("\r", "\n").strip()
+    except UnicodeDecodeError:
+        text = text_of(data).strip()
+        if not text.isprintable():
+            SharedSecret(data)  # refuses one that is too short
+            text = data.hex()
     if not text:
         raise ConfigError(f"the secret file {path} is empty")
+    return text
+
+
+def read_token(path: str) -> str:
+    """The one line of a token file. Raises `ConfigError`."""
+    text = text_of(read_bytes(path, f"the token file {path}")).strip()
+    if not text or not text.isprintable():
+        raise ConfigError(
+            f"the token file {path} must hold one line of text: secrets.token_urlsafe(32) makes one"
+        )
     return text

@@ -3,13 +3,15 @@ named."""
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
+import quorate
 from quorate.core.errors import ConfigError
 from quorate.hosts.cli.parser import build
-from quorate.hosts.cli.settings import gather, secret_files
+from quorate.hosts.cli.settings import gather, read_secret, secret_files
 
 TOKEN = "a-token-of-enough-letters"
 
@@ -94,3 +96,55 @@ def test_the_files_that_hold_a_secret_are_known(tmp_path: Path) -> None:
     assert secret_files(plain) == ["s", "t"]
     secrets = build().parse_args([*words, str(tmp_path / "secrets")])
     assert secret_files(secrets) == ["s", "t", str(tmp_path / "secrets")]
+
+
+@pytest.mark.parametrize("mark", ["", "\ufeff"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+def test_files_are_read_as_editors_save_them(tmp_path: Path, encoding: str, mark: str) -> None:
+    file, token = tmp_path / "a.toml", tmp_path / "token"
+    text = f'{mark}id = "a"\r\ndata = "Köln"\radmin_tokens = {{ read = "r", operate = "o" }}'
+    file.write_bytes(text.encode(encoding))
+    token.write_bytes(f"{mark}{TOKEN}\r\n".encode(encoding))
+    values = gathered("--config", str(file), "--read-token-file", str(token))
+    assert values == {"id": "a", "data": "Köln", "admin_tokens": {"read": TOKEN, "operate": "o"}}
+
+
+def test_a_code_page_does_not_matter_in_a_comment(tmp_path: Path) -> None:
+    (tmp_path / "a").write_bytes('id = "a" # in Köln\ndata = "d"'.encode("cp1252"))
+    assert gathered("--config", str(tmp_path / "a")) == {"id": "a", "data": "d"}
+
+
+@pytest.mark.parametrize(
+    ("line", "why"),
+    [
+        ('secret = "hush, Köln"'.encode("cp1252"), "'secret'.*save the file as UTF-8"),
+        ("secret = “hush”".encode(), "line 2.*typographic quotes"),
+        ('secret\xa0= "hush"'.encode(), "invisible space"),
+        (rb'data = "C:\data"', "backslash"),
+        (b"secret: hush", "name = value"),
+        (b"secret = hush", "in quotes"),
+        (b"data = 7", "data must be str"),
+        pytest.param(b"data = " + b"[" * 5000, "not TOML", id="deep"),
+    ],
+)
+def test_a_file_is_refused_with_the_cause(tmp_path: Path, line: bytes, why: str) -> None:
+    (tmp_path / "a").write_bytes(b'id = "a"\n' + line + b"\n")
+    with pytest.raises(ConfigError, match=why) as refused:
+        gathered("--config", str(tmp_path / "a"))
+    assert "hush" not in str(refused.value).replace(str(tmp_path), "")
+
+
+def test_a_secret_may_be_random_bytes(tmp_path: Path) -> None:
+    file, data = tmp_path / "secret", bytes(range(120, 152))
+    file.write_bytes(data)
+    assert read_secret(str(file)) == data.hex()
+    file.write_bytes(data[:10])
+    with pytest.raises(ConfigError, match=r"has 10 bytes.*token_urlsafe"):
+        read_secret(str(file))
+
+
+def test_a_folder_that_cannot_be_made_is_named(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    for folder in ("file", "file/a", "x" * 300):
+        with pytest.raises(quorate.StorageFailed, match=folder):
+            asyncio.run(quorate.Host.open(tmp_path / folder, host_id="a").start())

@@ -202,7 +202,7 @@ def test_waiting_for_room_ends_when_the_link_goes_down() -> None:
 def test_without_tls_a_host_stays_on_loopback(listen: str, auth: Any) -> None:
     async def story() -> None:
         mesh = make("a", listen=listen, auth=auth)
-        with pytest.raises(ConfigError, match="MutualTls"):
+        with pytest.raises(ConfigError, match="TlsFiles"):
             await mesh.start()
         await mesh.close()
         mesh = make("a", {"b": "192.0.2.1:7000"}, auth=auth)

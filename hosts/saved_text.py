@@ -1,0 +1,79 @@
+"""Files that people write for a host, in whatever way their editor saves them.
+
+The law of this file: nothing is guessed. Unicode is read in each of its encodings; a byte of a code
+page, which does not say which page, is let through only where it means nothing. An error names the
+line and never shows it, since it may hold a secret.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from pathlib import Path
+from typing import Any, Final
+
+from quorate.core.errors import ConfigError
+
+FILE_BYTES_MAX: Final = 1 << 20
+ENCODINGS: Final = (
+    (rb"\xff\xfe\0\0|[^\0]\0\0\0", "utf-32-le"),
+    (rb"\0\0\xfe\xff|\0\0\0[^\0]", "utf-32-be"),
+    (rb"\xff\xfe|[^\0]\0[^\0]\0", "utf-16-le"),
+    (rb"\xfe\xff|\0[^\0]\0[^\0]", "utf-16-be"),
+)
+"""By how a file begins: with its mark, or with ASCII."""
+NO_TEXT: Final = "[\udc80-\udcff]"
+CAUSES: Final = (
+    (f"{NO_TEXT}|\0", "is not UTF-8: save the file as UTF-8"),
+    ("[\u2018-\u201f\xab\xbb]", 'has typographic quotes: write "'),
+    ("[\xa0\u2000-\u200f\u202f\u3000\ufeff]", "has an unusual or invisible space: type it anew"),
+    (r'"[^"]*\\', "has a backslash between double quotes: write 'single quotes'"),
+    (r"^\s*[\w-]+\s*:", "has a colon: write name = value"),
+    (r"=\s*[A-Za-z/.~]|=\s*[\d.]+:", "has a bare word: write texts in quotes, and true or false"),
+)
+
+
+def read_bytes(path: str | Path, what: str) -> bytes:
+    """Raises `ConfigError`, which begins with `what`."""
+    try:
+        with open(path, "rb") as file:
+            data = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise ConfigError(f"{what} cannot be read: {error.strerror}") from error
+    if len(data) > FILE_BYTES_MAX:
+        raise ConfigError(f"{what} has more than {FILE_BYTES_MAX} bytes: is it the right one?")
+    return data
+
+
+def text_of(data: bytes) -> str:
+    """Without its mark, with plain line ends; a byte that is no text matches `NO_TEXT`."""
+    encoding = next((name for start, name in ENCODINGS if re.match(start, data)), "utf-8")
+    try:
+        text = data.decode(encoding)
+    except UnicodeDecodeError:
+        text = data.decode("utf-8", "surrogateescape")
+    return re.sub("\r\n?", "\n", text.lstrip("\ufeff").removesuffix("\x1a"))
+
+
+def read_toml(path: str | Path) -> dict[str, Any]:
+    """Raises `ConfigError`."""
+    what = f"the settings file {path}"
+    text = text_of(read_bytes(path, what))
+    try:
+        values = tomllib.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise ConfigError(f"{what} is not TOML: {error}{_cause(text, error)}") from error
+    for name, value in values.items():
+        if re.search(NO_TEXT, json.dumps([name, value], ensure_ascii=False, default=str)):
+            raise ConfigError(
+                f"{what} is not UTF-8, and {name!r} has a letter that depends on its code page: "
+                "save the file as UTF-8"
+            )
+    return values
+
+
+def _cause(text: str, error: Exception) -> str:
+    at = re.search(r"at line (\d+)", str(error))
+    line = text.split("\n")[int(at[1]) - 1] if at else ""
+    return next((f"; that line {why}" for sign, why in CAUSES if re.search(sign, line)), "")
