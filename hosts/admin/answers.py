@@ -28,6 +28,13 @@ def ok(value: Any, *, status: int = 200, headers: Mapping[str, str] | None = Non
     )
 
 
+async def name_server(request: web.Request, response: web.StreamResponse) -> None:
+    """Before the headers leave. By `Server` a command knows that request ids are understood."""
+    response.headers["Server"] = "quorate"
+    response.headers.setdefault("Cache-Control", "no-cache")
+    response.headers["X-Content-Type-Options"] = "nosniff"
+
+
 def refuse(problem: Mapping[str, Any], headers: Mapping[str, str] | None = None) -> web.Response:
     """A problem object as a response."""
     more = dict(headers or {})

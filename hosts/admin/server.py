@@ -42,7 +42,7 @@ from quorate.hosts.admin import (
     topics,
     watch,
 )
-from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.answers import name_server, ok
 from quorate.hosts.admin.clients import door
 from quorate.hosts.admin.gate import GUESTS, guard, is_loopback
 from quorate.hosts.admin.guests import Guests
@@ -97,7 +97,7 @@ def application(
     """All routes behind the gate; no socket yet."""
     named = {operation.identifier: operation for operation in OPERATIONS}
     app = web.Application(middlewares=[guard(tokens, named)], client_max_size=asked.BODY_BYTES_MAX)
-    app.on_response_prepare.append(name_trace)
+    app.on_response_prepare.extend((name_trace, name_server))
     app[asked.PORT] = port
     trace = app[TRACE] = Trace()
     guests = app[GUESTS] = Guests(connections_max, monotonic)

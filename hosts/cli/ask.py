@@ -6,9 +6,10 @@ import argparse
 import json
 import os
 from collections.abc import Awaitable, Callable
+from importlib import import_module
 from typing import Any
 
-from quorate.hosts.cli import agents, backup, chat, health, kv, queues, runs, stores, tables, topics
+from quorate.hosts.cli import tables
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT
 from quorate.hosts.cli.paths import path
@@ -74,8 +75,14 @@ async def reachability(args: argparse.Namespace, client: AdminClient) -> Answer:
     return body, tables.reachability(body)
 
 
+def _of(module: str, name: str) -> Callable[[argparse.Namespace, AdminClient], Awaitable[Any]]:
+    """A command of another file, which is loaded only for it."""
+    return lambda *given: getattr(import_module(f"quorate.hosts.cli.{module}"), name)(*given)
+
+
+WATCHES = {"kv": "kv", "run": "runs", "topic": "topics"}
 COMMANDS: dict[str, Command] = {
-    "kv": kv.run,
+    "kv": _of("kv", "run"),
     "names": names,
     "locks": locks,
     "elections": elections,
@@ -83,15 +90,15 @@ COMMANDS: dict[str, Command] = {
     "transfer": transfer,
     "snapshot": snapshot,
     "snapshots": snapshots,
-    "backup": backup.backup,
+    "backup": _of("backup", "backup"),
     "reachability": reachability,
-    "store": stores.run,
-    "agent": agents.run,
-    "queue": queues.run,
-    "run": runs.run,
-    "topic": topics.run,
-    "hosts": agents.hosts,
-    "partition": stores.partition,
+    "store": _of("stores", "run"),
+    "agent": _of("agents", "run"),
+    "queue": _of("queues", "run"),
+    "run": _of("runs", "run"),
+    "topic": _of("topics", "run"),
+    "hosts": _of("agents", "hosts"),
+    "partition": _of("stores", "partition"),
 }
 
 
@@ -101,18 +108,12 @@ async def run(args: argparse.Namespace) -> int:
     token = args.token or os.environ.get("QUORATE_TOKEN")
     ca = args.ca or os.environ.get("QUORATE_CA")
     async with AdminClient(address, token, args.timeout, ca) as client:
-        if args.command == "kv" and args.verb == "watch":
-            return await kv.watch(args, client)
-        if args.command == "run" and args.verb == "watch":
-            return await runs.watch(args, client)
-        if args.command == "topic" and args.verb == "watch":
-            return await topics.watch(args, client)
-        if args.command == "health":
-            return await health.health(args, client)
-        if args.command == "status":
-            return await health.status(args, client)
+        if args.command in WATCHES and args.verb == "watch":
+            return await _of(WATCHES[args.command], "watch")(args, client)
+        if args.command in ("health", "status"):
+            return await _of("health", args.command)(args, client)
         if args.command == "chat":
-            return await chat.talk(args, client)
+            return await _of("chat", "talk")(args, client)
         body, text = await COMMANDS[args.command](args, client)
     say(json.dumps(body, ensure_ascii=False) if args.json else text)
     return 0

@@ -1,97 +1,66 @@
-"""The admin API as the command sees it. Knows HTTP and JSON, nothing of a host's insides.
+"""The admin APIs of a cluster as the command sees them: which host is asked, and which one next.
 
-The law of this file: every call ends by its deadline, and every failure is a `Problem` with a
-sentence, an outcome and an exit code. A host that does not lead is followed once to the leader it
-names, and only when nothing was applied; never from HTTPS to clear text, which would show the
-token.
+The law of this file: a change goes to a second host only if the first certainly did not apply it,
+or if it has a request id that both understand. So that a dead host leaves no doubt, each of several
+is first asked whether it is ready. A host that does not lead is followed once to the leader it
+names; never from HTTPS to clear text, which would show the token.
 """
 
 from __future__ import annotations
 
-import asyncio
 import json
-import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import asynccontextmanager
-from types import TracebackType
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from contextlib import aclosing, asynccontextmanager
 from typing import Any, Self, cast
 
-import aiohttp
-from yarl import URL
-
 from quorate.core.errors import UsageError
+from quorate.hosts.cli.exchange import SILENCE_S, Exchange, Place, Request, believing, unreachable
+from quorate.hosts.cli.exchange import Problem as Problem
 from quorate.hosts.cli.paths import base
 from quorate.hosts.cli.paths import query as query_text
+from quorate.hosts.cli.waits import pause
 
 SLACK_S = 1.0
 """How much longer than the host's own deadline the command waits for its answer."""
-EVENT_BYTES_MAX = 8 << 20
-"""The largest value, as JSON."""
+PROBE_S = 1.0
+"""Who takes longer to say that it is ready comes after the others."""
+TIMEOUT_MAX_S = 3600
 FOLLOW_TRIES = 120
 FOLLOW_AGAIN_S = 0.5
 
 
-class Problem(Exception):
-    """A call that did not succeed. `body` is the problem object, `exit_code` what the command ends
-    with."""
-
-    def __init__(self, body: Mapping[str, Any]) -> None:
-        super().__init__(str(body.get("detail") or body.get("title")))
-        self.body = dict(body)
-        wrong = body.get("status") in (400, 413)
-        self.exit_code = 2 if wrong else 1
-
-    @property
-    def outcome(self) -> str:
-        return str(self.body.get("outcome", "unknown"))
-
-
-def unreachable(url: str, error: object, *, sent: bool) -> Problem:
-    """Nobody answered at `url`. `sent`: the request may have been taken."""
-    return Problem(
-        {
-            "type": "urn:quorate:problem:unreachable",
-            "title": "Unreachable",
-            "detail": f"no answer from the admin API at {url}: {error}",
-            "outcome": "unknown" if sent else "not_applied",
-        }
-    )
-
-
 class AdminClient:
-    """One admin API. Use it as `async with AdminClient(address, token, timeout_s) as client`.
+    """Use it as `async with AdminClient("a:7501,b:7501", token, timeout_s) as client`.
 
-    `ca`: the file of who signed its certificate; None: whom this machine believes. Raises
-    `UsageError`."""
+    `timeout_s`: for each host that is asked. `ca`: the file of who signed their certificates; None:
+    whom this machine believes. Raises `UsageError`; its methods raise `Problem`."""
 
     def __init__(
-        self, address: str, token: str | None, timeout_s: float, ca: str | None = None
+        self, addresses: str, token: str | None, timeout_s: float, ca: str | None = None
     ) -> None:
-        self._base = base(address, tls=ca is not None)
-        self.address = self._base.partition("://")[2]
-        self._ca = ca
+        self._places: list[Place] = []
+        """The one that answered last is the first."""
+        self._names: list[Place] = []
+        """Those of `dns:`, each of whose addresses is another host."""
+        for text in addresses.replace(",", " ").split() or [""]:
+            rest = text.rpartition("://")[2]
+            many = rest.startswith("dns:") and rest.count(":") > 1
+            url = base(text.replace("dns:", "", 1) if many else text, tls=ca is not None)
+            (self._names if many else self._places).append(Place(url))
         if token is not None and not token.isprintable():
             raise UsageError("the token has a line end or another control character in it")
+        if not 0 < timeout_s <= TIMEOUT_MAX_S:
+            raise UsageError(f"--timeout is more than 0 and at most {TIMEOUT_MAX_S} seconds")
         self.timeout_s = timeout_s
+        self._tls = None if ca is None else believing(ca)
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
-        self._http: aiohttp.ClientSession | None = None
+        self._know_ids: set[Place] = set()
 
     async def __aenter__(self) -> Self:
-        self._http = aiohttp.ClientSession(
-            headers=self._headers,
-            timeout=aiohttp.ClientTimeout(total=self.timeout_s + SLACK_S),
-            connector=aiohttp.TCPConnector(ssl=True if self._ca is None else _believing(self._ca)),
-        )
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        if self._http is not None:
-            await self._http.close()
+    async def __aexit__(self, *error: object) -> None:
+        """No connection outlives its request."""
 
     async def ask(
         self,
@@ -99,10 +68,10 @@ class AdminClient:
         path: str,
         *,
         query: Mapping[str, object] | None = None,
-        body: Any = None,
+        body: Any = ...,
         headers: Mapping[str, str] | None = None,
     ) -> Any:
-        """The JSON answer of `method path`. Raises `Problem`."""
+        """The JSON answer of `method path`. A `body` of None is JSON's null."""
         answer, _ = await self.ask_with(method, path, query=query, body=body, headers=headers)
         return answer
 
@@ -112,173 +81,163 @@ class AdminClient:
         path: str,
         *,
         query: Mapping[str, object] | None = None,
-        body: Any = None,
+        body: Any = ...,
         headers: Mapping[str, str] | None = None,
         header: str = "",
     ) -> tuple[Any, str | None]:
         """Like `ask`, with a header of the answer; None if it has none."""
-        try:
-            return await self._ask(self._base, method, path, query, body, headers, header)
-        except Problem as problem:
-            leader = self._other_leader(problem)
-            if leader is None:
-                raise
-            return await self._ask(leader, method, path, query, body, headers, header)
-
-    def _other_leader(self, problem: Problem) -> str | None:
-        """Where to try instead: the leader named by a host that only said it does not lead."""
-        if not str(problem.body.get("type")).endswith(":not-leader"):
-            return None
-        hint = cast("dict[str, Any]", problem.body.get("leader") or {})
-        if not hint.get("admin") or problem.outcome != "not_applied":
-            return None
-        leader = base(hint["admin"])
-        in_clear = self._base.startswith("https") and not leader.startswith("https")
-        return None if leader == self._base or in_clear else leader
-
-    async def _ask(
-        self,
-        address: str,
-        method: str,
-        path: str,
-        query: Mapping[str, object] | None,
-        body: Any,
-        headers: Mapping[str, str] | None,
-        header: str,
-    ) -> tuple[Any, str | None]:
-        assert self._http is not None
-        data = None if body is None else json.dumps(body)
-        sent = dict(headers or {})
-        if data is not None:
-            sent["Content-Type"] = "application/json"
-        asked = {**(query or {}), "timeout": f"{self.timeout_s:g}"}
-        url = _url(address, path, asked)
-        try:
-            async with self._http.request(
-                method, url, data=data, headers=sent, allow_redirects=False
-            ) as answer:
-                read = _read(address, answer.status, await answer.text())
-                return read, answer.headers.get(header) if header else None
-        except aiohttp.ClientConnectorError as error:
-            raise unreachable(address, _why(error), sent=False) from error
-        except (aiohttp.ClientError, TimeoutError) as error:
-            said = str(error) or type(error).__name__
-            if isinstance(error, aiohttp.ServerDisconnectedError) and address.startswith("http:"):
-                said += " (if it speaks HTTPS, say https:// or --ca)"
-            raise unreachable(address, said, sent=method != "GET") from error
+        data = None if body is ... else json.dumps(body).encode()
+        sent = {**(headers or {}), **({"Content-Type": "application/json"} if data else {})}
+        request = Request(method, self._target(path, query or {}), sent, data)
+        with await self._answered(request) as exchange:
+            return exchange.value, exchange.headers.get(header)
 
     @asynccontextmanager
     async def download(
         self, method: str, path: str
     ) -> AsyncGenerator[tuple[Mapping[str, str], AsyncIterator[bytes]]]:
         """(headers, data as it comes) of an answer that may be long: it must begin by the deadline,
-        and then goes on for as long as something comes. Raises `Problem`."""
-        assert self._http is not None
-        url = f"{self._base}{path}"
-        begins = self.timeout_s + SLACK_S
-        waits = aiohttp.ClientTimeout(total=None, sock_connect=begins, sock_read=max(60, begins))
-        query = {"timeout": f"{self.timeout_s:g}"}
-        try:
-            async with self._http.request(method, url, params=query, timeout=waits) as answer:
-                if answer.status != 200:
-                    _read(self._base, answer.status, await answer.text())
-                yield answer.headers, answer.content.iter_any()
-        except (aiohttp.ClientError, TimeoutError) as error:
-            raise unreachable(self._base, error, sent=False) from error
+        and then goes on for as long as something comes."""
+        request = Request(method, self._target(path, {}), {}, in_pieces=True)
+        with await self._answered(request) as exchange:
+            yield exchange.headers, exchange.pieces(max(SILENCE_S, self.timeout_s + SLACK_S))
 
-    def events(
-        self, prefix: str, from_revision: int | None, last_id: str | None
-    ) -> AsyncIterator[tuple[str, str, dict[str, Any]]]:
-        """(id, kind, data) of each change, until the stream breaks. Raises `Problem` when it cannot
-        be opened or goes on."""
-        asked = {"prefix": prefix, "from_revision": from_revision}
-        return self._stream("/v1/watch", asked, last_id)
-
-    async def follow(self, path: str, **query: object) -> AsyncIterator[tuple[str, Any]]:
-        """(kind, data) of each event up to the one named `end`; a stream that breaks is taken up
-        again, for a minute. Raises `Problem`."""
-        last_id, tries = "", 1
+    async def follow(
+        self, path: str, *, on_break: Callable[[Problem], object] | None = None, **query: object
+    ) -> AsyncIterator[tuple[str, Any]]:
+        """(kind, data) of each event up to the one named `end`. A stream that breaks is taken up
+        behind its last event, at any host: for a minute, or with `on_break` for ever."""
+        behind: dict[str, str] = {}
+        tries = 1
         while True:
-            broke = unreachable(self._base, "the stream broke", sent=False)
             try:
-                async for id_, kind, data in self._stream(
-                    path, {"timeout": self.timeout_s, **query}, last_id
-                ):
-                    last_id, tries = id_, FOLLOW_TRIES
-                    yield kind, data
-                    if kind == "end":
-                        return
+                request = Request("GET", self._target(path, query), behind, in_pieces=True)
+                with await self._answered(request) as exchange:
+                    async for event in exchange.events():
+                        kind, data = event.get("event"), json.loads(event.get("data", "null"))
+                        if kind == "problem":
+                            raise Problem(data)
+                        if "id" in event:
+                            behind, tries = {"Last-Event-ID": event["id"]}, FOLLOW_TRIES
+                        if kind is not None:
+                            yield kind, data
+                        if kind == "end":
+                            return
+                    raise unreachable(exchange.place, "the stream broke", sent=False)
             except Problem as problem:
-                if "status" in problem.body:  # the host said it
+                gone = "status" not in problem.body or _is(problem, "stopped")
+                if on_break is not None and behind and problem.unavailable:
+                    if tries == FOLLOW_TRIES:
+                        on_break(problem)
+                elif tries <= 1 or not gone:
                     raise
-                broke = problem
-            if not (tries := tries - 1):
-                raise broke
-            await asyncio.sleep(FOLLOW_AGAIN_S)
+            tries -= 1
+            await pause(FOLLOW_AGAIN_S)
 
-    async def _stream(
-        self, path: str, asked: Mapping[str, object], last_id: str | None
-    ) -> AsyncIterator[tuple[str, str, Any]]:
-        assert self._http is not None
-        headers = {"Last-Event-ID": last_id} if last_id else {}
-        waits = aiohttp.ClientTimeout(total=None, sock_connect=self.timeout_s, sock_read=60)
-        url = _url(self._base, path, asked)
+    def _target(self, path: str, query: Mapping[str, object]) -> str:
+        return path + query_text({**query, "timeout": f"{self.timeout_s:g}"})
+
+    # --- which host -------------------------------------------------------------------------------
+
+    async def _answered(self, request: Request) -> Exchange:
+        """Of the first host that does what is asked."""
+        for name, text in request.headers.items():
+            if not text.isprintable():
+                raise UsageError(f"{text!r:.60} has a control character, and cannot be a {name}")
+        request = request._replace(headers={**self._headers, **request.headers})
+        failed: dict[Place, Problem] = {}
+        doubt: Problem | None = None
+        async with aclosing(self._living(failed)) as places:
+            async for place in places:
+                if doubt is not None and place not in self._know_ids:
+                    continue
+                try:
+                    exchange = await self._there_or_at_leader(place, request)
+                except Problem as problem:
+                    if not problem.unavailable:  # a refusal here says nothing of an earlier try
+                        raise doubt or problem from None
+                    failed[place] = problem
+                    if request.method != "GET" and problem.outcome != "not_applied":
+                        if "Idempotency-Key" not in request.headers or place not in self._know_ids:
+                            raise
+                        doubt = problem
+                else:
+                    self._places.sort(key=place.__ne__)
+                    return exchange
+        raise doubt or _of_all(failed)
+
+    async def _living(self, failed: dict[Place, Problem]) -> AsyncGenerator[Place]:
+        """Those that are ready, then those that live, then the slow; the dead go into `failed`."""
+        places = list(self._places)
+        for name in self._names:
+            try:
+                places += await name.each(self.timeout_s)
+            except Problem as problem:
+                failed[name] = problem
+        if len(places) == 1:
+            yield places[0]
+            return
+        for wait_s in (PROBE_S, self.timeout_s + SLACK_S):
+            unready, silent = list[Place](), list[Place]()
+            for place in places:
+                problem = await self._probe(place, wait_s)
+                if problem is None:
+                    yield place
+                elif "status" in problem.body:
+                    unready.append(place)
+                else:
+                    failed[place] = problem
+                    silent.append(place)
+            for place in unready:
+                yield place
+            places = silent
+
+    async def _probe(self, place: Place, wait_s: float) -> Problem | None:
+        """Why it is not ready."""
         try:
-            async with self._http.get(
-                url,
-                headers=headers,
-                timeout=waits,
-                allow_redirects=False,
-                read_bufsize=EVENT_BYTES_MAX,
-            ) as answer:
-                if answer.status != 200:
-                    _read(self._base, answer.status, await answer.text())
-                async for event in _events(answer.content):
-                    if event[1] == "problem":
-                        raise Problem(event[2])
-                    yield event
-        except (aiohttp.ClientError, TimeoutError) as error:
-            raise unreachable(self._base, error, sent=False) from error
+            with await self._begun(place, Request("GET", "/readyz", {}), wait_s) as probe:
+                if probe.headers.get("Server") == "quorate":  # older ones ignore request ids
+                    self._know_ids.add(place)
+        except Problem as problem:
+            return problem
+        return None
+
+    async def _there_or_at_leader(self, place: Place, request: Request) -> Exchange:
+        try:
+            return await self._begun(place, request, self.timeout_s + SLACK_S)
+        except Problem as problem:
+            leader = _other_leader(place, problem)
+            if leader is None:
+                raise
+        self._know_ids.discard(place)  # what it understands says nothing of its leader
+        return await self._begun(leader, request, self.timeout_s + SLACK_S)
+
+    async def _begun(self, place: Place, request: Request, wait_s: float) -> Exchange:
+        exchange = Exchange(place, request, self._tls)
+        try:
+            await exchange.begin(wait_s)
+        except BaseException:
+            exchange.close()
+            raise
+        return exchange
 
 
-def _believing(ca: str) -> ssl.SSLContext:
-    try:
-        return ssl.create_default_context(cafile=ca)
-    except OSError as error:  # ssl.SSLError is one
-        raise UsageError(f"the file {ca!r} of --ca cannot be used: {error}") from error
+def _is(problem: Problem, kind: str) -> bool:
+    return problem.body.get("type") == f"urn:quorate:problem:{kind}"
 
 
-def _why(error: aiohttp.ClientConnectorError) -> object:
-    if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return f"{error.certificate_error} (--ca names the file of who signed its certificate)"
-    return error.os_error
+def _other_leader(asked: Place, problem: Problem) -> Place | None:
+    """Where to try instead: the leader named by a host that only said it does not lead."""
+    hint = cast("dict[str, Any]", problem.body.get("leader") or {})
+    if not _is(problem, "not-leader") or not hint.get("admin") or problem.outcome != "not_applied":
+        return None
+    leader = base(hint["admin"])
+    in_clear = asked.url.startswith("https") and not leader.startswith("https")
+    return None if leader == asked.url or in_clear else Place(leader)
 
 
-def _url(address: str, path: str, query: Mapping[str, object]) -> URL:
-    """Taken as it is: a path that is read and written anew may be another one."""
-    return URL(f"{address}{path}{query_text(query)}", encoded=True)
-
-
-def _read(address: str, status: int, text: str) -> Any:
-    try:
-        value = json.loads(text)
-    except ValueError:
-        detail = f"{address} answered {status} with something that is not JSON: is it an admin API?"
-        raise Problem({"title": "Not an admin API", "detail": detail}) from None
-    if status >= 400:
-        raise Problem(value if isinstance(value, dict) else {"detail": text, "status": status})  # pyright: ignore[reportUnknownArgumentType]
-    return value
-
-
-async def _events(
-    content: aiohttp.StreamReader,
-) -> AsyncIterator[tuple[str, str, dict[str, Any]]]:
-    fields: dict[str, str] = {}
-    async for raw in content:
-        line = raw.decode().rstrip("\r\n")
-        if line and not line.startswith(":"):
-            name, _, text = line.partition(":")
-            fields[name] = text.removeprefix(" ")
-        elif not line and "data" in fields:
-            yield fields.get("id", ""), fields.get("event", ""), json.loads(fields["data"])
-            fields = {}
+def _of_all(failed: Mapping[Place, Problem]) -> Problem:
+    """One problem that says what each did; it is of the kind that a living host gave."""
+    first = max(failed.values(), key=lambda problem: "status" in problem.body)
+    said = (f"{at}: {why}" if "status" in why.body else str(why) for at, why in failed.items())
+    return first if len(failed) == 1 else Problem({**first.body, "detail": "; ".join(said)})

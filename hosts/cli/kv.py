@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import asyncio
 import json
 import sys
 from typing import Any
@@ -14,9 +13,6 @@ from quorate.hosts.cli import request_ids, tables
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import path
 from quorate.hosts.cli.terminal import say, word
-
-PAUSE_FIRST_S = 0.2
-PAUSE_MAX_S = 2.0
 
 
 async def run(args: argparse.Namespace, client: AdminClient) -> tuple[Any, str]:
@@ -65,20 +61,17 @@ def _value(args: argparse.Namespace) -> Any:
 async def watch(args: argparse.Namespace, client: AdminClient) -> int:
     """Print changes until `--count` or an interrupt. A broken stream is taken up behind the last
     event printed."""
-    last_id: str | None = None
-    seen, pause_s = 0, PAUSE_FIRST_S
-    while True:
-        try:
-            async for id_, kind, data in client.events(args.prefix, args.from_revision, last_id):
-                last_id, pause_s = id_, PAUSE_FIRST_S
-                line = json.dumps({"event": kind, **data}, ensure_ascii=False)
-                say(line if args.json else tables.event(kind, data))
-                seen += 1
-                if args.count is not None and seen >= args.count:
-                    return 0
-        except Problem as problem:
-            if not str(problem.body.get("type")).endswith(":unreachable") or last_id is None:
-                raise
-            say(f"quorate: {problem}; trying again", error=True)
-        await asyncio.sleep(pause_s)
-        pause_s = min(PAUSE_MAX_S, pause_s * 2)
+
+    def on_break(problem: Problem) -> None:
+        say(f"quorate: {problem}; trying again", error=True)
+
+    seen = 0
+    async for kind, data in client.follow(
+        "/v1/watch", on_break=on_break, prefix=args.prefix, from_revision=args.from_revision
+    ):
+        line = json.dumps({"event": kind, **data}, ensure_ascii=False)
+        say(line if args.json else tables.event(kind, data))
+        seen += 1
+        if args.count is not None and seen >= args.count:
+            break
+    return 0

@@ -15,23 +15,24 @@ from typing import Any
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.version import VERSION
 from quorate.hosts.admin.problems import problem as problem_of
-from quorate.hosts.cli import loop, tables
+from quorate.hosts.cli import tables, waits
 from quorate.hosts.cli.client import Problem
-from quorate.hosts.cli.parser import build
+from quorate.hosts.cli.parser import build, parse
 from quorate.hosts.cli.terminal import say
 
 INTERRUPTED = 130
+WITH_LOOP = ("backup", "chat", "demo", "recover", "restore")
+"""The others start without asyncio: see `waits.py`."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run `quorate` with `argv` (the process's own by default) and return its exit code."""
-    parser = build()
-    args = parser.parse_args(argv)
+    args = parse(sys.argv[1:] if argv is None else argv)
     if args.version:
         say(f"quorate {VERSION}")
         return 0
     if args.command is None:
-        parser.print_help()
+        build().print_help()
         return 2
     try:
         if args.command == "host" and not args.words:
@@ -39,7 +40,11 @@ def main(argv: Sequence[str] | None = None) -> int:
             from quorate.hosts.cli import host
 
             return program.run(host.run(args))
-        return loop.run(_command(args))
+        if args.command in WITH_LOOP:
+            from quorate.hosts.cli import loop
+
+            return loop.run(_command(args))
+        return waits.run_without_loop(_command(args))
     except Problem as problem:
         return _complain(args, problem.body, problem.exit_code)
     except QuorateError as error:

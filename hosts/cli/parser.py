@@ -8,6 +8,8 @@ The law of this file: every subcommand takes `--json`, and every one that asks a
 from __future__ import annotations
 
 import argparse
+from collections.abc import Sequence
+from functools import cache
 from typing import Any
 
 from quorate.consistency.check.names import MODELS
@@ -19,13 +21,14 @@ from quorate.hosts.cli import (
     run_words,
     topic_words,
 )
+from quorate.hosts.cli.only import Only
 
 ADMIN_DEFAULT = "127.0.0.1:7501"
 
 EPILOG = """\
 the laboratory, which cuts the network and judges what held: quorate chaos --help
 exit codes: 0 done, 1 refused or unavailable, 2 wrong usage
-environment: QUORATE_ADMIN (address of an admin API), QUORATE_TOKEN (its bearer token),
+environment: QUORATE_ADMIN (addresses of admin APIs), QUORATE_TOKEN (the bearer token),
 QUORATE_CA (who signed its certificate)
 """
 
@@ -41,8 +44,13 @@ Subparsers = Any
 """What `add_subparsers` gives; argparse keeps its class private."""
 
 
-def build() -> argparse.ArgumentParser:
-    """The parser of `quorate`."""
+def parse(words: Sequence[str]) -> argparse.Namespace:
+    """What the words say. Raises `SystemExit`, as argparse does."""
+    return build(only=words[0] if words else None).parse_args(words)
+
+
+def build(only: str | None = None) -> argparse.ArgumentParser:
+    """The parser of `quorate`; if `only` is a command, with no other."""
     parser = argparse.ArgumentParser(
         prog="quorate",
         description="One safe Raft group, its hosts, and what they hold.",
@@ -50,7 +58,8 @@ def build() -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--version", action="store_true", help="print the version and exit")
-    commands = parser.add_subparsers(dest="command", metavar="COMMAND")
+    made = parser.add_subparsers(dest="command", metavar="COMMAND")
+    commands = made if only is None else Only(only, made)
     _host(commands)
     _ask(commands, "health", "whether all is well (exit code 0), needs you (1), or stands (2)")
     _ask(commands, "status", "members and leader; who is down, behind, full or cut off")
@@ -76,21 +85,22 @@ def build() -> argparse.ArgumentParser:
     _partition(commands)
     _check(commands)
     _demo(commands)
-    return parser
+    return parser if made.choices else build()
 
 
+@cache
 def _common() -> argparse.ArgumentParser:
     common = argparse.ArgumentParser(add_help=False)
     common.add_argument("--json", action="store_true", help="print JSON")
     return common
 
 
-def _asking() -> argparse.ArgumentParser:
-    asking = argparse.ArgumentParser(add_help=False, parents=[_common()])
+def _ask(commands: Subparsers, name: str, about: str) -> argparse.ArgumentParser:
+    asking = commands.add_parser(name, help=about, description=about, parents=[_common()])
     asking.add_argument(
         "--admin",
-        metavar="[https://]HOST:PORT",
-        help=f"the admin API to ask ($QUORATE_ADMIN, or {ADMIN_DEFAULT})",
+        metavar="[https://]HOST:PORT,...",
+        help=f"admin APIs; dead ones are passed ($QUORATE_ADMIN, or {ADMIN_DEFAULT})",
     )
     asking.add_argument(
         "--ca", metavar="FILE", help="ask by HTTPS, and believe who this signed (PEM; $QUORATE_CA)"
@@ -100,10 +110,6 @@ def _asking() -> argparse.ArgumentParser:
         "--timeout", type=float, default=5.0, metavar="SECONDS", help="deadline of the call (5)"
     )
     return asking
-
-
-def _ask(commands: Subparsers, name: str, about: str) -> argparse.ArgumentParser:
-    return commands.add_parser(name, help=about, description=about, parents=[_asking()])
 
 
 def _host(commands: Subparsers) -> None:

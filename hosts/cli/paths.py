@@ -8,7 +8,8 @@ are the dots of a segment that has nothing else.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from urllib.parse import quote, urlencode
+from contextlib import suppress
+from urllib.parse import quote, urlencode, urlsplit
 
 from quorate.core.errors import UsageError
 
@@ -22,7 +23,12 @@ def base(address: str, *, tls: bool = False) -> str:
         raise UsageError(f"{address!r}: an admin API is asked by http:// or https://")
     if tls and scheme == "http":
         raise UsageError(f"{address!r} is asked in clear text, where --ca guards nothing")
-    return f"{scheme}://{rest.rstrip('/')}"
+    url = f"{scheme}://{rest.rstrip('/')}"
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        if parts.hostname and parts.port != 0 and "@" not in rest and rest.isprintable():
+            return url
+    raise UsageError(f"{address!r}: name admin APIs as a:7501,b:7501 or as dns:name:7501")
 
 
 def path(*segments: str) -> str:

@@ -62,7 +62,7 @@ async def _key(args: argparse.Namespace, client: AdminClient) -> tuple[Any, str]
         "wait_for": args.wait_for,
         "durable": "false" if args.from_memory else None,
     }
-    method, value = "DELETE", None
+    method, value = "DELETE", ...
     if args.verb == "put":
         method, value, query["version"] = "PUT", _value(args), args.if_version
     body, token = await client.ask_with(

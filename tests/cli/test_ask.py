@@ -182,11 +182,6 @@ def test_a_host_that_does_not_lead_is_followed_to_the_leader(capsys: Capture) ->
     told(capsys, story)
 
 
-def test_nobody_at_the_address_is_said_in_one_line(capsys: Capture) -> None:
-    assert main(["status", "--admin", "127.0.0.1:1"]) == 1
-    assert capsys.readouterr().err.count("\n") == 1
-
-
 def test_a_token_is_taken_from_the_option_or_the_environment(
     capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -106,7 +106,7 @@ IMPURE = {
     "random": "take a random.Random that was seeded outside",
     "secrets": "take the bytes as an argument",
     "uuid": "take the id as an argument",
-    "aiohttp": "hosts/admin and hosts/cli own it",
+    "aiohttp": "hosts/admin owns it",
 }
 
 _CALLERS = "futures, deadlines and cancellation of callers"
@@ -242,7 +242,7 @@ HOMES: dict[str, tuple[str, ...]] = {
     "cbor2": ("core/codec.py", "tests/wire/"),
     "msgspec": ("core/typed.py",),
     "aiohttp": (
-        *("hosts/admin/", "hosts/cli/", "chaos/toxiproxy/", "chaos/report/", "bench/peers/"),
+        *("hosts/admin/", "chaos/toxiproxy/", "chaos/report/", "bench/peers/"),
         *("tests/admin/", "tests/cli/", "tests/live/", "tests/report/", "hosts/ai/stand_in.py"),
         *("hosts/client/dial.py", "tests/client/"),
     ),
