@@ -17,11 +17,11 @@ LAYERS := core hosts consistency chaos bench
 MEASURED := tests/live/test_agents.py
 CLOCK := $(addprefix tests/,admin hosts wire)
 WHOLE := $(addprefix tests/,live/test_chaos_runs.py live/test_kill.py live/test_store_kill.py live/test_command.py \
-	report/test_browser.py bench live cli client demo lab readme toxiproxy)
+	report/test_browser.py bench live cli client demo lab readme sync toxiproxy)
 BY_ONE := --dist load --maxschedchunk 1
-CODE := $(LAYERS) examples tests README.md quorate/__init__.py quorate/__main__.py quorate/ai.py
+CODE := $(LAYERS) examples tests README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo test test-live test-computed check check-types check-rules soak bench bench-guard lock clean
+.PHONY: help setup demo test test-live test-computed check check-types check-rules soak bench bench-guard stub lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -77,6 +77,9 @@ bench: $(READY) ## measure quorate beside its peers, in one run
 
 bench-guard: $(READY) ## has a strong write become dearer? (counts, and ratios to peers)
 	$(PY) -m quorate.bench.guard
+
+stub: $(READY) ## write quorate/sync.pyi anew, after a change of what hosts and clients offer
+	$(PY) -m tests.sync.stub
 
 lock: ## resolve the dependencies anew into requirements.lock
 	$(PY) -m uv pip compile -q --upgrade --universal --generate-hashes --all-extras --python-version 3.11 \

@@ -55,6 +55,8 @@ class Claims:
         self.group = group
         self.leases = leases
         self.held = 0
+        self.acquired: dict[Claim, Lease] = {}
+        """Held outside of any block, whose end would give them up."""
         self._leaving: dict[asyncio.Task[None], tuple[str, str]] = {}
 
     def leave(self, kind: str, name: str, task: asyncio.Task[None] | None) -> None:
@@ -247,6 +249,7 @@ class Claim:
     def _end(self, why: str) -> None:
         if self._ended is not None and not self._ended.done():
             self._claims.held -= 1
+            self._claims.acquired.pop(self, None)
             self._ended.set_result(why)
 
     # --- giving up -------------------------------------------------------------------------------

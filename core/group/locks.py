@@ -52,6 +52,8 @@ class Lock(Claim):
         """Take it without a block, and return the token. Nothing is cancelled when it is lost: see
         `wait_lost`."""
         await self._hold()
+        if self._lease is not None and not self.lost:
+            self._claims.acquired[self] = self._lease
         return self._token
 
     async def release(self) -> None:

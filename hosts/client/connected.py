@@ -94,7 +94,10 @@ class _Parts:
                 await self.leases.revoke_session(timeout=GIVE_UP_S)
             self.owners.stop()
             await self.owners.wait_stopped()
+            acquired = list(self.claims.acquired.values())
             await self.leases.stop()
+            for lease in acquired:  # their holders know now that they are lost
+                self.leases.drop(lease)
             await asyncio.sleep(0)  # who held a lock was cancelled, and gives it up
             await self.claims.stop()
         finally:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, get_type_hints
 
@@ -37,7 +37,7 @@ class Stage:
 
     def __init__(
         self,
-        fn: Callable[[Any], Awaitable[Any]],
+        fn: Callable[[Any], Any],
         *,
         concurrency: int = 1,
         retry: Retry | int | None = None,

@@ -200,3 +200,9 @@ class AgentProxy(_Names):
 
     def __repr__(self) -> str:
         return f"<agent {self._name!r}>"
+
+
+def knows(proxy: AgentProxy, method: str) -> bool:
+    """Whether it was made with a class that has this method."""
+    cls = proxy._cls  # pyright: ignore[reportPrivateUsage]
+    return cls is not None and method in cls.methods

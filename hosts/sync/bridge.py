@@ -1,0 +1,200 @@
+"""An event loop in a thread of its own, and how other threads wait for it.
+
+The law of this file: no caller waits for a loop that has ended, and one that stops waiting (Ctrl-C)
+cancels what it asked for. A `with` block is a task here; when that is cancelled because its lock
+is lost, so are the calls that the block makes, as they would be in `async with`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable
+from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
+from contextlib import AbstractAsyncContextManager, suppress
+from contextvars import ContextVar
+from copy import copy
+from typing import Any, Final, TypeVar
+
+from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
+
+T = TypeVar("T")
+THREADS_MAX: Final = 1024
+"""For the program's functions: jobs, and what caches compute."""
+LAST_TASKS_S: Final = 2.0
+_blocks: ContextVar[tuple[Block, ...]] = ContextVar("quorate_blocks", default=())
+
+
+class Bridge:
+    """Runs from the moment it is made until `close`."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.new_event_loop()
+        self.threads = ThreadPoolExecutor(THREADS_MAX, "quorate work")
+        self.closed = self.forked = False
+        self._lock = threading.Lock()
+        self._waiting: set[Future[Any]] = set()
+        self._thread = threading.Thread(target=self._serve, name="quorate", daemon=True)
+        self._thread.start()
+
+    def _serve(self) -> None:
+        loop = self._loop
+        try:
+            loop.run_forever()
+            if tasks := asyncio.all_tasks(loop):
+                for task in tasks:
+                    task.cancel()
+                loop.run_until_complete(asyncio.wait(tasks, timeout=LAST_TASKS_S))
+        finally:
+            with self._lock:
+                self.closed = True
+            for future in self._waiting.copy():
+                future.cancel()
+            self.threads.shutdown(wait=False, cancel_futures=True)
+            loop.close()
+
+    def check_thread(self) -> None:
+        """Raises `UsageError` in the loop's own, which would wait for itself."""
+        if threading.current_thread() is self._thread:
+            raise UsageError(
+                "this function runs on quorate's own loop (a listener, an agent, the function of "
+                "update), where quorate.sync cannot wait: hand the work to another thread"
+            )
+
+    def look(self, act: Callable[[], T]) -> T:
+        """`act()`, which does not wait, where nothing changes meanwhile."""
+
+        async def acting() -> T:
+            return act()
+
+        here = self.closed or threading.current_thread() is self._thread
+        return act() if here else self.run(acting, in_blocks=False)
+
+    def run(self, begin: Callable[[], Awaitable[T]], *, in_blocks: bool = True) -> T:
+        """What `await begin()` gives on the loop, with the caller's context variables."""
+        self.check_thread()
+        blocks = [one for one in _blocks.get() if in_blocks and one.bridge is self and one.open]
+        with self._lock:
+            if self.closed:
+                raise Stopped("the client or host is closed")
+            future = asyncio.run_coroutine_threadsafe(_inside(blocks, begin), self._loop)
+            self._waiting.add(future)
+        try:
+            value, error = future.result()
+        except CancelledError:
+            raise OutcomeUnknown("the client or host was closed while this call waited") from None
+        finally:
+            future.cancel()
+            self._waiting.discard(future)
+        if error is not None:
+            raise error
+        return value
+
+    def soon(self, act: Callable[[], object]) -> None:
+        """Have it done on the loop, if that runs. Takes no lock: destructors call it."""
+        if not self.forked:
+            with suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(act)
+
+    def close(self) -> None:
+        """Cancel what is left, and end the thread."""
+        with self._lock:
+            self.closed = True
+        self.soon(self._loop.stop)
+        self._thread.join()
+
+
+async def _inside(
+    blocks: list[Block], begin: Callable[[], Awaitable[Any]]
+) -> tuple[Any, BaseException | None]:
+    """Errors travel as values: futures change some of them, and `SystemExit` would end the loop."""
+    task = asyncio.current_task()
+    assert task is not None
+    if lost := _loss(blocks):
+        return None, lost
+    for block in blocks:
+        block.calls.add(task)
+    try:
+        return await begin(), None
+    except asyncio.CancelledError:
+        if not (lost := _loss(blocks)):
+            raise
+        lost.outcome = "unknown"
+        return None, lost
+    except (Exception, SystemExit) as error:
+        return None, error
+    finally:
+        for block in blocks:
+            block.calls.discard(task)
+
+
+def _loss(blocks: list[Block]) -> QuorateError | None:
+    return next((copy(block.lost) for block in blocks if block.lost), None)
+
+
+class Block:
+    """One `with` of an asynchronous context manager."""
+
+    def __init__(self, bridge: Bridge, manager: AbstractAsyncContextManager[Any]) -> None:
+        self.bridge = bridge
+        self._manager = manager
+        self.open = False
+        self.lost: QuorateError | None = None
+        self.calls: set[asyncio.Task[Any]] = set()
+        self._task: asyncio.Task[None] | None = None
+        self._left = asyncio.Event()
+        self._raised: tuple[Any, Any, Any] = (None, None, None)
+
+    def enter(self) -> None:
+        """Raises what entering raises; nothing is held then."""
+        try:
+            self.bridge.run(self._enter)
+        except BaseException:
+            self.bridge.soon(lambda: self._task and self._task.cancel())
+            raise
+        self.open = True
+        _blocks.set((*(one for one in _blocks.get() if one.open), self))
+
+    async def _enter(self) -> None:
+        entered: asyncio.Future[None] = asyncio.Future()
+        task = self._task = asyncio.create_task(self._hold(entered), name="with")
+        try:
+            await asyncio.wait((entered, task), return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:
+            task.cancel()
+            raise
+        if not entered.done():
+            await task
+
+    async def _hold(self, entered: asyncio.Future[None]) -> None:
+        await self._manager.__aenter__()
+        entered.set_result(None)
+        try:
+            await self._left.wait()
+        except asyncio.CancelledError as error:
+            self._raised = type(error), error, None
+        try:
+            await self._manager.__aexit__(*self._raised)
+        except QuorateError as error:
+            self.lost = error
+            for call in self.calls:
+                call.cancel()
+
+    def leave(self, raised: tuple[Any, Any, Any]) -> None:
+        """Raises what was lost meanwhile, unless the body has an error of its own. In a forked
+        child it does nothing: the parent holds it."""
+        self.open = False
+        if self.bridge.forked:
+            return
+
+        def tell() -> None:
+            self._raised = raised
+            self._left.set()
+
+        task = self._task
+        assert task is not None
+        self.bridge.soon(tell)  # by itself: a second Ctrl-C ends only the wait
+        if not self.bridge.closed:
+            self.bridge.run(lambda: asyncio.shield(task), in_blocks=False)
+        if self.lost is not None and raised[0] is None:
+            raise self.lost

@@ -1,0 +1,255 @@
+"""A handle: a face with its waiting done. `with` for `async with`, `for` for `async for`.
+
+The law of this file: no call is written here; a handle's class is made from its face's. After a
+fork a handle that is only a name is made again as it was made first; one that holds something, or
+has a place in a stream, stays the parent's.
+"""
+
+# pyright: reportPrivateUsage=false
+# Handles have no public names of their own: those are their faces', and their agents'.
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import threading
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterator, Mapping
+from functools import cache, partial, wraps
+from typing import Any, Self, cast
+
+from quorate.core.errors import Timeout, UsageError
+from quorate.core.group.followed import Followed
+from quorate.core.group.guards.limit import Budget
+from quorate.core.pages import Page
+from quorate.hosts.agents.messaging.invocation import Invocation
+from quorate.hosts.agents.messaging.proxy import knows
+from quorate.hosts.sync.bridge import Block, Bridge
+from quorate.hosts.sync.faces import TAKE_WORK, in_threads, is_face
+
+Again = Callable[[], "Handle"]
+
+
+class Handle:
+    """`again`: makes its like in a forked child."""
+
+    def __init__(self, bridge: Bridge, face: Any, again: Again | None) -> None:
+        self._now = bridge, face
+        self._again = again
+        self._blocks: list[tuple[int, Block]] = []
+
+    def __class_getitem__(cls, _: object) -> type[Self]:
+        return cls
+
+    def _here(self) -> tuple[Bridge, Any]:
+        bridge, face = self._now
+        if bridge.forked:
+            if self._again is None:
+                raise UsageError(
+                    f"this {type(face).__name__} belongs to the process that forked: get one here"
+                )
+            made = self._again()._now
+            if self._now[0].forked:  # no other thread was faster
+                self._now = made
+        return self._now
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        bridge, face = self._here()
+        found = bridge.look(lambda: getattr(face, name))
+        if inspect.isroutine(found) or isinstance(found, partial):
+            return partial(self._call, name)
+        return shown(bridge, found, lambda: Handle.__getattr__(self, name))
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if name.startswith("_") or callable(value):  # a mock in place of a method
+            vars(self)[name] = value
+        else:
+            bridge, face = self._here()
+            bridge.look(lambda: setattr(face, name, value))
+
+    def _call(self, name: str, /, *args: Any, **kwargs: Any) -> Any:
+        bridge, face = self._here()
+        given = [one._here()[1] if isinstance(one, Handle) else one for one in args]
+        named = {key: _faces_of(one) for key, one in kwargs.items()}
+        if name in TAKE_WORK:
+            given = [in_threads(one, bridge.threads) for one in given]
+            if "fn" in named:
+                named["fn"] = in_threads(named["fn"], bridge.threads)
+
+        async def call() -> tuple[Any, bool]:
+            """(what it gives, whether making that again changes nothing)"""
+            made: Any = getattr(face, name)(*given, **named)
+            if isinstance(made, Budget):  # a take() without result() must not pass unlimited
+                return await made.__aenter__(), False
+            if inspect.iscoroutine(made) or (type(made) is Invocation and not knows(face, name)):
+                made = await made
+                return made, isinstance(made, Followed)
+            return made, not isinstance(made, AsyncIterable | Awaitable)
+
+        made, repeatable = bridge.run(call)
+        return shown(
+            bridge, made, partial(self._call, name, *args, **kwargs) if repeatable else None
+        )
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Handle) and self._now[1] == other._now[1]
+
+    def __hash__(self) -> int:
+        return hash(self._now[1])
+
+    def __repr__(self) -> str:
+        return repr(self._now[1])
+
+
+def _faces_of(given: Any, depth: int = 2) -> Any:
+    """Also in `owner=[lease]` and `depends_on=[(store, key)]`."""
+    if isinstance(given, Handle):
+        return given._here()[1]
+    kind: Any = type(cast(object, given))
+    if depth and kind in (list, tuple):
+        return cast(Any, kind)(_faces_of(one, depth - 1) for one in given)
+    return given
+
+
+def shown(bridge: Bridge, value: Any, again: Again | None = None) -> Any:
+    """What the program gets for a value of the loop."""
+    kind = type(cast(object, value))
+    if kind is Page:
+        return Page((shown(bridge, row) for row in value), value.after, value.cursor)
+    if kind is list and value and is_face(type(cast(object, value[0]))):
+        return [shown(bridge, row) for row in value]
+    return _class_for(kind)(bridge, value, again) if is_face(kind) else value
+
+
+async def _within(timeout: float | None, coming: Awaitable[Any]) -> Any:
+    limit = asyncio.timeout(timeout)
+    try:
+        async with limit:
+            return await coming
+    except TimeoutError:
+        if limit.expired():
+            raise Timeout(f"nothing came within {timeout:g} s") from None
+        raise
+
+
+class _Awaited(Handle):
+    _answer: asyncio.Future[Any] | None = None
+
+    def result(self, timeout: float | None = None) -> Any:
+        """What `await` would give. Raises `Timeout`, which ends only this wait."""
+        bridge, face = self._here()
+
+        async def wait() -> Any:
+            known = self._answer
+            if known is None or (known.done() and not asyncio.iscoroutine(face)):
+                known = self._answer = asyncio.ensure_future(_within(None, face))
+            return await _within(timeout, asyncio.shield(known))
+
+        return shown(bridge, bridge.run(wait))
+
+    def __del__(self) -> None:
+        if self._answer is not None:
+            self._now[0].soon(self._answer.cancel)
+
+
+class _Iterated(Handle):
+    def __iter__(self) -> Iterator[Any]:
+        bridge, face = self._here()
+        return shown(bridge, bridge.look(lambda: aiter(face)))
+
+
+class _Stepped(Handle):
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        return self.next()
+
+    def next(self, timeout: float | None = None) -> Any:
+        """The next one. Raises `Timeout`, `StopIteration`."""
+        bridge, face = self._here()
+        if timeout is not None and (inspect.isasyncgen(face) or type(face) is Invocation):
+            raise UsageError("a timeout would end this stream: only watches and queues take one")
+        try:
+            return shown(bridge, bridge.run(lambda: _within(timeout, anext(face))))
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def __del__(self) -> None:
+        if isinstance(self, _Awaited):
+            _Awaited.__del__(self)
+        last = [*vars(self).pop("_now")]
+        last[0].soon(last.clear)  # a stream that is dropped says so, on the loop
+
+
+class _Entered(Handle):
+    def __enter__(self) -> Self:
+        block = Block(*self._here())
+        block.enter()
+        self._blocks.append((threading.get_ident(), block))
+        return self
+
+    def __exit__(self, kind: object, error: object, trace: object) -> None:
+        blocks = self._blocks[::-1]
+        # Some frameworks leave a block in another thread than the one that entered it.
+        mine = next((one for one in blocks if one[0] == threading.get_ident()), blocks[-1])
+        self._blocks.remove(mine)
+        mine[1].leave((kind, error, trace))
+
+
+class _Taken(Handle):
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *raised: object) -> None:
+        bridge, budget = self._now
+        if not bridge.forked:
+            bridge.run(budget.__aexit__, in_blocks=False)
+
+
+class _Copy(Mapping[str, Any], Handle):
+    """Read in the caller's thread."""
+
+    def __getitem__(self, key: str) -> Any:
+        return self._here()[1][key]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._here()[1])
+
+    def __len__(self) -> int:
+        return len(self._here()[1])
+
+    def items(self) -> Any:
+        return self._here()[1].items()
+
+    def values(self) -> Any:
+        return self._here()[1].values()
+
+
+def methods_of(cls: type) -> dict[str, Callable[..., Any]]:
+    """Its public methods for a handle, with their signatures and docstrings."""
+
+    def method(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
+        @wraps(function, updated=())
+        def call(self: Handle, /, *args: Any, **kwargs: Any) -> Any:
+            return self._call(name, *args, **kwargs)
+
+        return call
+
+    found = inspect.getmembers(cls, inspect.isfunction)
+    return {name: method(name, one) for name, one in found if not name.startswith("_")}
+
+
+@cache
+def _class_for(cls: type) -> type[Handle]:
+    if special := {Followed: _Copy, Budget: _Taken}.get(cls):
+        return special
+    ways = {
+        "__anext__": _Stepped,
+        "__aiter__": _Iterated,
+        "__await__": _Awaited,
+        "__aenter__": _Entered,
+    }
+    bases = [base for name, base in ways.items() if hasattr(cls, name)]
+    return type(cls.__name__, (*bases, Handle), {"__doc__": cls.__doc__, **methods_of(cls)})

@@ -1,0 +1,171 @@
+"""A client or a host on a bridge of its own: where all other handles come from.
+
+The law of this file: it starts when it is first used, so it can be made while a module is imported,
+and it is stopped when the program ends at the latest. A forked child connects anew, and leaves the
+parent's objects untouched and alive.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import threading
+from collections.abc import Callable
+from contextvars import Context
+from functools import partial, wraps
+from pathlib import Path
+from typing import Any, Self
+from weakref import WeakSet
+
+import quorate.hosts.client.connected as connected
+import quorate.hosts.client.face as face
+from quorate.core.errors import Stopped, UsageError
+from quorate.hosts.sync.bridge import Bridge
+from quorate.hosts.sync.handles import Handle, methods_of
+
+_made: WeakSet[Client] = WeakSet()
+_running: set[Client] = set()
+_of_parents: list[object] = []
+
+
+class Client(Handle):
+    """What `connect` gives. `make()`: the asynchronous one, not started."""
+
+    def __init__(self, make: Callable[[], face.Client]) -> None:
+        make()  # wrong arguments are refused at once
+        self._make = make
+        self._started: tuple[Bridge, Any] | None = None
+        self._stopped = False
+        self._failure: Exception | None = None
+        self._lock = threading.RLock()
+        _made.add(self)
+
+    __eq__, __hash__ = object.__eq__, object.__hash__  # pyright: ignore[reportAssignmentType]
+
+    def __repr__(self) -> str:
+        state = "stopped" if self._stopped else "running" if self._started else "new"
+        return f"<quorate.sync.{type(self).__name__} {state}>"
+
+    def _here(self) -> tuple[Bridge, Any]:
+        if self._started is not None:
+            return self._started
+        if self._stopped:
+            raise Stopped("the client or host is closed")
+        return self._start_once()
+
+    def _start_once(self) -> tuple[Bridge, Any]:
+        """Threads that waited for a start that failed have its error, and not a try each."""
+        before = self._failure
+        with self._lock:
+            if self._started is None:
+                if self._failure is not None and self._failure is not before:
+                    raise self._failure
+                made, bridge = self._make(), Bridge()
+                try:
+                    Context().run(bridge.run, made.start)  # its tasks belong to no request
+                except BaseException as error:
+                    self._failure = error if isinstance(error, Exception) else None
+                    bridge.close()
+                    raise
+                self._started = bridge, made
+                _running.add(self)
+            return self._started
+
+    def __getattr__(self, name: str) -> Any:
+        found = super().__getattr__(name)
+        if isinstance(found, Handle):  # `kv` and its like stay the same
+            vars(self)[name] = found
+        return found
+
+    def start(self) -> None:
+        """Begin now, and not with the first call."""
+        self._here()
+
+    def stop(self, **how: Any) -> None:
+        """Give up what is held, and end all calls. Safe to call twice."""
+        self._end(lambda made: made.stop(**how))
+
+    def _end(self, stop: Callable[[Any], Any]) -> None:
+        if self._started is not None:
+            self._started[0].check_thread()
+        with self._lock:
+            was_stopped, self._stopped = self._stopped, True
+            if self._started is not None and not was_stopped:
+                bridge, made = self._started
+                try:
+                    bridge.run(lambda: stop(made), in_blocks=False)
+                finally:
+                    bridge.close()
+                    _running.discard(self)
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *raised: object) -> None:
+        self.stop()
+
+    def _on_forked(self) -> None:
+        self._lock = threading.RLock()
+        if self._started is not None:
+            self._started[0].forked = True
+            _of_parents.append(self._started)
+            self._started = None
+
+    @staticmethod
+    def _after_fork() -> None:
+        _running.clear()
+        for one in list(_made):
+            one._on_forked()
+
+
+for _name, _method in methods_of(face.Client).items():
+    if _name not in vars(Client):
+        setattr(Client, _name, _method)
+
+
+class Host(Client):
+    """A `quorate.Host` in a thread of its own."""
+
+    def __init__(self, host_id: str, *, data: str | Path, **settings: Any) -> None:
+        from quorate.hosts import host  # clients load no Raft
+
+        super().__init__(partial(host.Host, host_id, data=data, **settings))
+
+    @classmethod
+    def open(cls, data: str | Path, *, host_id: str | None = None, **settings: Any) -> Self:
+        """See `quorate.Host.open`."""
+        from quorate.hosts import host
+
+        return cls(host.Host.open(data, host_id=host_id, **settings).id, data=data, **settings)
+
+    def kill(self) -> None:
+        """Stop as a crash would. For tests."""
+        self._end(lambda made: made.kill())
+
+    def _on_forked(self) -> None:
+        if self._started is not None:
+            self._make = _is_the_parents
+        super()._on_forked()
+
+
+def _is_the_parents() -> face.Client:
+    raise UsageError(
+        "this host runs in the process that forked: use quorate.sync.connect() to its admin port"
+    )
+
+
+@wraps(connected.connect, assigned=())
+def connect(*args: Any, **kwargs: Any) -> Client:
+    """As `quorate.connect`. It connects with `with`, or when it is first used."""
+    return Client(partial(connected.connect, *args, **kwargs))
+
+
+@atexit.register
+def stop_all() -> None:
+    """What a program holds is free when it ends, and not a ttl later."""
+    for one in list(_running):
+        one.stop()
+
+
+os.register_at_fork(after_in_child=Client._after_fork)  # pyright: ignore[reportPrivateUsage]
