@@ -20,10 +20,11 @@ SHOPS = 300
 BRANCHES = 9
 MOVES = 6
 RATE = 600
-"""Sales per second, of all callers together."""
+"""Sales per second, of all callers together; fewer on a machine that does not keep up."""
+KEEPS_UP_S = 0.1
 LINES = 100
+"""Lines per second and host for the scribe, at the full rate."""
 LINES_END_S = 45.0
-"""Lines per second and host for the scribe."""
 LOAD_S, BETWEEN_S, AFTER_S = 2.0, 0.25, 1.5
 ANSWER_MAX_S = 20.0
 SCRIBE = "scribe"
@@ -45,10 +46,9 @@ async def tell(folder: Path, view: AgentView) -> Record:
             f"an owner ended: its {owner['agents']} agents on {owner['hosts']} hosts were gone "
             f"{owner['gone_ms']} ms later"
         )
-        await scene.load(names, rate=RATE, ship_every=8)
-        view.say(f"every host calls every agent now, {RATE} strong calls per second")
-        await asyncio.sleep(LOAD_S)
-        moves = record["moves"] = await migrate(scene)
+        rate = await bearable_load(scene, names)
+        view.say(f"every host calls every agent now, {rate} strong calls per second")
+        moves = record["moves"] = await migrate(scene, LINES * rate / RATE)
         view.say(
             f"moved an agent {MOVES} times while it was called: {moves['failed']} calls failed, "
             f"the longest wait was {moves['pause_ms']} ms"
@@ -123,11 +123,25 @@ async def owner_ends(scene: AgentScene) -> Record:
     }
 
 
-async def migrate(scene: AgentScene) -> Record:
+async def bearable_load(scene: AgentScene, names: list[str]) -> int:
+    """Its rate. A host that falls behind for seconds loses its lease, and with it what the scribe
+    has in memory only."""
+    for rate in (RATE // 16, RATE // 4, RATE):
+        await scene.load(names, rate=rate, ship_every=8)
+        began = time.monotonic()
+        await asyncio.sleep(LOAD_S / 2)
+        acks = [ack for some in scene.ledger.acks.values() for ack in some if ack.began >= began]
+        if not acks or percentile([ack.ended - ack.began for ack in acks], 50) > KEEPS_UP_S:
+            await scene.load(names, rate=rate // 4, ship_every=8)
+            return rate // 4
+    return RATE
+
+
+async def migrate(scene: AgentScene, lines_per_s: float) -> Record:
     """A scribe that all hosts write to without waiting, moved around meanwhile."""
     await scene.start_agents("Scribe", [SCRIBE], on=scene.hosts[0])
     for host in scene.hosts:
-        await scene.must(host, "stream", name=SCRIBE, rate=LINES, sender=f"{SCRIBE}/{host}")
+        await scene.must(host, "stream", name=SCRIBE, rate=lines_per_s, sender=f"{SCRIBE}/{host}")
     began = time.monotonic()
     targets = cycle((*scene.hosts[1:], scene.hosts[0]))
     for _, to in zip(range(MOVES), targets, strict=False):
