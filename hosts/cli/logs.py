@@ -12,9 +12,25 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from quorate.hosts.cli.terminal import LogLines, line
+from quorate.hosts.cli.terminal import line, lines
 
 FIELDS: Final = ("agent", "correlation_id", "trace_id", "span_id")
+
+
+class LogLines(logging.Formatter):
+    """One record is one line, and its traceback."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        known = " ".join(
+            f"{name}={value}"
+            for name in ("agent", "host", "correlation_id", "trace_id")
+            if (value := getattr(record, f"quorate_{name}", ""))
+        )
+        record.message = line(f"{record.message} [{known}]" if known else record.message)
+        return super().formatMessage(record)
+
+    def format(self, record: logging.LogRecord) -> str:
+        return lines(super().format(record))
 
 
 class JsonLines(logging.Formatter):

@@ -7,7 +7,6 @@ them, so that JSON stays what it was.
 
 from __future__ import annotations
 
-import logging
 import re
 import shlex
 import sys
@@ -47,19 +46,3 @@ def word(text: str) -> str:
 def say(text: str, *, error: bool = False, end: str = "\n") -> None:
     """Print, at once."""
     print(lines(text), end=end, file=sys.stderr if error else sys.stdout, flush=True)
-
-
-class LogLines(logging.Formatter):
-    """One record is one line, and its traceback."""
-
-    def formatMessage(self, record: logging.LogRecord) -> str:
-        known = " ".join(
-            f"{name}={value}"
-            for name in ("agent", "host", "correlation_id", "trace_id")
-            if (value := getattr(record, f"quorate_{name}", ""))
-        )
-        record.message = line(f"{record.message} [{known}]" if known else record.message)
-        return super().formatMessage(record)
-
-    def format(self, record: logging.LogRecord) -> str:
-        return lines(super().format(record))

@@ -144,4 +144,4 @@ async def test_a_command_loads_nothing_heavy() -> None:
         loaded = set((await process.communicate())[1].decode().split())
     assert port.records["k"].value is None
     assert "http.client" in loaded
-    assert not loaded & {"asyncio", "aiohttp", "lmdb", "cbor2", "dataclasses", "rich"}
+    assert not loaded & {"asyncio", "aiohttp", "lmdb", "cbor2", "dataclasses", "logging", "rich"}

@@ -11,7 +11,8 @@ import pytest
 
 from quorate.hosts.admin.port import Change
 from quorate.hosts.cli import agent_tables, store_tables, tables
-from quorate.hosts.cli.terminal import LogLines, line, lines, word
+from quorate.hosts.cli.logs import LogLines
+from quorate.hosts.cli.terminal import line, lines, word
 from tests.admin.stub import StubPort
 from tests.cli.test_ask import Shell, told
 from tests.tidy.source import ROOT

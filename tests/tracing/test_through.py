@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.hosts.agents.reminders.carried import NAMESPACE
-from quorate.hosts.cli.terminal import LogLines
+from quorate.hosts.cli.logs import LogLines
 from tests.agents_runs.hosts import one_on_b, pause
 from tests.stories import run_story
 from tests.tracing.witness import NOTHING, ORDER, SEEN, TRACE, Witness, an_order, had, see
