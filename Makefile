@@ -68,6 +68,7 @@ soak: $(READY) ## the long variants: 500 kill -9, more seeds, more images, the m
 	QUORATE_SOAK=1 $(PY) -m pytest $(MEASURED)
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-live
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-computed
+	$(PY) -m tests.admin.fuzz
 	$(PY) -m quorate chaos suite --seconds 20 --jobs 3 --page chaos/RESULTS.md
 	$(PY) -m quorate.chaos.running.storm
 	$(PY) -m quorate.chaos.virtual.endurance --minutes 60

@@ -20,18 +20,17 @@ from quorate.hosts.admin.answers import ok
 from quorate.hosts.admin.asked import only, port_of, timeout_s
 from quorate.hosts.admin.events import event_text, last_number, piece_text, send_events
 from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.schemas import agents as schemas
+from quorate.hosts.admin.schemas.stores import LEVELS
 from quorate.hosts.admin.values import from_json, to_json
 
-LEVELS = ("strong", "session", "eventual")
 END = object()
 """Behind the last piece of a stream."""
 
 
 async def call(request: web.Request) -> web.StreamResponse:
     only(request)
-    given = await asked.fields(
-        request, method=str, args=list, kwargs=dict, consistency=str, tell=bool
-    )
+    given = await asked.fields(request)
     if not given["method"]:
         raise UsageError("the body needs 'method'")
     level = given["consistency"]
@@ -91,7 +90,9 @@ OPERATIONS = (
                 "Last-Event-ID", "Go on behind this piece, with the same key", where="header"
             ),
         ),
-        body='{"method", "args": [...], "kwargs": {...}, "consistency", "tell"}',
-        events=True,
+        schemas.CALL,
+        schemas.ANSWER,
+        statuses=(200, 202),
+        events=schemas.PIECES,
     ),
 )

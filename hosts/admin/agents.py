@@ -1,4 +1,4 @@
-"""/v1/agents, /v1/hosts and /v1/leases: agents and the hosts that run them.
+"""/v1/agents and /v1/hosts: agents and the hosts that run them.
 
 The law of this file: a name is one part of the path, with its slashes quoted (%2F). What changes
 something says how it ended; lists are pages, and go on `after` the last name.
@@ -10,30 +10,16 @@ from typing import Any, cast
 
 from aiohttp import web
 
-from quorate.core.errors import LimitExceeded, NotFound, UsageError
+from quorate.core.errors import NotFound, UsageError
 from quorate.hosts.admin import asked
 from quorate.hosts.admin.agent_calls import NAME
 from quorate.hosts.admin.agents_port import AgentFilter, AgentStart
-from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.answers import first_of, ok
 from quorate.hosts.admin.asked import only, port_of, timeout_s
-from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.leases import lease_of
+from quorate.hosts.admin.operation import LIMIT, TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.schemas import agents as schemas
 from quorate.hosts.admin.values import from_json, parse, to_json
-
-START_FIELDS: dict[str, type] = {
-    "class": str,
-    "name": str,
-    "args": dict,
-    "meta": object,
-    "resources": dict,
-    "hints": dict,
-    "needs": dict,
-    "owners": list,
-    "on_conflict": str,
-    "on_orphan": str,
-    "partition": str,
-    "place_within": float,
-}
-OWNERS_MAX = 16
 
 
 def _name(request: web.Request) -> str:
@@ -54,12 +40,12 @@ async def listed(request: web.Request) -> web.Response:
         query.get("status"),
     )
     found = await port_of(request).agents(wanted, query.get("after", ""), limit + 1)
-    return ok(to_json({"agents": found[:limit], "more": len(found) > limit}))
+    return first_of("agents", found, limit)
 
 
 async def start(request: web.Request) -> web.Response:
     only(request)
-    given = await asked.fields(request, **START_FIELDS)
+    given = await asked.fields(request)
     for name in ("class", "name"):
         if given[name] is None:
             raise UsageError(f"the body needs {name!r}")
@@ -70,7 +56,7 @@ async def start(request: web.Request) -> web.Response:
         if key in options:
             options[key] = from_json(options[key])
     if "owners" in options:
-        options["owner"] = [_owner(one) for one in options.pop("owners")[: OWNERS_MAX + 1]]
+        options["owner"] = [_owner(one) for one in options.pop("owners")]
     body = await port_of(request).agent_start(AgentStart(kind, name, options), timeout_s(request))
     return ok(to_json(body), status=201)
 
@@ -80,11 +66,7 @@ def _owner(given: Any) -> Any:
     if isinstance(given, str):
         return given
     if isinstance(given, dict) and set(cast("dict[str, Any]", given)) == {"lease"}:
-        lease: Any = cast("dict[str, Any]", given)["lease"]
-        if isinstance(lease, str) and lease.isdigit():
-            return int(lease)
-        if isinstance(lease, int) and not isinstance(lease, bool):
-            return lease
+        return lease_of(str(cast("dict[str, Any]", given)["lease"]))
     raise UsageError('owners: each is the name of an agent, or {"lease": the id of a lease}')
 
 
@@ -95,7 +77,7 @@ async def one(request: web.Request) -> web.Response:
 
 async def move(request: web.Request) -> web.Response:
     only(request)
-    given = await asked.fields(request, to=str, strategy=str)
+    given = await asked.fields(request)
     if not given["to"]:
         raise UsageError("the body needs 'to': the id of a host")
     place = await port_of(request).agent_move(
@@ -117,7 +99,7 @@ async def stop(request: web.Request) -> web.Response:
 
 async def stop_matching(request: web.Request) -> web.Response:
     only(request)
-    given = await asked.fields(request, text=str, reason=str)
+    given = await asked.fields(request)
     if not given["text"]:
         raise UsageError("the body needs 'text': a part of the names, or a pattern with stars")
     reason = given["reason"] or "stopped by an operator"
@@ -147,7 +129,9 @@ async def mailbox(request: web.Request) -> web.Response:
 
 async def log(request: web.Request) -> web.Response:
     only(request, "limit")
-    return ok(to_json({"log": port_of(request).agent_log(_name(request), asked.limit(request))}))
+    limit = asked.limit(request)
+    found = port_of(request).agent_log(_name(request), limit + 1)
+    return ok(to_json({"log": found[-limit:], "more": len(found) > limit}))
 
 
 async def classes(request: web.Request) -> web.Response:
@@ -184,7 +168,7 @@ async def host(request: web.Request) -> web.Response:
 
 async def drain(request: web.Request) -> web.Response:
     only(request)
-    given = await asked.fields(request, undo=bool)
+    given = await asked.fields(request)
     moved = await port_of(request).host_drain(
         request.match_info["id"], not given["undo"], timeout_s(request)
     )
@@ -205,49 +189,7 @@ def _settings(name: str) -> Any:
     return change
 
 
-# --- leases of clients that own agents ------------------------------------------------------------
-
-
-def _lease(request: web.Request) -> int:
-    text = request.match_info["lease"]
-    if not text.isdigit() or len(text) > 19:
-        raise UsageError(f"lease {text!r}: want the id that POST /v1/leases gave")
-    return int(text)
-
-
-async def grant(request: web.Request) -> web.Response:
-    only(request)
-    given = await asked.fields(request, ttl=object)
-    ttl = given["ttl"]
-    if not isinstance(ttl, int | float) or isinstance(ttl, bool) or not ttl > 0:
-        raise UsageError("the body needs 'ttl': seconds, more than 0")
-    if ttl > 7 * 24 * 3600:
-        raise LimitExceeded("ttl may be a week at most")
-    lease = await port_of(request).lease_grant(
-        float(ttl), timeout_s(request), asked.request_id(request)
-    )
-    return ok({"lease": str(lease), "ttl": ttl}, status=201)
-
-
-async def keep(request: web.Request) -> web.Response:
-    only(request)
-    lease = _lease(request)
-    if not await port_of(request).lease_keep(lease, timeout_s(request)):
-        raise NotFound(f"lease {lease} is gone")
-    return ok({"lease": str(lease)})
-
-
-async def revoke(request: web.Request) -> web.Response:
-    only(request)
-    await port_of(request).lease_revoke(
-        _lease(request), timeout_s(request), asked.request_id(request)
-    )
-    return ok({"revoked": str(_lease(request))})
-
-
 ID = Parameter("id", "The host", where="path")
-LIMIT = Parameter("limit", "At most so many", type="integer", default=asked.LIST_ITEMS_MAX)
-LEASE = Parameter("lease", "The lease", where="path")
 
 OPERATIONS = (
     Operation(
@@ -255,7 +197,7 @@ OPERATIONS = (
         "/v1/agents",
         listed,
         "Living agents, in the order of their names",
-        parameters=(
+        (
             Parameter("prefix", "Only names that start with this"),
             Parameter("pattern", "Only names that match: * any text"),
             Parameter("host", "Only on this host"),
@@ -264,35 +206,64 @@ OPERATIONS = (
             Parameter("after", "Only names behind this one"),
             LIMIT,
         ),
+        gives=schemas.AGENTS,
     ),
     Operation(
         "POST",
         "/v1/agents",
         start,
         "Start an agent",
-        parameters=(TIMEOUT,),
-        body='{"class", "name", "args", "meta", "resources", "hints", "needs", "owners", '
-        '"on_conflict", "on_orphan", "partition", "place_within"}',
+        (TIMEOUT,),
+        schemas.START,
+        schemas.PLACE,
+        statuses=(201,),
     ),
     Operation(
         "POST",
         "/v1/agents:stop-matching",
         stop_matching,
         "End all agents whose name contains a text",
-        parameters=(TIMEOUT,),
-        body='{"text", "reason"}',
+        (TIMEOUT,),
+        schemas.STOP_MATCHING,
+        schemas.STOPPED_MATCHING,
     ),
-    Operation("GET", "/v1/agent-classes", classes, "Which host can run which class and version"),
-    Operation("GET", "/v1/agent-reports", reports, "What failovers and heals lost or reconciled"),
-    Operation("GET", "/v1/dead-letters", dead_letters, "Messages that found nobody, seen here"),
-    Operation("GET", "/v1/agents/{name}", one, "How an agent is, from its host", (NAME, TIMEOUT)),
+    Operation(
+        "GET",
+        "/v1/agent-classes",
+        classes,
+        "Which host can run which class and version",
+        gives=schemas.CLASSES,
+    ),
+    Operation(
+        "GET",
+        "/v1/agent-reports",
+        reports,
+        "What failovers and heals lost or reconciled",
+        gives=schemas.REPORTS,
+    ),
+    Operation(
+        "GET",
+        "/v1/dead-letters",
+        dead_letters,
+        "Messages that found nobody, seen here",
+        gives=schemas.DEAD_LETTERS,
+    ),
+    Operation(
+        "GET",
+        "/v1/agents/{name}",
+        one,
+        "How an agent is, from its host",
+        (NAME, TIMEOUT),
+        gives=schemas.AGENT,
+    ),
     Operation(
         "POST",
         "/v1/agents/{name}/move",
         move,
         "Move an agent to another host",
         (NAME, TIMEOUT),
-        body='{"to": host, "strategy"}',
+        schemas.MOVE,
+        schemas.PLACE,
     ),
     Operation(
         "DELETE",
@@ -300,21 +271,44 @@ OPERATIONS = (
         stop,
         "End an agent's life",
         (NAME, Parameter("reason", "Told to whom it concerns"), TIMEOUT),
+        gives=schemas.STOPPED,
     ),
     Operation(
-        "GET", "/v1/agents/{name}/state", state, "What an agent keeps", (NAME, LIMIT, TIMEOUT)
+        "GET",
+        "/v1/agents/{name}/state",
+        state,
+        "What an agent keeps",
+        (NAME, LIMIT, TIMEOUT),
+        gives=schemas.STATE,
     ),
-    Operation("GET", "/v1/agents/{name}/mailbox", mailbox, "What waits for it", (NAME, TIMEOUT)),
-    Operation("GET", "/v1/agents/{name}/log", log, "What happened to the name", (NAME, LIMIT)),
-    Operation("GET", "/v1/hosts", hosts, "The hosts that run agents"),
-    Operation("GET", "/v1/hosts/{id}", host, "One host that runs agents", (ID,)),
+    Operation(
+        "GET",
+        "/v1/agents/{name}/mailbox",
+        mailbox,
+        "What waits for it",
+        (NAME, TIMEOUT),
+        gives=schemas.MAILBOX,
+    ),
+    Operation(
+        "GET",
+        "/v1/agents/{name}/log",
+        log,
+        "What happened to the name",
+        (NAME, LIMIT),
+        gives=schemas.LOG,
+    ),
+    Operation("GET", "/v1/hosts", hosts, "The hosts that run agents", gives=schemas.HOSTS),
+    Operation(
+        "GET", "/v1/hosts/{id}", host, "One host that runs agents", (ID,), gives=schemas.HOST
+    ),
     Operation(
         "POST",
         "/v1/hosts/{id}/drain",
         drain,
         "Move all agents off a host and place none there",
         (ID, TIMEOUT),
-        body='{"undo": true} lets agents be placed there again',
+        schemas.DRAIN,
+        schemas.DRAINED,
     ),
     Operation(
         "PUT",
@@ -322,7 +316,8 @@ OPERATIONS = (
         _settings("labels"),
         "The labels of a host",
         (ID, TIMEOUT),
-        body='{"label": "value"}',
+        schemas.LABELS,
+        schemas.LABELS_SET,
     ),
     Operation(
         "PUT",
@@ -330,29 +325,7 @@ OPERATIONS = (
         _settings("capacity"),
         "What a host has to give out",
         (ID, TIMEOUT),
-        body='{"memory_mb": 4096, "slots": 100}',
-    ),
-    Operation(
-        "POST",
-        "/v1/leases",
-        grant,
-        "A lease for a client that owns agents",
-        (TIMEOUT,),
-        body='{"ttl": seconds}',
-    ),
-    Operation(
-        "POST",
-        "/v1/leases/{lease}/keepalive",
-        keep,
-        "Renew a lease",
-        (LEASE, TIMEOUT),
-        quiet=True,
-    ),
-    Operation(
-        "DELETE",
-        "/v1/leases/{lease}",
-        revoke,
-        "End a lease and what it owns",
-        (LEASE, TIMEOUT),
+        schemas.AMOUNTS,
+        schemas.CAPACITY_SET,
     ),
 )

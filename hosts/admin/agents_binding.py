@@ -156,7 +156,7 @@ class AgentsOfHost:
     # --- hosts ------------------------------------------------------------------------------------
 
     def agent_hosts(self) -> list[dict[str, Any]]:
-        return self._host.agents.hosts()
+        return [{**row, "lease": str(row["lease"])} for row in self._host.agents.hosts()]
 
     async def host_drain(self, host: str, on: bool, timeout_s: float) -> int:
         if on:

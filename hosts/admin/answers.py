@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from aiohttp import web
 
 from quorate.hosts.admin.problems import CONTENT_TYPE, RETRY_AFTER_S
+from quorate.hosts.admin.values import to_json
 
 
 def encoded(value: Any) -> bytes:
@@ -26,6 +27,17 @@ def ok(value: Any, *, status: int = 200, headers: Mapping[str, str] | None = Non
         headers=headers,
         content_type="application/json",
     )
+
+
+def page(name: str, items: Sequence[Any], after: str | None) -> web.Response:
+    """A part of a list. `after`: where the next begins; None: this is the last."""
+    return ok({name: items, "more": bool(after), "after": after or None})
+
+
+def first_of(name: str, found: Sequence[Any], limit: int) -> web.Response:
+    """The page of who asked for one more than `limit`: texts, or rows with a name."""
+    last: Any = found[limit - 1] if len(found) > limit else ""
+    return page(name, to_json(found[:limit]), last if isinstance(last, str) else last["name"])
 
 
 async def name_server(request: web.Request, response: web.StreamResponse) -> None:

@@ -7,21 +7,35 @@ answer, and an unknown query parameter is an error and not ignored.
 
 from __future__ import annotations
 
+import re
+import zlib
 from typing import Any, cast
 
 from aiohttp import web
 
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.hosts.admin.port import AdminPort, Compare, Level
+from quorate.hosts.admin.conditions import Tags, tags_of
+from quorate.hosts.admin.operation import EVENTS, LIST_ITEMS_MAX, TIMEOUT_MAX_S, Operation
+from quorate.hosts.admin.port import AdminPort, Level
+from quorate.hosts.admin.schemas.words import Schema
 from quorate.hosts.admin.trace import FIELDS
 from quorate.hosts.admin.values import parse
 
 TIMEOUT_DEFAULT_S = 5.0
-TIMEOUT_MAX_S = 3600.0
-LIST_ITEMS_MAX = 1000
 BODY_BYTES_MAX = 4 << 20
+CODINGS = ("identity", "gzip", "x-gzip", "deflate")
 
 PORT: web.AppKey[AdminPort] = web.AppKey("port")
+OPERATION: web.RequestKey[Operation] = web.RequestKey("operation")
+TYPES: dict[str, tuple[type, ...]] = {
+    "string": (str,),
+    "integer": (int,),
+    "number": (int, float),
+    "boolean": (bool,),
+    "array": (list,),
+    "object": (dict,),
+    "null": (type(None),),
+}
 
 
 def port_of(request: web.Request) -> AdminPort:
@@ -46,7 +60,13 @@ def timeout_s(request: web.Request) -> float:
 
 def wants_events(request: web.Request) -> bool:
     """Whether the client asked for server-sent events."""
-    return "text/event-stream" in request.headers.get("Accept", "")
+    accepted = ",".join(request.headers.getall("Accept", ())).lower().replace(" ", "").split(",")
+    return any(one.startswith(EVENTS) and not re.search(r";q=0\.?0*$", one) for one in accepted)
+
+
+def is_number(text: str) -> bool:
+    """Whether it is a whole number that every part can hold."""
+    return text.isascii() and text.isdigit() and len(text) <= 18
 
 
 def integer(request: web.Request, name: str, *, least: int = 0) -> int | None:
@@ -54,7 +74,7 @@ def integer(request: web.Request, name: str, *, least: int = 0) -> int | None:
     text = request.query.get(name)
     if text is None:
         return None
-    if not text.isascii() or not text.isdigit() or len(text) > 18 or int(text) < least:
+    if not is_number(text) or int(text) < least:
         raise UsageError(f"{name}={text!r}: want a whole number, at least {least}")
     return int(text)
 
@@ -95,22 +115,9 @@ def request_id(request: web.Request) -> str | None:
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] == '"' else text
 
 
-def compare(request: web.Request) -> Compare:
-    """`?version=`, `?revision=`, `If-Match: "7"` (that revision), `If-None-Match: *` (must not
-    exist)."""
-    version, revision = integer(request, "version"), integer(request, "revision")
-    match = request.headers.get("If-Match")
-    if match is not None:
-        tag = match.strip().removeprefix("W/").strip('"')
-        if not tag.isdigit():
-            raise UsageError(f"If-Match: {match}: want the ETag of a read, its revision in quotes")
-        revision = int(tag)
-    none_match = request.headers.get("If-None-Match")
-    if none_match is not None:
-        if none_match.strip() != "*":
-            raise UsageError(f"If-None-Match: {none_match}: only * is understood")
-        version = 0
-    return Compare(version=version, revision=revision, request_id=request_id(request))
+def tags(request: web.Request, header: str) -> Tags | None:
+    """What `If-Match` or `If-None-Match` names; None if absent."""
+    return tags_of(header, request.headers.getall(header, ()))
 
 
 def only(request: web.Request, *names: str) -> None:
@@ -120,19 +127,41 @@ def only(request: web.Request, *names: str) -> None:
     if unknown:
         known = ", ".join((*names, "timeout"))
         raise UsageError(f"unknown query parameter {unknown[0]!r}: this resource takes {known}")
+    for name in request.query:
+        if len(set(request.query.getall(name))) > 1:
+            raise UsageError(f"the query parameter {name!r} has two values: give one")
+
+
+def coding(request: web.Request) -> str:
+    return ",".join(request.headers.getall("Content-Encoding", ())).lower() or "identity"
+
+
+def _unpacked(data: bytes) -> bytes:
+    headed = data[:1] == b"\x1f" or data[0] & 0xF == zlib.DEFLATED  # some send deflate bare
+    unpacker = zlib.decompressobj(zlib.MAX_WBITS + 32 if headed else -zlib.MAX_WBITS)
+    plain = unpacker.decompress(data, BODY_BYTES_MAX + 1)
+    if len(plain) > BODY_BYTES_MAX:
+        raise web.HTTPRequestEntityTooLarge(BODY_BYTES_MAX, len(plain))
+    if not unpacker.eof or unpacker.unused_data:
+        raise zlib.error("not one whole stream")
+    return plain
 
 
 async def body(request: web.Request) -> bytes:
     """The request body, at most `BODY_BYTES_MAX`."""
     try:
-        return await request.read()
+        data = await request.read()
+        return _unpacked(data) if data and coding(request) != "identity" else data
     except web.HTTPRequestEntityTooLarge as error:
         raise LimitExceeded(f"the request body is over {BODY_BYTES_MAX} bytes") from error
+    except (web.RequestPayloadError, ConnectionError, zlib.error) as error:
+        raise UsageError("the body is cut off, or not what its Content-Encoding says") from error
 
 
-async def fields(request: web.Request, **wanted: type) -> dict[str, Any]:
-    """The JSON object in the body, with fields of the wanted types; a missing one is None, an
-    unknown one an error."""
+async def fields(request: web.Request) -> dict[str, Any]:
+    """The JSON object in the body, with fields of the types that the operation names; a missing one
+    is None, an unknown one an error."""
+    wanted: dict[str, Schema] = (request[OPERATION].body or {})["properties"]
     text = await body(request)
     value: Any = parse(text) if text else {}
     if not isinstance(value, dict):
@@ -141,8 +170,11 @@ async def fields(request: web.Request, **wanted: type) -> dict[str, Any]:
     for name, item in given.items():
         if name not in wanted:
             raise UsageError(f"unknown field {name!r}: this resource takes {', '.join(wanted)}")
-        if not isinstance(item, wanted[name]):
-            raise UsageError(f"{name} must be a {wanted[name].__name__}")
+        kinds = [one["type"] for one in wanted[name].get("anyOf", [wanted[name]]) if "type" in one]
+        if kinds and not any(type(item) in TYPES[kind] for kind in kinds):
+            raise UsageError(f"{name} must be a JSON {' or '.join(kinds)}")
+        if kinds and type(item) in (int, float) and abs(item) >= 1 << 63:
+            raise UsageError(f"{name} is too large a number")
     request[FIELDS] = given
     return {name: given.get(name) for name in wanted}
 

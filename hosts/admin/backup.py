@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, cast
 
 from aiohttp import web
@@ -16,7 +17,7 @@ from aiohttp import web
 from quorate.core.errors import QuorateError
 from quorate.hosts.admin import events
 from quorate.hosts.admin.asked import only, port_of, timeout_s
-from quorate.hosts.admin.operation import Operation, Parameter
+from quorate.hosts.admin.operation import TIMEOUT, Operation
 
 log = logging.getLogger("quorate.admin")
 
@@ -56,9 +57,7 @@ OPERATIONS = (
         "/v1/backup",
         make,
         "A backup of the whole cluster, as a file for `quorate restore`",
-        parameters=(
-            Parameter("timeout", "Seconds until the first byte at most", type="number", default=5),
-        ),
+        parameters=(replace(TIMEOUT, about="Seconds until the first byte at most"),),
         answer="application/octet-stream",
         stream=True,
         role="admin",

@@ -38,6 +38,8 @@ ANNOUNCE_TIMEOUT_S = 5.0
 ANNOUNCE_PAUSE_S = 1.0
 ASK_MAX_S = 1.0
 """How long another host may take to tell whom it reaches."""
+QUIET_S = 10.0
+"""A quiet watch is told so often how far it is: older history may be gone when it comes back."""
 LIST_STEP_RECORDS = 64
 LIST_BYTES_MAX = 4 << 20
 """A page of keys ends behind the value that reaches this."""
@@ -90,6 +92,10 @@ class HostPort(StoresOfHost, AgentsOfHost):
         self.host_id = host.id
 
     # --- what is known here ----------------------------------------------------------------------
+
+    @property
+    def revision(self) -> int:
+        return self._host.machine.revision
 
     def status(self) -> dict[str, Any]:
         """The host's own status, with each member's lag where it is known: on the leader."""
@@ -170,7 +176,7 @@ class HostPort(StoresOfHost, AgentsOfHost):
     async def _txn(
         self, key: str, compare: Compare, then: txn.Put | txn.Delete, timeout_s: float
     ) -> Receipt | None:
-        conditions: list[txn.Compare] = []
+        conditions = [txn.revision(key) != other for other in compare.not_revisions]
         if compare.version is not None:
             conditions.append(txn.version(key) == compare.version)
         if compare.revision is not None:
@@ -185,25 +191,37 @@ class HostPort(StoresOfHost, AgentsOfHost):
             return None
         return Receipt(done.receipt.term, done.receipt.index, done.receipt.revision)
 
-    async def kv_watch(self, prefix: str, from_revision: int | None) -> AsyncIterator[Change]:
-        async for event in self._host.kv.watch(prefix, from_revision=from_revision):
-            yield Change(event.kind, event.key, event.value, event.revision, event.version)
+    async def kv_watch(self, prefix: str, start: int) -> AsyncIterator[Change]:
+        changes = self._host.kv.watch(prefix, from_revision=start)
+        while True:
+            try:
+                async with asyncio.timeout(QUIET_S):
+                    event = await anext(changes)
+            except TimeoutError:
+                if changes.cursor > start:
+                    start = changes.cursor
+                    yield Change("quiet", "", None, start)
+            else:
+                start = event.revision + 1
+                yield Change(event.kind, event.key, event.value, event.revision, event.version)
 
     # --- names, locks, elections -----------------------------------------------------------------
 
-    async def names(self, prefix: str, pattern: str | None, limit: int) -> list[dict[str, Any]]:
-        found = await self._host.registry.list(pattern, prefix=prefix, limit=limit)
+    async def names(
+        self, prefix: str, pattern: str | None, after: str, limit: int
+    ) -> list[dict[str, Any]]:
+        found = await self._host.registry.list(pattern, prefix=prefix, after=after, limit=limit)
         return [_name(name) for name in found]
 
     async def name(self, name: str) -> dict[str, Any] | None:
         found = await self._host.registry.whereis(name)
         return None if found is None else _name(found)
 
-    async def locks(self) -> list[dict[str, Any]]:
-        return [_lock(lock) for lock in self._host.machine.locks()]
+    async def locks(self, prefix: str, after: str, limit: int) -> list[dict[str, Any]]:
+        return [*map(_lock, self._host.machine.locks(prefix, after=after, limit=limit))]
 
-    async def elections(self) -> list[dict[str, Any]]:
-        return [_election(election) for election in self._host.machine.elections()]
+    async def elections(self, prefix: str, after: str, limit: int) -> list[dict[str, Any]]:
+        return [*map(_election, self._host.machine.elections(prefix, after=after, limit=limit))]
 
     # --- the group itself ------------------------------------------------------------------------
 
@@ -285,7 +303,7 @@ def _name(found: Any) -> dict[str, Any]:
         "value": found.value,
         "meta": found.meta,
         "epoch": found.epoch,
-        "lease": found.lease or None,
+        "lease": str(found.lease) if found.lease else None,
     }
 
 
@@ -302,7 +320,7 @@ def _lock(lock: LockRecord) -> dict[str, Any]:
         "name": lock.name,
         "token": lock.token,
         "owner": _text(lock.owner),
-        "lease": lock.lease,
+        "lease": str(lock.lease),
         "waiting": 1 + len(lock.waiters) - len(holders),
         "holders": holders,
     }
@@ -314,7 +332,7 @@ def _election(election: ElectionRecord) -> dict[str, Any]:
         "term": election.term,
         "value": _text(election.value) if election.value else None,
         "owner": _text(election.owner),
-        "lease": election.lease,
+        "lease": str(election.lease),
         "candidates": len(election.candidates),
         "holders": [one.name for one in holding(election).values()],
     }

@@ -8,6 +8,7 @@ from quorate.hosts.admin.answers import ok
 from quorate.hosts.admin.asked import only, port_of, timeout_s
 from quorate.hosts.admin.metrics import COUNTS
 from quorate.hosts.admin.operation import TIMEOUT, Operation
+from quorate.hosts.admin.schemas import group as schemas
 from quorate.hosts.admin.values import to_json
 
 
@@ -39,13 +40,20 @@ async def statistics(request: web.Request) -> web.Response:
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/cluster", cluster, "Members, roles, leader, term, indices, lag"),
+    Operation(
+        "GET",
+        "/v1/cluster",
+        cluster,
+        "Members, roles, leader, term, indices, lag",
+        gives=schemas.CLUSTER,
+    ),
     Operation(
         "GET",
         "/v1/cluster/reachability",
         reachability,
         "Who reaches whom, and round-trip times",
-        parameters=(TIMEOUT,),
+        (TIMEOUT,),
+        gives=schemas.REACHABILITY,
     ),
     Operation("GET", "/v1/statistics", statistics, "Every counter of this host"),
 )

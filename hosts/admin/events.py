@@ -15,12 +15,15 @@ from typing import Any, cast
 from aiohttp import web
 
 from quorate.core.errors import Overloaded, QuorateError, UsageError
+from quorate.hosts.admin.asked import is_number
 from quorate.hosts.admin.gate import GUESTS
+from quorate.hosts.admin.listener import visit_of
+from quorate.hosts.admin.operation import EVENTS
 from quorate.hosts.admin.problems import problem
 from quorate.hosts.admin.values import to_json
 from quorate.hosts.agents.model.durable import TakenBack
 
-CONTENT_TYPE = "text/event-stream"
+CONTENT_TYPE = EVENTS
 KEEPALIVE_S = 15.0
 STREAMS_MAX = 256
 OF_A_CLIENT = "from a client"
@@ -30,34 +33,49 @@ OPEN: web.AppKey[set[asyncio.Task[Any]]] = web.AppKey("streams")
 
 
 async def send_events(
-    request: web.Request, events: AsyncGenerator[str, None], greeting: str
+    request: web.Request, events: AsyncGenerator[str, None], greeting: str, first_id: str = ""
 ) -> web.StreamResponse:
-    """Send events, each a text of `event_text`. Raises `Overloaded`."""
+    """Send events, each a text of `event_text`, behind `first_id`. Raises `Overloaded`."""
     async with aclosing(events):
         streams = request.app[OPEN]
         watches = sum(task.get_name() != OF_A_CLIENT for task in streams)
         if watches >= STREAMS_MAX or len(streams) >= request.app[GUESTS].watches_max:
             raise Overloaded(f"{len(streams)} watches are open on this host already")
         response = web.StreamResponse(
-            headers={"Content-Type": CONTENT_TYPE, "Cache-Control": "no-store"}
+            headers={
+                "Content-Type": CONTENT_TYPE,
+                "Cache-Control": "no-store",
+                "X-Accel-Buffering": "no",
+            }
         )
+        visit = visit_of(request)
+        if request.method == "HEAD" or visit is None:
+            return response
+        gone = visit.gone = asyncio.get_running_loop().create_future()
+        head = f": {greeting}\n" + (f"id: {first_id}\n\n" if first_id else "\n")
         task = cast("asyncio.Task[Any]", asyncio.current_task())
         streams.add(task)
         try:
-            await response.prepare(request)
-            await response.write(f": {greeting}\n\n".encode())
             with suppress(ConnectionError):
-                await _send(response, events)
+                await response.prepare(request)
+                await response.write(head.encode())
+                await _send(response, events, gone)
         finally:
             streams.discard(task)
         return response
 
 
-async def _send(response: web.StreamResponse, events: AsyncGenerator[str, None]) -> None:
+async def _send(
+    response: web.StreamResponse, events: AsyncGenerator[str, None], gone: asyncio.Future[Any]
+) -> None:
     waiting = asyncio.ensure_future(anext(events))
     try:
         while True:
-            done, _ = await asyncio.wait([waiting], timeout=KEEPALIVE_S)
+            done, _ = await asyncio.wait(
+                [waiting, gone], timeout=KEEPALIVE_S, return_when=asyncio.FIRST_COMPLETED
+            )
+            if gone.done():
+                return
             if not done:
                 await response.write(b": still here\n\n")
                 continue
@@ -67,7 +85,8 @@ async def _send(response: web.StreamResponse, events: AsyncGenerator[str, None])
     except StopAsyncIteration:
         return
     except QuorateError as error:
-        await response.write(event_text("problem", problem(error)).encode())
+        text = event_text("problem", problem(error))
+        await response.write(text.encode("utf-8", "backslashreplace"))
     finally:
         waiting.cancel()
         with suppress(asyncio.CancelledError, StopAsyncIteration, QuorateError):
@@ -89,7 +108,7 @@ def piece_text(piece: Any, number: int) -> str:
 
 def last_number(request: web.Request) -> int:
     """`Last-Event-ID`, where ids are numbers; 0 without it. Raises `UsageError`."""
-    last_id = request.headers.get("Last-Event-ID", "0")
-    if not last_id.isascii() or not last_id.isdigit() or len(last_id) > 18:
+    last_id = request.headers.get("Last-Event-ID") or "0"
+    if not is_number(last_id):
         raise UsageError(f"Last-Event-ID {last_id!r:.60}: want the id of an event of this stream")
     return int(last_id)

@@ -20,7 +20,7 @@ from aiohttp import web
 
 from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
 from quorate.hosts.admin.answers import refuse
-from quorate.hosts.admin.asked import PORT, timeout_s, wants_events
+from quorate.hosts.admin.asked import CODINGS, OPERATION, PORT, coding, timeout_s, wants_events
 from quorate.hosts.admin.guests import Guests
 from quorate.hosts.admin.listener import visit_of
 from quorate.hosts.admin.operation import SAFE, Operation
@@ -80,6 +80,10 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
         unclear = _unclear(request)
         if unclear is not None:
             return refuse(plain(400, "BadRequest", unclear))
+        if operation is not None:
+            request[OPERATION] = operation
+            if (refused := _not_heeded(request, operation)) is not None:
+                return refused
         return await traced(request, lambda: attend(request, handler, operation))
 
     async def attend(
@@ -176,9 +180,27 @@ def _unclear(request: web.Request) -> str | None:
     if "#" in request.raw_path:
         return "the address has a '#': write it as %23"
     try:
-        unquote(request.raw_path, errors="strict")
-    except UnicodeDecodeError:
+        unquote(request.raw_path, errors="strict").encode()
+    except UnicodeError:
         return "the address is not UTF-8 once its percent signs are read"
+    return None
+
+
+def _not_heeded(request: web.Request, operation: Operation) -> web.Response | None:
+    """A refusal for a header that changes what a request means, and that would be ignored."""
+    headers = request.headers
+    if coding(request) not in CODINGS:
+        told = plain(415, "UnsupportedMediaType", "a body is plain, or coded by gzip or deflate")
+        return refuse(told, {"Accept-Encoding": "gzip, deflate"})
+    if request.method == "PUT" and "Content-Range" in headers:
+        return refuse(plain(400, "BadRequest", "a value is put whole: leave Content-Range away"))
+    if request.method in SAFE:
+        demands = headers.get("If-Match", "*") != "*"
+    else:
+        demands = "If-Match" in headers or headers.get("If-None-Match") == "*"
+    if demands and not operation.conditional:
+        text = "only keys of /v1/kv have entity tags; a key of a store takes ?version="
+        return refuse(plain(412, "PreconditionFailed", text))
     return None
 
 

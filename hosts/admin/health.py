@@ -9,6 +9,7 @@ from quorate.hosts.admin.answers import ok, refuse
 from quorate.hosts.admin.asked import only, port_of, timeout_s
 from quorate.hosts.admin.operation import TIMEOUT, Operation
 from quorate.hosts.admin.problems import plain
+from quorate.hosts.admin.schemas import group as schemas
 
 
 async def livez(request: web.Request) -> web.Response:
@@ -56,8 +57,10 @@ async def scrape(request: web.Request) -> web.Response:
 
 
 OPERATIONS = (
-    Operation("GET", "/livez", livez, "The process is alive", open=True),
-    Operation("GET", "/readyz", readyz, "The host can serve", open=True),
-    Operation("GET", "/v1/health", health, "Whether the cluster is well", (TIMEOUT,)),
+    Operation("GET", "/livez", livez, "The process is alive", gives=schemas.LIVE, open=True),
+    Operation("GET", "/readyz", readyz, "The host can serve", gives=schemas.READY, open=True),
+    Operation(
+        "GET", "/v1/health", health, "Whether the cluster is well", (TIMEOUT,), gives=schemas.HEALTH
+    ),
     Operation("GET", "/metrics", scrape, "Prometheus metrics", answer="text/plain"),
 )

@@ -9,14 +9,24 @@ from aiohttp import web
 
 from quorate.core.errors import NotFound
 from quorate.hosts.admin import asked
-from quorate.hosts.admin.answers import ok, refuse
+from quorate.hosts.admin.answers import ok, page, refuse
 from quorate.hosts.admin.asked import only, port_of, timeout_s
-from quorate.hosts.admin.operation import LEVEL, TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.operation import (
+    BINARY,
+    LEVEL,
+    LIMIT,
+    TIMEOUT,
+    Operation,
+    Parameter,
+)
 from quorate.hosts.admin.port import Compare, Receipt, Record
 from quorate.hosts.admin.problems import plain
+from quorate.hosts.admin.schemas import group as schemas
+from quorate.hosts.admin.schemas.words import (
+    COUNT,
+    VALUE,
+)
 from quorate.hosts.admin.values import from_json, parse, to_json
-
-BINARY = "application/octet-stream"
 
 
 def shown(record: Record) -> dict[str, Any]:
@@ -30,7 +40,7 @@ def shown(record: Record) -> dict[str, Any]:
     if record.created_revision is not None:
         body["created_revision"] = record.created_revision
     if record.lease is not None:
-        body["lease"] = record.lease
+        body["lease"] = str(record.lease)
     return body
 
 
@@ -48,19 +58,45 @@ async def get(request: web.Request) -> web.Response:
     only(request, "level")
     key = request.match_info["key"]
     level = asked.level(request)
+    match, none_match = asked.tags(request, "If-Match"), asked.tags(request, "If-None-Match")
     record = await port_of(request).kv_get(key, level, timeout_s(request))
     if record is None:
         raise NotFound(f"no key {key!r}")
-    body = {**shown(record), "level": level, "host": port_of(request).host_id}
-    return ok(body, headers={"ETag": f'"{record.revision}"'})
+    if match is not None and not match.match(record.revision):
+        return _failed(key, "what If-Match names", record)
+    tag = {"ETag": f'"{record.revision}"'}
+    if none_match is not None and none_match.match(record.revision):
+        return web.Response(status=304, headers=tag)
+    return ok({**shown(record), "level": level, "host": port_of(request).host_id}, headers=tag)
+
+
+async def _compare(request: web.Request, key: str) -> Compare:
+    """`?version=`, `?revision=`, `If-Match` and `If-None-Match`: all must hold at the write. What
+    can never hold asks for a revision and excludes it, so that the group refuses it like any."""
+    version, revision = asked.integer(request, "version"), asked.integer(request, "revision")
+    match, none_match = asked.tags(request, "If-Match"), asked.tags(request, "If-None-Match")
+    others = list(none_match.revisions if none_match else ())
+    if none_match is not None and none_match.star:
+        others += [0] if version else []
+        version = 0
+    if match is not None and match.star:
+        others.append(0)
+    elif match is not None:
+        if revision is None and len(match.revisions) > 1:  # only the present one can hold
+            record = await port_of(request).kv_get(key, "linearizable", timeout_s(request))
+            revision = record.revision if record else 0
+        elif revision is None:
+            revision = next(iter(match.revisions), 0)
+        others += [] if match.match(revision) else [revision]
+    return Compare(version, revision, asked.request_id(request), tuple(others))
 
 
 async def put(request: web.Request) -> web.Response:
     only(request, "version", "revision")
     key = request.match_info["key"]
-    compare = asked.compare(request)
+    compare = await _compare(request, key)
     data = await asked.body(request)
-    raw = request.headers.get("Content-Type", "").startswith(BINARY)
+    raw = request.headers.get("Content-Type", "").lower().startswith(BINARY)
     value = data if raw else from_json(parse(data))
     receipt = await port_of(request).kv_put(key, value, compare, timeout_s(request))
     return _receipt(key, receipt) if receipt is not None else await _conflict(request, key, compare)
@@ -69,7 +105,7 @@ async def put(request: web.Request) -> web.Response:
 async def delete(request: web.Request) -> web.Response:
     only(request, "version", "revision")
     key = request.match_info["key"]
-    compare = asked.compare(request)
+    compare = await _compare(request, key)
     receipt = await port_of(request).kv_delete(key, compare, timeout_s(request))
     return _receipt(key, receipt) if receipt is not None else await _conflict(request, key, compare)
 
@@ -83,6 +119,10 @@ async def _conflict(request: web.Request, key: str, compare: Compare) -> web.Res
         for name, number in (("version", compare.version), ("revision", compare.revision))
         if number is not None
     )
+    return _failed(key, "what its conditions say" if compare.not_revisions else wanted, record)
+
+
+def _failed(key: str, wanted: str, record: Record | None) -> web.Response:
     found = f"version {record.version}, revision {record.revision}" if record else "no such key"
     detail = f"{key!r}: wanted {wanted}, found {found}"
     return refuse(
@@ -99,44 +139,59 @@ async def listed(request: web.Request) -> web.Response:
         asked.level(request),
         timeout_s(request),
     )
-    return ok({"records": [shown(record) for record in records], "more": more})
+    return page("records", [*map(shown, records)], records[-1].key if more else None)
 
 
 KEY = Parameter("key", "The key; slashes are part of it", where="path")
+TAGS = (
+    Parameter("If-Match", "Only if its ETag is one of these; *: if it exists", where="header"),
+    Parameter("If-None-Match", "Only if it is none of these; *: if it is absent", where="header"),
+)
 COMPARE = (
-    Parameter("version", "Only if the key has this version (0: only if absent)", type="integer"),
-    Parameter("revision", "Only if the key's last revision is this", type="integer"),
-    Parameter("If-Match", 'Only if the ETag is this: "revision"', where="header"),
-    Parameter("If-None-Match", "*: only if the key is absent", where="header"),
+    Parameter("version", "Only if the key has this version (0: only if absent)", schema=COUNT),
+    Parameter("revision", "Only if the key's last revision is this", schema=COUNT),
+    *TAGS,
 )
 OPERATIONS = (
-    Operation("GET", "/v1/kv/{key+}", get, "Read a key", parameters=(KEY, LEVEL, TIMEOUT)),
+    Operation(
+        "GET",
+        "/v1/kv/{key+}",
+        get,
+        "Read a key",
+        (KEY, LEVEL, *TAGS, TIMEOUT),
+        gives=schemas.RECORD,
+        statuses=(200, 304),
+    ),
     Operation(
         "PUT",
         "/v1/kv/{key+}",
         put,
         "Write a key, if the compare holds",
-        parameters=(KEY, *COMPARE, TIMEOUT),
-        body=f"The value as JSON, or raw bytes as {BINARY}",
+        (KEY, *COMPARE, TIMEOUT),
+        VALUE,
+        schemas.RECEIPT,
+        raw=True,
     ),
     Operation(
         "DELETE",
         "/v1/kv/{key+}",
         delete,
         "Delete a key, if the compare holds",
-        parameters=(KEY, *COMPARE, TIMEOUT),
+        (KEY, *COMPARE, TIMEOUT),
+        gives=schemas.RECEIPT,
     ),
     Operation(
         "GET",
         "/v1/kv",
         listed,
         "List the keys under a prefix, in order",
-        parameters=(
+        (
             Parameter("prefix", "Only keys that start with this"),
             Parameter("after", "Only keys behind this one: the last key of the page before"),
-            Parameter("limit", "At most so many", type="integer", default=asked.LIST_ITEMS_MAX),
+            LIMIT,
             LEVEL,
             TIMEOUT,
         ),
+        gives=schemas.RECORDS,
     ),
 )

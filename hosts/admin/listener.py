@@ -88,6 +88,8 @@ class Visit(asyncio.Protocol):
         self.over = False
         self.opening: asyncio.Task[None] | None = None
         """The task that makes the transport."""
+        self.gone: asyncio.Future[None] | None = None
+        """Of who wants to know when the client has left."""
         self._handler = handler
         self._guests = guests
         self._transport: asyncio.Transport | None = None
@@ -111,6 +113,8 @@ class Visit(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._guests.leave(self)
+        if self.gone is not None:
+            self.gone.set_result(None)
         self._handler.connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:

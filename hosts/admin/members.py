@@ -8,6 +8,10 @@ from quorate.core.errors import UsageError
 from quorate.hosts.admin.answers import ok
 from quorate.hosts.admin.asked import fields, flag, only, port_of, request_id, timeout_s
 from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.schemas import group as schemas
+from quorate.hosts.admin.schemas.words import (
+    FLAG,
+)
 from quorate.hosts.admin.values import to_json
 
 ROLES = ("voter", "learner")
@@ -23,7 +27,7 @@ async def listed(request: web.Request) -> web.Response:
 async def add(request: web.Request) -> web.Response:
     """Add a member: it joins as a learner, and votes once it has caught up if `role` is `voter`."""
     only(request)
-    given = await fields(request, id=str, address=str, role=str)
+    given = await fields(request)
     role = given["role"] or "voter"
     if not given["id"] or not given["address"] or role not in ROLES:
         raise UsageError(
@@ -48,7 +52,7 @@ async def remove(request: web.Request) -> web.Response:
 async def readdress(request: web.Request) -> web.Response:
     """Tell the group where a member is dialled now."""
     only(request)
-    given = await fields(request, address=str)
+    given = await fields(request)
     if not given["address"]:
         raise UsageError('want {"address": "host:port"}')
     member = request.match_info["member"]
@@ -59,7 +63,7 @@ async def readdress(request: web.Request) -> web.Response:
 async def transfer(request: web.Request) -> web.Response:
     """Hand the leadership to `to`, or to the member that is furthest along."""
     only(request)
-    given = await fields(request, to=str)
+    given = await fields(request)
     done = await port_of(request).transfer(
         given["to"] or None, timeout_s(request), request_id(request)
     )
@@ -67,14 +71,15 @@ async def transfer(request: web.Request) -> web.Response:
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/members", listed, "The members of the group"),
+    Operation("GET", "/v1/members", listed, "The members of the group", gives=schemas.MEMBERS),
     Operation(
         "POST",
         "/v1/members",
         add,
         "Add a member",
-        parameters=(TIMEOUT,),
-        body="{id, address, role: voter | learner}",
+        (TIMEOUT,),
+        schemas.ADD,
+        schemas.ADDRESSED,
         role="admin",
     ),
     Operation(
@@ -82,13 +87,12 @@ OPERATIONS = (
         "/v1/members/{member}",
         remove,
         "Remove a member",
-        parameters=(
+        (
             Parameter("member", "The host id", where="path"),
-            Parameter(
-                "force", "Also when no majority of the others can be reached", type="boolean"
-            ),
+            Parameter("force", "Also when no majority of the others can be reached", schema=FLAG),
             TIMEOUT,
         ),
+        gives=schemas.REMOVED,
         role="admin",
     ),
     Operation(
@@ -96,8 +100,9 @@ OPERATIONS = (
         "/v1/members/{member}/address",
         readdress,
         "Say where a member is dialled",
-        parameters=(Parameter("member", "The host id", where="path"), TIMEOUT),
-        body='{"address": "host:port"}',
+        (Parameter("member", "The host id", where="path"), TIMEOUT),
+        schemas.READDRESS,
+        schemas.ADDRESSED,
         role="admin",
     ),
     Operation(
@@ -105,7 +110,8 @@ OPERATIONS = (
         "/v1/leader:transfer",
         transfer,
         "Hand the leadership over",
-        parameters=(TIMEOUT,),
-        body="{to}: a host id; empty: whoever is furthest along",
+        (TIMEOUT,),
+        schemas.TRANSFER,
+        schemas.TRANSFERRED,
     ),
 )

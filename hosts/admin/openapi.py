@@ -2,80 +2,109 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any
+from collections.abc import Iterable, Mapping
+from http import HTTPStatus
+from typing import Any, cast
 
-from quorate.hosts.admin.operation import Operation, Parameter
+from quorate.hosts.admin import problems
+from quorate.hosts.admin.operation import BINARY, EVENTS, JSON, Operation, Parameter
+from quorate.hosts.admin.schemas.group import PROBLEM
+from quorate.hosts.admin.schemas.words import BYTES, TEXT, WORD
 
-PROBLEM_SCHEMA: dict[str, Any] = {
-    "type": "object",
-    "description": "RFC 9457. `outcome` says whether the update happened.",
-    "required": ["type", "title", "status", "outcome"],
-    "properties": {
-        "type": {"type": "string"},
-        "title": {"type": "string"},
-        "status": {"type": "integer"},
-        "detail": {"type": "string"},
-        "outcome": {"enum": ["not_applied", "unknown", "applied"]},
-        "leader": {
-            "type": "object",
-            "properties": {"host": {"type": "string"}, "admin": {"type": "string"}},
-        },
-    },
-}
+WITHOUT_BODY = (101, 304)
+HEADERS = {"If-Match": "ETag", "Session-Token": "Session-Token"}
+"""What takes the one answers with the other."""
+A_PROBLEM = {problems.CONTENT_TYPE: {"schema": PROBLEM}}
 
 
 def document(operations: Iterable[Operation], version: str) -> dict[str, Any]:
     """The whole page as a JSON-able dict."""
     paths: dict[str, dict[str, Any]] = {}
+    named: dict[str, Any] = {}
     for operation in operations:
         path = operation.path.replace("+}", "}")
         paths.setdefault(path, {})[operation.method.lower()] = _operation(operation)
+    problem = {"description": "RFC 9457; `outcome`: did it happen?", "content": A_PROBLEM}
     return {
         "openapi": "3.1.0",
         "info": {"title": "quorate admin API", "version": version},
-        "paths": paths,
+        "paths": _referring(paths, named),
         "components": {
-            "schemas": {"Problem": PROBLEM_SCHEMA},
+            "responses": {"Problem": _referring(problem, named)},
+            "schemas": named,
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
         "security": [{"token": []}, {}],
     }
 
 
+def _referring(value: Any, named: dict[str, Any]) -> Any:
+    """`value` with a reference for each schema that has a title; those go into `named`."""
+    if isinstance(value, list):
+        return [_referring(item, named) for item in cast("list[Any]", value)]
+    if not isinstance(value, Mapping):
+        return value
+    made = {key: _referring(item, named) for key, item in cast("dict[str, Any]", value).items()}
+    title = made.get("title")
+    if not isinstance(title, str):
+        return made
+    known = named.setdefault(title, made)
+    assert known == made, f"two schemas are called {title}"
+    return {"$ref": f"#/components/schemas/{title}"}
+
+
 def _operation(operation: Operation) -> dict[str, Any]:
+    responses = {str(status): _response(operation, status) for status in operation.statuses}
+    for status in (*_problems(operation), "default"):
+        responses[str(status)] = {"$ref": "#/components/responses/Problem"}
     described: dict[str, Any] = {
         "operationId": operation.identifier,
         "summary": operation.about,
+        "tags": [operation.handler.__module__.rpartition(".")[2]],
         "parameters": [_parameter(parameter) for parameter in operation.taken],
-        "responses": {
-            "200": {"description": "Done", "content": {kind: {} for kind in operation.answers}},
-            "default": {
-                "description": "A problem",
-                "content": {
-                    "application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}
-                },
-            },
-        },
+        "responses": responses,
+        "security": [] if operation.open else [{"token": [operation.needs]}, {}],
     }
-    if operation.body is not None:
+    if (body := operation.body) is not None:
+        raw = {BINARY: {"schema": BYTES}} if operation.raw else {}
         described["requestBody"] = {
-            "description": operation.body,
-            "content": {"application/json": {}},
+            "required": bool(body.get("required")) or body.get("type") != "object",
+            "content": {JSON: {"schema": body}, **raw},
         }
-    if operation.open:
-        described["security"] = []
     return described
 
 
+def _problems(operation: Operation) -> list[int]:
+    if operation.open:
+        return [400, 403, 503]
+    found = [400, 401, 403, 404, 413, 503, 504]
+    found += [409, 410, 507] if operation.method != "GET" else []
+    found += [412] if operation.conditional else []
+    return sorted(found + ([415] if operation.body else []))
+
+
+def _response(operation: Operation, status: int) -> dict[str, Any]:
+    response: dict[str, Any] = {"description": HTTPStatus(status).phrase}
+    if headers := [HEADERS[one.name] for one in operation.parameters if one.name in HEADERS]:
+        response["headers"] = {name: {"schema": TEXT} for name in headers}
+    if status in WITHOUT_BODY:
+        return response
+    schema = {JSON: operation.gives, BINARY: BYTES}.get(operation.answer, TEXT)
+    content: dict[str, Any] = {operation.answer: {"schema": schema}}
+    if operation.events and status == 200:
+        content[EVENTS] = {"schema": TEXT, "x-events": {**operation.events, "problem": PROBLEM}}
+    elif operation.events:  # a durable method that outlasts its call: `RunStarted`
+        content |= A_PROBLEM
+    return {**response, "content": content}
+
+
 def _parameter(parameter: Parameter) -> dict[str, Any]:
-    schema: dict[str, Any] = {"type": parameter.type}
-    if parameter.default is not None:
-        schema["default"] = parameter.default
+    in_path = parameter.where == "path"
+    default = {} if parameter.default is None else {"default": parameter.default}
     return {
         "name": parameter.name,
         "in": parameter.where,
-        "required": parameter.where == "path",
+        "required": in_path,
         "description": parameter.about,
-        "schema": schema,
+        "schema": {**(WORD if in_path else {}), **parameter.schema, **default},
     }

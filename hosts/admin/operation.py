@@ -8,15 +8,27 @@ served nor documented.
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from quorate.hosts.admin.schemas.words import (
+    COUNT,
+    OBJECT,
+    SECONDS,
+    TEXT,
+    WORD,
+    Schema,
+    choice,
+)
 from quorate.hosts.roles import Role
 
+JSON, EVENTS, BINARY = "application/json", "text/event-stream", "application/octet-stream"
+TIMEOUT_MAX_S = 3600.0
+LIST_ITEMS_MAX = 1000
 SAFE = frozenset({"GET", "HEAD", "OPTIONS"})
 PARAMETER = re.compile(r"\{(\w+)(\+?)\}")
-TEXT = {"": "[^/]+", "+": r"[\s\S]+"}
+SEGMENTS = {"": "[^/]+", "+": r"[\s\S]+"}
 
 Handler = Callable[[Any], Awaitable[Any]]
 """async (aiohttp request) -> aiohttp response"""
@@ -29,7 +41,7 @@ class Parameter:
     name: str
     about: str
     where: str = "query"
-    type: str = "string"
+    schema: Schema = field(default_factory=lambda: TEXT)
     default: Any = None
 
 
@@ -42,18 +54,23 @@ class Operation:
     handler: Handler
     about: str
     parameters: tuple[Parameter, ...] = ()
-    body: str | None = None
-    """What the request body is, if there is one."""
-    answer: str = "application/json"
+    body: Schema | None = None
+    """What the request body is, if there is one; `asked.fields` reads it by this."""
+    gives: Schema = field(default_factory=lambda: OBJECT)
+    """The answer, where that is JSON."""
+    statuses: tuple[int, ...] = (200,)
+    """Of the answers that are no problems."""
+    raw: bool = False
+    """The body may also be bytes."""
+    answer: str = JSON
     open: bool = False
     """Needs no token: probes."""
-    events: bool = False
-    """Also answers as server-sent events, to who accepts them."""
+    events: Mapping[str, Schema] | None = None
+    """The data of each kind of server-sent event; beside another `answer`, to who accepts them."""
     stream: bool = False
     """Ends when the client goes, not by a deadline."""
     quiet: bool = False
     """Changes nothing that somebody may want to know of later: no line in the log."""
-    problems: tuple[int, ...] = field(default=(503, 504))
     role: Role | None = None
     """Who may ask, where it is not `read` for GET and `operate` for all else."""
 
@@ -69,9 +86,9 @@ class Operation:
         return "_".join(words.split())
 
     @property
-    def answers(self) -> tuple[str, ...]:
-        """The content types it may answer with."""
-        return (self.answer, "text/event-stream") if self.events else (self.answer,)
+    def conditional(self) -> bool:
+        """Whether its resource has entity tags."""
+        return any(one.name == "If-Match" for one in self.parameters)
 
     @property
     def order(self) -> bool:
@@ -88,9 +105,18 @@ class Operation:
     def route(self) -> str:
         """The path as the router wants it: a parameter is any text at all, line ends and braces
         too; without a plus it ends at a slash."""
-        return PARAMETER.sub(lambda found: f"{{{found[1]}:{TEXT[found[2]]}}}", self.path)
+        return PARAMETER.sub(lambda found: f"{{{found[1]}:{SEGMENTS[found[2]]}}}", self.path)
 
 
-TIMEOUT = Parameter("timeout", "Deadline of the call in seconds", type="number", default=5)
-ONCE = Parameter("Idempotency-Key", "The request id: what comes again is done once", where="header")
-LEVEL = Parameter("level", "linearizable, or local: at once and possibly stale")
+SOME: Schema = {**COUNT, "minimum": 1}
+TIMEOUT = Parameter(
+    "timeout", "Deadline in seconds", schema={**SECONDS, "maximum": TIMEOUT_MAX_S}, default=5
+)
+ONCE = Parameter(
+    "Idempotency-Key", "The request id: done once", "header", {**WORD, "maxLength": 256}
+)
+LEVEL = Parameter(
+    "level", "local: at once and possibly stale", schema=choice("linearizable", "local")
+)
+LIMIT = Parameter("limit", "At most so many", schema=SOME, default=LIST_ITEMS_MAX)
+PAGE = (Parameter("after", "The `after` of the page before"), LIMIT, TIMEOUT)

@@ -50,15 +50,18 @@ class Compare:
     revision: int | None = None
     request_id: str | None = None
     """Under one id it happens once, and has one answer."""
+    not_revisions: tuple[int, ...] = ()
+    """With 0 among them the key must exist."""
 
     @property
     def empty(self) -> bool:
-        return self.version is None and self.revision is None
+        return self.version is None and self.revision is None and not self.not_revisions
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One event of a watch. `kind` is `put` or `delete`; a deleted key has no value."""
+    """One event of a watch. `kind` is `put` or `delete`; a deleted key has no value. A
+    `quiet` one says that nothing has changed before its revision."""
 
     kind: str
     key: str
@@ -90,6 +93,8 @@ class AdminPort(StoresPort, AgentsPort, Protocol):
 
     @property
     def host_id(self) -> str: ...
+    @property
+    def revision(self) -> int: ...
 
     # what is known here, without asking anybody
     def status(self) -> dict[str, Any]:
@@ -118,13 +123,15 @@ class AdminPort(StoresPort, AgentsPort, Protocol):
         ...
 
     async def kv_delete(self, key: str, compare: Compare, timeout_s: float) -> Receipt | None: ...
-    def kv_watch(self, prefix: str, from_revision: int | None) -> AsyncIterator[Change]: ...
+    def kv_watch(self, prefix: str, start: int) -> AsyncIterator[Change]: ...
 
     # what else is replicated
-    async def names(self, prefix: str, pattern: str | None, limit: int) -> list[dict[str, Any]]: ...
+    async def names(
+        self, prefix: str, pattern: str | None, after: str, limit: int
+    ) -> list[dict[str, Any]]: ...
     async def name(self, name: str) -> dict[str, Any] | None: ...
-    async def locks(self) -> list[dict[str, Any]]: ...
-    async def elections(self) -> list[dict[str, Any]]: ...
+    async def locks(self, prefix: str, after: str, limit: int) -> list[dict[str, Any]]: ...
+    async def elections(self, prefix: str, after: str, limit: int) -> list[dict[str, Any]]: ...
 
     # the group itself
     async def members(self) -> list[dict[str, Any]]: ...

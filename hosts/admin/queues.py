@@ -14,10 +14,10 @@ from aiohttp import web
 
 from quorate.core.errors import NotFound, UsageError
 from quorate.hosts.admin import asked
-from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.answers import ok, page
 from quorate.hosts.admin.asked import change, only, port_of, timeout_s
-from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
-from quorate.hosts.admin.runs import PAGE
+from quorate.hosts.admin.operation import PAGE, TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.schemas import work as schemas
 from quorate.hosts.admin.values import from_json, to_json
 
 if TYPE_CHECKING:
@@ -34,8 +34,8 @@ async def _job(request: web.Request) -> Job[Any]:
     return await _queue(request).get(request.match_info["id"], timeout=timeout_s(request))
 
 
-async def _taken(request: web.Request, **more: type) -> tuple[Job[Any], dict[str, Any]]:
-    given = await asked.fields(request, token=int, **more)
+async def _taken(request: web.Request) -> tuple[Job[Any], dict[str, Any]]:
+    given = await asked.fields(request)
     if given["token"] is None:
         raise UsageError("the body needs the 'token' that came with the job")
     return (await _job(request)).taken_with(given["token"]), given
@@ -55,12 +55,12 @@ async def list_queues(request: web.Request) -> web.Response:
 async def list_jobs(request: web.Request) -> web.Response:
     only(request, "status", "after", "limit")
     status, after = request.query.get("status", ""), request.query.get("after", "")
-    page = await _queue(request).list(status=status, after=after, limit=asked.limit(request))
-    return ok({"jobs": [_shown(job) for job in page], "after": page.after})
+    found = await _queue(request).list(status=status, after=after, limit=asked.limit(request))
+    return page("jobs", [_shown(job) for job in found], found.after)
 
 
 async def put(request: web.Request) -> web.Response:
-    given = await asked.fields(request, value=object, priority=str, delay=object)
+    given = await asked.fields(request)
     how: dict[str, Any] = {key: given[key] for key in ("priority", "delay") if given[key]}
     job = await _queue(request).put(from_json(given["value"]), **how, **change(request))
     return ok({"id": job.id}, status=202)
@@ -68,7 +68,7 @@ async def put(request: web.Request) -> web.Response:
 
 async def take(request: web.Request) -> web.Response:
     only(request)
-    jobs = _queue(request).take(ttl=(await asked.fields(request, ttl=object))["ttl"])
+    jobs = _queue(request).take(ttl=(await asked.fields(request))["ttl"])
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s(request)):
             job = await anext(jobs)
@@ -83,13 +83,13 @@ async def get(request: web.Request) -> web.Response:
 
 
 async def done(request: web.Request) -> web.Response:
-    job, given = await _taken(request, result=object)
+    job, given = await _taken(request)
     await job.done(from_json(given["result"]), **change(request))
     return ok({"id": job.id})
 
 
 async def fail(request: web.Request) -> web.Response:
-    job, given = await _taken(request, reason=str)
+    job, given = await _taken(request)
     await job.fail(given["reason"] or "no reason was given", **change(request))
     return ok({"id": job.id})
 
@@ -107,17 +107,40 @@ async def cancel(request: web.Request) -> web.Response:
 
 NAME = Parameter("name", "The queue's name; its slashes as %2F", where="path")
 ONE = (NAME, Parameter("id", "The job's id; its slashes as %2F", where="path"), TIMEOUT)
-STATUS = Parameter("status", "waiting, running, done or failed")
+STATUS = Parameter("status", "Only with this one", schema=schemas.JOB_STATUS)
 JOBS, JOB = "/v1/queues/{name}/jobs", "/v1/queues/{name}/jobs/{id}"
 
 OPERATIONS = (
-    Operation("GET", "/v1/queues", list_queues, "Queues: depth, age of the oldest, failures"),
-    Operation("GET", JOBS, list_jobs, "Jobs, by their ids", (NAME, STATUS, *PAGE)),
-    Operation("POST", JOBS, put, "Put a job", (NAME, TIMEOUT), '{"value", "priority", "delay"}'),
-    Operation("POST", f"{JOBS}:take", take, "Wait for one", (NAME, TIMEOUT), '{"ttl"}', quiet=True),
-    Operation("GET", JOB, get, "How a job is, with its value or result", ONE),
-    Operation("POST", f"{JOB}/done", done, "End a job that was taken", ONE, '{"token", "result"}'),
-    Operation("POST", f"{JOB}/fail", fail, "This try failed", ONE, '{"token", "reason"}'),
-    Operation("POST", f"{JOB}/retry", retry, "Try again one that was set aside", ONE),
-    Operation("POST", f"{JOB}/cancel", cancel, "Take it out of the queue", ONE),
+    Operation(
+        "GET",
+        "/v1/queues",
+        list_queues,
+        "Queues: depth, age of the oldest, failures",
+        gives=schemas.QUEUES,
+    ),
+    Operation(
+        "GET", JOBS, list_jobs, "Jobs, by their ids", (NAME, STATUS, *PAGE), gives=schemas.JOBS
+    ),
+    Operation(
+        "POST", JOBS, put, "Put a job", (NAME, TIMEOUT), schemas.PUT, schemas.ID, statuses=(202,)
+    ),
+    Operation(
+        "POST",
+        f"{JOBS}:take",
+        take,
+        "Wait for one",
+        (NAME, TIMEOUT),
+        schemas.TAKE,
+        schemas.TAKEN,
+        quiet=True,
+    ),
+    Operation("GET", JOB, get, "How a job is, with its value or result", ONE, gives=schemas.JOB),
+    Operation(
+        "POST", f"{JOB}/done", done, "End a job that was taken", ONE, schemas.DONE, schemas.ID
+    ),
+    Operation("POST", f"{JOB}/fail", fail, "This try failed", ONE, schemas.FAIL, schemas.ID),
+    Operation(
+        "POST", f"{JOB}/retry", retry, "Try again one that was set aside", ONE, gives=schemas.ID
+    ),
+    Operation("POST", f"{JOB}/cancel", cancel, "Take it out of the queue", ONE, gives=schemas.ID),
 )

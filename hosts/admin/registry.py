@@ -6,19 +6,23 @@ from aiohttp import web
 
 from quorate.core.errors import NotFound
 from quorate.hosts.admin import asked
-from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.answers import first_of, ok
 from quorate.hosts.admin.asked import only, port_of
-from quorate.hosts.admin.operation import Operation, Parameter
+from quorate.hosts.admin.operation import PAGE, Operation, Parameter
+from quorate.hosts.admin.schemas import group as schemas
 from quorate.hosts.admin.values import to_json
 
 
+def _part(request: web.Request, *others: str) -> tuple[str, str, int]:
+    """(prefix, after, limit)"""
+    only(request, "prefix", "after", "limit", *others)
+    return request.query.get("prefix", ""), request.query.get("after", ""), asked.limit(request)
+
+
 async def names(request: web.Request) -> web.Response:
-    only(request, "prefix", "pattern", "limit")
-    limit = asked.limit(request)
-    found = await port_of(request).names(
-        request.query.get("prefix", ""), request.query.get("pattern"), limit + 1
-    )
-    return ok(to_json({"names": found[:limit], "more": len(found) > limit}))
+    prefix, after, limit = _part(request, "pattern")
+    found = await port_of(request).names(prefix, request.query.get("pattern"), after, limit + 1)
+    return first_of("names", found, limit)
 
 
 async def name(request: web.Request) -> web.Response:
@@ -31,34 +35,51 @@ async def name(request: web.Request) -> web.Response:
 
 
 async def locks(request: web.Request) -> web.Response:
-    only(request)
-    return ok(to_json({"locks": await port_of(request).locks()}))
+    prefix, after, limit = _part(request)
+    return first_of("locks", await port_of(request).locks(prefix, after, limit + 1), limit)
 
 
 async def elections(request: web.Request) -> web.Response:
-    only(request)
-    return ok(to_json({"elections": await port_of(request).elections()}))
+    prefix, after, limit = _part(request)
+    return first_of("elections", await port_of(request).elections(prefix, after, limit + 1), limit)
 
 
+PREFIX = Parameter("prefix", "Only names that start with this")
 OPERATIONS = (
     Operation(
         "GET",
         "/v1/names",
         names,
         "Registered names",
-        parameters=(
-            Parameter("prefix", "Only names that start with this"),
+        (
+            PREFIX,
             Parameter("pattern", "Only names that match this pattern: * any text, ? any letter"),
-            Parameter("limit", "At most so many", type="integer", default=asked.LIST_ITEMS_MAX),
+            *PAGE,
         ),
+        gives=schemas.NAMES,
     ),
     Operation(
         "GET",
         "/v1/names/{name+}",
         name,
         "Who holds a name",
-        parameters=(Parameter("name", "The name; slashes are part of it", where="path"),),
+        (Parameter("name", "The name; slashes are part of it", where="path"),),
+        gives=schemas.NAME,
     ),
-    Operation("GET", "/v1/locks", locks, "Locks that are held, with their fencing tokens"),
-    Operation("GET", "/v1/elections", elections, "Elections and who leads them"),
+    Operation(
+        "GET",
+        "/v1/locks",
+        locks,
+        "Locks that are held, with their fencing tokens",
+        (PREFIX, *PAGE),
+        gives=schemas.LOCKS,
+    ),
+    Operation(
+        "GET",
+        "/v1/elections",
+        elections,
+        "Elections and who leads them",
+        (PREFIX, *PAGE),
+        gives=schemas.ELECTIONS,
+    ),
 )

@@ -13,16 +13,15 @@ from aiohttp import web
 
 from quorate.core.errors import UsageError
 from quorate.hosts.admin import asked
-from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.answers import first_of, ok, page
 from quorate.hosts.admin.asked import only, port_of, timeout_s
 from quorate.hosts.admin.events import event_text, last_number, piece_text, send_events
-from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.operation import PAGE, TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.schemas import work as schemas
 from quorate.hosts.admin.values import from_json, to_json
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.run import Run
-
-CALL: dict[str, Any] = {"agent": str, "method": str, "args": list, "kwargs": dict}
 
 
 def _call(request: web.Request, given: dict[str, Any]) -> Any:
@@ -44,17 +43,17 @@ async def _shown(run: Run[Any]) -> dict[str, Any]:
 async def list_runs(request: web.Request) -> web.Response:
     only(request, "pattern", "status", "after", "limit")
     query = request.query
-    page = await port_of(request).runs.list(
+    found = await port_of(request).runs.list(
         query.get("pattern", "*"),
         status=query.get("status", ""),
         after=query.get("after", ""),
         limit=asked.limit(request),
     )
-    return ok({"runs": [run.describe() for run in page], "after": page.after})
+    return page("runs", [run.describe() for run in found], found.after)
 
 
 async def start(request: web.Request) -> web.Response:
-    change, given = asked.change(request), await asked.fields(request, **CALL, delay=object)
+    change, given = asked.change(request), await asked.fields(request)
     call, delay_s = _call(request, given), given["delay"] or 0
     run: Run[Any] = await port_of(request).runs.start(call, delay=delay_s, **change)
     return ok({"id": run.id}, status=202)
@@ -90,7 +89,7 @@ async def pieces(request: web.Request) -> web.StreamResponse:
 
 
 async def send(request: web.Request) -> web.Response:
-    given, run = await asked.fields(request, name=str, value=object), await _found(request)
+    given, run = await asked.fields(request), await _found(request)
     await run.send(given["name"], from_json(given["value"]), **asked.change(request))
     return ok({"id": run.id})
 
@@ -102,7 +101,7 @@ async def cancel(request: web.Request) -> web.Response:
 
 
 async def retry(request: web.Request) -> web.Response:
-    given, run = await asked.fields(request, step=str), await _found(request)
+    given, run = await asked.fields(request), await _found(request)
     await run.retry(given["step"] or "", **asked.change(request))
     return ok({"id": run.id})
 
@@ -110,14 +109,13 @@ async def retry(request: web.Request) -> web.Response:
 async def list_schedules(request: web.Request) -> web.Response:
     only(request, "after", "limit")
     after, limit = request.query.get("after", ""), asked.limit(request)
-    found = await port_of(request).runs.schedules(after=after, limit=limit)
-    last = found[-1].name if len(found) == limit else None
-    return ok({"schedules": [one._asdict() for one in found], "after": last})
+    found = await port_of(request).runs.schedules(after=after, limit=limit + 1)
+    return first_of("schedules", [one._asdict() for one in found], limit)
 
 
 async def schedule(request: web.Request) -> web.Response:
     change, name = asked.change(request), request.match_info["name"]
-    given = await asked.fields(request, **CALL, every=object, tz=str, overlap=bool)
+    given = await asked.fields(request)
     await port_of(request).runs.schedule(
         name,
         _call(request, given),
@@ -136,33 +134,69 @@ async def forget(request: web.Request) -> web.Response:
 
 ONE = (Parameter("id", "The run's id; its slashes as %2F", where="path"), TIMEOUT)
 NAMED = (Parameter("name", "The schedule's name; its slashes as %2F", where="path"), TIMEOUT)
-PAGE = (
-    Parameter("after", "The `after` of the page before"),
-    Parameter("limit", "At most so many", type="integer"),
-    TIMEOUT,
+FILTERS = (
+    Parameter("pattern", "Of ids, with stars"),
+    Parameter("status", "Only with this one", schema=schemas.RUN_STATUS),
 )
-FILTERS = (Parameter("pattern", "Of ids, with stars"), Parameter("status", "Only with this one"))
 GO_ON = (*ONE, Parameter("Last-Event-ID", "Go on behind this event", where="header"))
 EVENTS: dict[str, Any] = {"answer": "text/event-stream", "stream": True}
-CALLED = '"agent", "method", "args": [...], "kwargs": {...}'
 
 OPERATIONS = (
-    Operation("GET", "/v1/runs", list_runs, "Runs, by their ids", (*FILTERS, *PAGE)),
-    Operation("POST", "/v1/runs", start, "Start a run", (TIMEOUT,), f'{{{CALLED}, "delay"}}'),
-    Operation("GET", "/v1/runs/{id}", get, "How a run is, and its answer", ONE),
-    Operation("GET", "/v1/runs/{id}/watch", watch, "Its steps as they end", GO_ON, **EVENTS),
-    Operation("GET", "/v1/runs/{id}/pieces", pieces, "What its steps emit", GO_ON, **EVENTS),
-    Operation("POST", "/v1/runs/{id}/send", send, "Send it a value", ONE, '{"name", "value"}'),
-    Operation("POST", "/v1/runs/{id}/cancel", cancel, "End it, and undo its steps", ONE),
-    Operation("POST", "/v1/runs/{id}/retry", retry, "Try it again", ONE, '{"step"}'),
-    Operation("GET", "/v1/schedules", list_schedules, "Schedules, by their names", PAGE),
+    Operation(
+        "GET", "/v1/runs", list_runs, "Runs, by their ids", (*FILTERS, *PAGE), gives=schemas.RUNS
+    ),
+    Operation(
+        "POST",
+        "/v1/runs",
+        start,
+        "Start a run",
+        (TIMEOUT,),
+        schemas.START,
+        schemas.ID,
+        statuses=(202,),
+    ),
+    Operation("GET", "/v1/runs/{id}", get, "How a run is, and its answer", ONE, gives=schemas.RUN),
+    Operation(
+        "GET",
+        "/v1/runs/{id}/watch",
+        watch,
+        "Its steps as they end",
+        GO_ON,
+        events=schemas.STEPS,
+        **EVENTS,
+    ),
+    Operation(
+        "GET",
+        "/v1/runs/{id}/pieces",
+        pieces,
+        "What its steps emit",
+        GO_ON,
+        events=schemas.PIECES,
+        **EVENTS,
+    ),
+    Operation("POST", "/v1/runs/{id}/send", send, "Send it a value", ONE, schemas.SEND, schemas.ID),
+    Operation(
+        "POST", "/v1/runs/{id}/cancel", cancel, "End it, and undo its steps", ONE, gives=schemas.ID
+    ),
+    Operation("POST", "/v1/runs/{id}/retry", retry, "Try it again", ONE, schemas.RETRY, schemas.ID),
+    Operation(
+        "GET",
+        "/v1/schedules",
+        list_schedules,
+        "Schedules, by their names",
+        PAGE,
+        gives=schemas.SCHEDULES,
+    ),
     Operation(
         "PUT",
         "/v1/schedules/{name}",
         schedule,
         "Make or change a schedule",
         NAMED,
-        f'{{{CALLED}, "every", "tz", "overlap"}}',
+        schemas.SET_SCHEDULE,
+        schemas.NAMED,
     ),
-    Operation("DELETE", "/v1/schedules/{name}", forget, "End a schedule", NAMED),
+    Operation(
+        "DELETE", "/v1/schedules/{name}", forget, "End a schedule", NAMED, gives=schemas.NAMED
+    ),
 )

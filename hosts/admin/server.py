@@ -30,6 +30,7 @@ from quorate.hosts.admin import (
     events,
     health,
     kv,
+    leases,
     members,
     metrics,
     openapi,
@@ -74,6 +75,7 @@ OPERATIONS: tuple[Operation, ...] = (
     *kv.OPERATIONS,
     *watch.OPERATIONS,
     *registry.OPERATIONS,
+    *leases.OPERATIONS,
     *stores.OPERATIONS,
     *agents.OPERATIONS,
     *agent_calls.OPERATIONS,
@@ -110,9 +112,11 @@ def application(
     app[metrics.REGISTRY] = metrics.registry(port, counts)
     app[events.OPEN] = set()
     for operation in OPERATIONS:
-        app.router.add_route(
+        route = app.router.add_route(
             operation.method, operation.route, operation.handler, name=operation.identifier
         )
+        if operation.method == "GET":
+            cast("web.Resource", route.resource).add_route("HEAD", operation.handler)
     return app
 
 
@@ -156,7 +160,7 @@ class AdminServer:
 def split_address(address: str) -> tuple[str, int]:
     """`host:port` (or `[v6]:port`) as a pair. Raises `ConfigError`."""
     host, _, port = address.rpartition(":")
-    if not host or not port.isdigit() or int(port) > 65535:
+    if not host or not port.isdecimal() or int(port) > 65535:
         raise ConfigError(f"admin address {address!r}: want host:port, for example 127.0.0.1:7501")
     return host.strip("[]"), int(port)
 
@@ -188,6 +192,7 @@ async def start_server(
     runner = web.AppRunner(
         app,
         access_log=None,
+        auto_decompress=False,  # it takes half a gzip for a whole one: see `asked.body`
         handle_signals=False,
         shutdown_timeout=SHUTDOWN_S,
         keepalive_timeout=KEEPALIVE_S,
@@ -198,9 +203,9 @@ async def start_server(
     await runner.setup()
     try:
         socks = await bind(host, number)
-    except (OSError, asyncio.CancelledError) as error:
+    except (OSError, UnicodeError, asyncio.CancelledError) as error:
         await runner.cleanup()
-        if isinstance(error, OSError):
+        if isinstance(error, OSError | UnicodeError):
             raise ConfigError(f"admin address {address!r} cannot be used: {error}") from error
         raise
     make = cast("Callable[[], asyncio.Protocol]", runner.server)

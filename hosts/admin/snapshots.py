@@ -7,6 +7,7 @@ from aiohttp import web
 from quorate.hosts.admin.answers import ok
 from quorate.hosts.admin.asked import only, port_of, timeout_s
 from quorate.hosts.admin.operation import TIMEOUT, Operation
+from quorate.hosts.admin.schemas import group as schemas
 from quorate.hosts.admin.values import to_json
 
 
@@ -22,8 +23,13 @@ async def create(request: web.Request) -> web.Response:
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/snapshots", listed, "Snapshots on this host"),
+    Operation("GET", "/v1/snapshots", listed, "Snapshots on this host", gives=schemas.SNAPSHOTS),
     Operation(
-        "POST", "/v1/snapshots", create, "Make a snapshot on this host", parameters=(TIMEOUT,)
+        "POST",
+        "/v1/snapshots",
+        create,
+        "Make a snapshot on this host",
+        (TIMEOUT,),
+        gives=schemas.SNAPSHOT,
     ),
 )

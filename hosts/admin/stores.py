@@ -15,15 +15,21 @@ from aiohttp import web
 
 from quorate.core.errors import NotFound, UsageError
 from quorate.hosts.admin import asked
-from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.answers import first_of, ok
 from quorate.hosts.admin.asked import flag, one_of, only, port_of, timeout_s
-from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.operation import LIMIT, SOME, TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.schemas import stores as schemas
+from quorate.hosts.admin.schemas.words import (
+    COUNT,
+    FLAG,
+    VALUE,
+    choice,
+)
 from quorate.hosts.admin.stores_port import StoreEntry, StoreRead, StoreWrite
 from quorate.hosts.admin.values import from_json, parse, to_json
 
 SESSION = "Session-Token"
 READ_LEVELS = ("linearizable", "session", "local")
-LEVELS = ("strong", "session", "eventual")
 
 
 def _bytes(text: str | None, what: str) -> bytes | None:
@@ -51,7 +57,7 @@ def _read(request: web.Request) -> StoreRead:
 
 def _write(request: web.Request) -> StoreWrite:
     return StoreWrite(
-        one_of(request, "consistency", LEVELS),
+        one_of(request, "consistency", schemas.LEVELS),
         asked.integer(request, "wait_for", least=1),
         flag(request, "durable"),
         _bytes(request.headers.get(SESSION), SESSION),
@@ -104,7 +110,7 @@ async def keys(request: web.Request) -> web.Response:
     found = await port_of(request).store_keys(
         store, query.get("prefix", ""), query.get("after", ""), limit + 1, timeout_s(request)
     )
-    return ok({"keys": found[:limit], "more": len(found) > limit})
+    return first_of("keys", found, limit)
 
 
 async def get(request: web.Request) -> web.Response:
@@ -135,7 +141,7 @@ async def promote(request: web.Request) -> web.Response:
     """Write strongly what a local read shows."""
     only(request)
     store = request.match_info["store"]
-    order = await asked.fields(request, key=str)
+    order = await asked.fields(request)
     if not order["key"]:
         raise UsageError('the body must name the key: {"key": ...}')
     receipt = await port_of(request).store_promote(store, order["key"], timeout_s(request))
@@ -148,10 +154,10 @@ async def conflicts(request: web.Request) -> web.Response:
     limit = asked.limit(request)
     after = _bytes(request.query.get("after"), "after") or b""
     store = request.match_info["store"]
-    found = await port_of(request).store_conflicts(store, after, limit)
-    rows = [{**row, "position": text_of(row["position"])} for row in found]
+    found = await port_of(request).store_conflicts(store, after, limit + 1)
+    rows = [{**row, "position": text_of(row["position"])} for row in found[:limit]]
     last = rows[-1]["position"] if rows else request.query.get("after", "")
-    return ok(to_json({"conflicts": rows, "next": last}))
+    return ok(to_json({"conflicts": rows, "next": last, "more": len(found) > limit}))
 
 
 # --- partitions -----------------------------------------------------------------------------------
@@ -167,96 +173,109 @@ async def partition(request: web.Request) -> web.Response:
 async def reports(request: web.Request) -> web.Response:
     """What each heal had to reconcile, the newest first."""
     only(request, "limit")
-    found = port_of(request).partition_reports()
-    return ok(to_json({"reports": found[: asked.limit(request)]}))
+    found, limit = port_of(request).partition_reports(), asked.limit(request)
+    return ok(to_json({"reports": found[:limit], "more": len(found) > limit}))
 
 
 STORE = Parameter("store", "The store", where="path")
 KEY = Parameter("key", "The key; slashes are part of it", where="path")
 TOKEN = Parameter(SESSION, "The session to go on with: what an answer gave", where="header")
 WRITE = (
-    Parameter("consistency", "strong, session or eventual; the store's own if absent"),
-    Parameter("wait_for", "Answer when so many hosts have it on disk", type="integer"),
-    Parameter("durable", "false: answer from memory", type="boolean"),
+    Parameter("consistency", "The store's own if absent", schema=schemas.LEVEL),
+    Parameter("wait_for", "Answer when so many hosts have it on disk", schema=SOME),
+    Parameter("durable", "false: answer from memory", schema=FLAG),
     TOKEN,
     TIMEOUT,
 )
 OPERATIONS = (
-    Operation("GET", "/v1/stores", listed, "Stores, replication, ring and hints"),
+    Operation(
+        "GET", "/v1/stores", listed, "Stores, replication, ring and hints", gives=schemas.STORES
+    ),
     Operation(
         "GET",
         "/v1/stores/{store}/keys",
         keys,
         "The keys of a store under a prefix, in order",
-        parameters=(
+        (
             STORE,
             Parameter("prefix", "Only keys that start with this"),
             Parameter("after", "Only keys behind this one"),
-            Parameter("limit", "At most so many", type="integer", default=asked.LIST_ITEMS_MAX),
+            LIMIT,
             TIMEOUT,
         ),
+        gives=schemas.KEYS,
     ),
     Operation(
         "GET",
         "/v1/stores/{store}/keys/{key+}",
         get,
         "Read a key of a store at a level",
-        parameters=(
+        (
             STORE,
             KEY,
-            Parameter("level", "linearizable, session or local; the store's own if absent"),
-            Parameter("staleness_ms", "Nothing older than this", type="integer"),
+            Parameter("level", "The store's own if absent", schema=choice(*READ_LEVELS)),
+            Parameter("staleness_ms", "Nothing older than this", schema=SOME),
             TOKEN,
             TIMEOUT,
         ),
+        gives=schemas.ENTRY,
     ),
     Operation(
         "PUT",
         "/v1/stores/{store}/keys/{key+}",
         put,
         "Write a key of a store; answers with the receipt",
-        parameters=(
+        (
             STORE,
             KEY,
-            Parameter("version", "Strong: only if it has this version", type="integer"),
+            Parameter("version", "Strong: only if it has this version", schema=COUNT),
             *WRITE,
         ),
-        body="The value as JSON",
+        VALUE,
+        schemas.RECEIPT,
     ),
     Operation(
         "DELETE",
         "/v1/stores/{store}/keys/{key+}",
         delete,
         "Delete a key of a store",
-        parameters=(STORE, KEY, *WRITE),
+        (STORE, KEY, *WRITE),
+        gives=schemas.RECEIPT,
     ),
     Operation(
         "POST",
         "/v1/stores/{store}/promote",
         promote,
         "Write a key strongly as it is here",
-        parameters=(STORE, TIMEOUT),
-        body='{"key": the key}',
+        (STORE, TIMEOUT),
+        schemas.PROMOTE,
+        schemas.RECEIPT,
     ),
     Operation(
         "GET",
         "/v1/stores/{store}/conflicts",
         conflicts,
         "Concurrent updates that met here",
-        parameters=(
+        (
             STORE,
             Parameter("after", "Only behind this position: `next` of the page before"),
-            Parameter("limit", "At most so many", type="integer", default=asked.LIST_ITEMS_MAX),
+            LIMIT,
         ),
+        gives=schemas.CONFLICTS,
     ),
-    Operation("GET", "/v1/partition", partition, "Whom this host reaches, and what changed"),
+    Operation(
+        "GET",
+        "/v1/partition",
+        partition,
+        "Whom this host reaches, and what changed",
+        gives=schemas.PARTITION,
+    ),
     Operation(
         "GET",
         "/v1/partition/reports",
         reports,
         "What each heal had to reconcile",
-        parameters=(
-            Parameter("limit", "At most so many", type="integer", default=asked.LIST_ITEMS_MAX),
-        ),
+        (LIMIT,),
+        gives=schemas.REPORTS,
     ),
 )

@@ -157,7 +157,8 @@ class StoresOfHost:
         feed = self._store(store).conflicts(after=after, follow=False)
         rows: list[dict[str, Any]] = []
         async for entry in feed:
-            rows.append({**entry._asdict(), "losers": entry.losers[:LOSERS_SHOWN_MAX]})
+            losers, more = entry.losers[:LOSERS_SHOWN_MAX], len(entry.losers) > LOSERS_SHOWN_MAX
+            rows.append({**entry._asdict(), "losers": losers, "losers_more": more})
             if len(rows) >= limit:
                 break
         return rows

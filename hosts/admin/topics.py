@@ -12,10 +12,15 @@ from typing import TYPE_CHECKING, Any
 from aiohttp import web
 
 from quorate.hosts.admin import asked
-from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.answers import first_of, ok
 from quorate.hosts.admin.asked import only, port_of, timeout_s
 from quorate.hosts.admin.events import CONTENT_TYPE, event_text, send_events
-from quorate.hosts.admin.operation import TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.operation import PAGE, SOME, TIMEOUT, Operation, Parameter
+from quorate.hosts.admin.schemas import work as schemas
+from quorate.hosts.admin.schemas.words import (
+    FLAG,
+    choice,
+)
 from quorate.hosts.admin.values import from_json, to_json
 
 if TYPE_CHECKING:
@@ -31,8 +36,8 @@ def _topic(request: web.Request, **options: Any) -> Topic[Any]:
 async def listed(request: web.Request) -> web.Response:
     only(request, "after", "limit")
     after, limit = request.query.get("after", ""), asked.limit(request)
-    names = await port_of(request).topic_names(after, limit, timeout_s(request))
-    return ok({"topics": names, "after": names[-1] if len(names) == limit else None})
+    names = await port_of(request).topic_names(after, limit + 1, timeout_s(request))
+    return first_of("topics", names, limit)
 
 
 async def info(request: web.Request) -> web.Response:
@@ -42,13 +47,13 @@ async def info(request: web.Request) -> web.Response:
 
 async def keep(request: web.Request) -> web.Response:
     only(request)
-    options = await asked.fields(request, ttl=object, messages_max=int, bytes_max=int)
+    options = await asked.fields(request)
     return ok(await _topic(request, **options).info(timeout=timeout_s(request)))
 
 
 async def publish(request: web.Request) -> web.Response:
     only(request, "consistency", "wait_for", "durable")
-    given = await asked.fields(request, subject=str, value=object)
+    given = await asked.fields(request)
     level: Any = asked.one_of(request, "consistency", ("strong", "eventual"))
     receipt = await _topic(request).publish(
         given["subject"],
@@ -84,15 +89,10 @@ async def forget(request: web.Request) -> web.Response:
 
 
 ONE = (Parameter("name", "The topic; its slashes as %2F", where="path"), TIMEOUT)
-PAGE = (
-    Parameter("after", "The `after` of the page before"),
-    Parameter("limit", "At most so many", type="integer"),
-    TIMEOUT,
-)
 HOW = (
-    Parameter("consistency", "strong, or eventual if absent"),
-    Parameter("wait_for", "Answer when so many hosts have it on disk", type="integer"),
-    Parameter("durable", "false: answer from memory", type="boolean"),
+    Parameter("consistency", "strong, or eventual if absent", schema=choice("strong", "eventual")),
+    Parameter("wait_for", "Answer when so many hosts have it on disk", schema=SOME),
+    Parameter("durable", "false: answer from memory", schema=FLAG),
 )
 WHICH = (
     Parameter("pattern", "Of subjects, with stars"),
@@ -104,10 +104,35 @@ EVENTS: dict[str, Any] = {"answer": CONTENT_TYPE, "stream": True}
 TOPIC = "/v1/topics/{name}"
 
 OPERATIONS = (
-    Operation("GET", "/v1/topics", listed, "Topics that have messages", PAGE),
-    Operation("GET", TOPIC, info, "What it keeps, its groups and handlers", ONE),
-    Operation("PUT", TOPIC, keep, "Say what it keeps", ONE, '{"ttl", "messages_max", "bytes_max"}'),
-    Operation("POST", f"{TOPIC}/messages", publish, "Publish", ONE + HOW, '{"subject", "value"}'),
-    Operation("GET", f"{TOPIC}/watch", watch, "Its messages as they come", ONE + WHICH, **EVENTS),
-    Operation("DELETE", TOPIC + "/listeners/{listener}", forget, "Forget one", (*ONE, WHO)),
+    Operation("GET", "/v1/topics", listed, "Topics that have messages", PAGE, gives=schemas.TOPICS),
+    Operation(
+        "GET", TOPIC, info, "What it keeps, its groups and handlers", ONE, gives=schemas.TOPIC
+    ),
+    Operation("PUT", TOPIC, keep, "Say what it keeps", ONE, schemas.KEEP, schemas.TOPIC),
+    Operation(
+        "POST",
+        f"{TOPIC}/messages",
+        publish,
+        "Publish",
+        ONE + HOW,
+        schemas.PUBLISH,
+        schemas.PUBLISHED,
+    ),
+    Operation(
+        "GET",
+        f"{TOPIC}/watch",
+        watch,
+        "Its messages as they come",
+        ONE + WHICH,
+        events=schemas.MESSAGES,
+        **EVENTS,
+    ),
+    Operation(
+        "DELETE",
+        TOPIC + "/listeners/{listener}",
+        forget,
+        "Forget one",
+        (*ONE, WHO),
+        gives=schemas.FORGOTTEN,
+    ),
 )

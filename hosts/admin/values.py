@@ -74,14 +74,21 @@ def _map_to_json(value: dict[object, object]) -> Any:
 def from_json(value: Any) -> Any:
     """The stored value of a parsed JSON value. Raises `UsageError` for a `$` object that is not one
     of ours."""
+    try:
+        return _stored(value)
+    except RecursionError as error:
+        raise UsageError("the JSON is nested too deep") from error
+
+
+def _stored(value: Any) -> Any:
     if isinstance(value, list):
-        return [from_json(item) for item in cast("list[Any]", value)]
+        return [_stored(item) for item in cast("list[Any]", value)]
     if not isinstance(value, dict):
         return value
     fields = cast("dict[str, Any]", value)
     special = [key for key in fields if key.startswith("$")]
     if not special:
-        return {key: from_json(item) for key, item in fields.items()}
+        return {key: _stored(item) for key, item in fields.items()}
     if len(fields) != 1:
         raise UsageError(f"an object with {special[0]!r} must have no other key")
     return _special(special[0], fields[special[0]])
@@ -94,7 +101,7 @@ def _special(kind: str, body: Any) -> Any:
         if kind in TEXTS and isinstance(body, str):
             return TEXTS[kind](body)
         if kind == "$map":
-            pairs = [(_key(from_json(key)), from_json(item)) for key, item in body]
+            pairs = [(_key(_stored(key)), _stored(item)) for key, item in body]
             if len(dict(pairs)) == len(pairs):
                 return dict(pairs)
     except (KeyError, TypeError, ValueError, InvalidOperation, binascii.Error) as error:
@@ -113,7 +120,9 @@ def parse(text: bytes | str) -> Any:
     """The JSON value in `text`. Raises `UsageError` for what is not JSON, repeats a key, or is
     nested too deep."""
     try:
-        return json.loads(text, object_pairs_hook=_unique, parse_constant=_no_constant)
+        return json.loads(
+            text, object_pairs_hook=_unique, parse_constant=_no_constant, parse_float=_finite
+        )
     except UsageError:
         raise
     except RecursionError as error:
@@ -127,6 +136,12 @@ def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(fields) != len(pairs):
         raise UsageError("the JSON has an object that repeats a key")
     return fields
+
+
+def _finite(text: str) -> float:
+    if math.isinf(number := float(text)):
+        raise UsageError(f'{text:.40} is too large for a float: write it as {{"$decimal": "..."}}')
+    return number
 
 
 def _no_constant(name: str) -> Any:

@@ -3,7 +3,8 @@
 The law of this file: the id of an event is `revision.position`, its place among the events of that
 revision under this prefix. A client that reconnects with `Last-Event-ID` goes on right behind it,
 even in the middle of a revision that changed many keys. When the history it needs is gone it gets
-one `problem` event and the end of the stream, never a gap.
+one `problem` event and the end of the stream, never a gap. A stream begins with an id alone, and a
+quiet one repeats that, so a client that has seen no event comes back at the right place too.
 """
 
 from __future__ import annotations
@@ -20,6 +21,10 @@ from quorate.hosts.admin.asked import only, port_of
 from quorate.hosts.admin.events import CONTENT_TYPE, event_text, send_events
 from quorate.hosts.admin.operation import Operation, Parameter
 from quorate.hosts.admin.port import Change
+from quorate.hosts.admin.schemas import group as schemas
+from quorate.hosts.admin.schemas.words import (
+    COUNT,
+)
 from quorate.hosts.admin.values import to_json
 
 
@@ -28,7 +33,7 @@ def resume_point(last_id: str | None, from_revision: int | None) -> tuple[int | 
     if not last_id:
         return from_revision, 0
     revision, _, position = last_id.partition(".")
-    if not (revision.isdigit() and position.isdigit()) or len(last_id) > 40:
+    if not (asked.is_number(revision) and asked.is_number(position)):
         raise UsageError(f"Last-Event-ID {last_id!r:.60}: want the id of an event of this stream")
     return int(revision), int(position)
 
@@ -48,16 +53,20 @@ async def watch(request: web.Request) -> web.StreamResponse:
     start, skip = resume_point(
         request.headers.get("Last-Event-ID"), asked.integer(request, "from_revision")
     )
+    start = port_of(request).revision + 1 if start is None else start
     changes = port_of(request).kv_watch(request.query.get("prefix", ""), start)
-    return await send_events(request, _texts(changes, start, skip), "watching")
+    return await send_events(request, _texts(changes, start, skip), "watching", f"{start}.{skip}")
 
 
 async def _texts(
-    changes: AsyncIterator[Change], start: int | None, skip: int
+    changes: AsyncIterator[Change], start: int, skip: int
 ) -> AsyncGenerator[str, None]:
     revision, position = start, 0
     async with aclosing(cast("Any", changes)):
         async for change in changes:
+            if change.kind == "quiet":
+                yield f"id: {change.revision}.0\n\n"
+                continue
             position = position + 1 if change.revision == revision else 1
             revision = change.revision
             if revision != start or position > skip:
@@ -70,11 +79,12 @@ OPERATIONS = (
         "/v1/watch",
         watch,
         "Changes under a prefix, as server-sent events",
-        parameters=(
+        (
             Parameter("prefix", "Only keys that start with this"),
-            Parameter("from_revision", "Start with this revision; now if absent", type="integer"),
+            Parameter("from_revision", "Start with this revision; now if absent", schema=COUNT),
             Parameter("Last-Event-ID", "Go on behind this event", where="header"),
         ),
+        events=schemas.CHANGES,
         answer=CONTENT_TYPE,
         stream=True,
     ),

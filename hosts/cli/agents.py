@@ -80,7 +80,8 @@ async def _get(args: argparse.Namespace, client: AdminClient) -> Answer:
 
 async def _state(args: argparse.Namespace, client: AdminClient) -> Answer:
     body = await client.ask("GET", path("agents", args.name, "state"))
-    return body, tables.pairs(body["keys"]) or "it keeps nothing"
+    more = "\n(it keeps more than these)" if body["more"] else ""
+    return body, (tables.pairs(body["keys"]) or "it keeps nothing") + more
 
 
 async def _mailbox(args: argparse.Namespace, client: AdminClient) -> Answer:
@@ -90,7 +91,8 @@ async def _mailbox(args: argparse.Namespace, client: AdminClient) -> Answer:
 
 async def _log(args: argparse.Namespace, client: AdminClient) -> Answer:
     body = await client.ask("GET", path("agents", args.name, "log"))
-    return body, tables.rows(body["log"], "nothing is remembered")
+    more = "\n(older changes are left out)" if body.get("more") else ""
+    return body, tables.rows(body["log"], "nothing is remembered") + more
 
 
 async def _classes(args: argparse.Namespace, client: AdminClient) -> Answer:

@@ -20,20 +20,13 @@ Answer = tuple[Any, str]
 Command = Callable[[argparse.Namespace, AdminClient], Awaitable[Answer]]
 
 
-async def names(args: argparse.Namespace, client: AdminClient) -> Answer:
-    query = {"prefix": args.prefix, "pattern": args.pattern, "limit": args.limit}
-    body = await client.ask("GET", "/v1/names", query=query)
-    return body, tables.things(body["names"], "no names")
-
-
-async def locks(args: argparse.Namespace, client: AdminClient) -> Answer:
-    body = await client.ask("GET", "/v1/locks")
-    return body, tables.things(body["locks"], "no lock is held")
-
-
-async def elections(args: argparse.Namespace, client: AdminClient) -> Answer:
-    body = await client.ask("GET", "/v1/elections")
-    return body, tables.things(body["elections"], "no elections")
+async def held(args: argparse.Namespace, client: AdminClient) -> Answer:
+    """Names, locks or elections."""
+    query = {name: vars(args).get(name) for name in ("prefix", "pattern", "after", "limit")}
+    body = await client.ask("GET", path(args.command), query=query)
+    rows = body[args.command]
+    empty = "no lock is held" if args.command == "locks" else f"no {args.command}"
+    return body, tables.things(rows, empty) + tables.more(body.get("more") and rows[-1]["name"])
 
 
 async def member(args: argparse.Namespace, client: AdminClient) -> Answer:
@@ -83,9 +76,9 @@ def _of(module: str, name: str) -> Callable[[argparse.Namespace, AdminClient], A
 WATCHES = {"kv": "kv", "run": "runs", "topic": "topics"}
 COMMANDS: dict[str, Command] = {
     "kv": _of("kv", "run"),
-    "names": names,
-    "locks": locks,
-    "elections": elections,
+    "names": held,
+    "locks": held,
+    "elections": held,
     "member": member,
     "transfer": transfer,
     "snapshot": snapshot,

@@ -12,7 +12,7 @@ from quorate.hosts.admin.values import parse
 from quorate.hosts.cli import request_ids, tables
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import path
-from quorate.hosts.cli.terminal import say, word
+from quorate.hosts.cli.terminal import say
 
 
 async def run(args: argparse.Namespace, client: AdminClient) -> tuple[Any, str]:
@@ -28,8 +28,7 @@ async def run(args: argparse.Namespace, client: AdminClient) -> tuple[Any, str]:
             "level": args.level,
         }
         body = await client.ask("GET", "/v1/kv", query=query)
-        last = body["records"][-1]["key"] if body["records"] else ""
-        more = f"\n(there are more: --after {word(last)})" if body["more"] else ""
+        more = tables.more(body["more"] and body["records"][-1]["key"])
         return body, tables.records(body["records"]) + more
     query = {"version": args.if_version, "revision": args.if_revision}
     if args.verb == "put":

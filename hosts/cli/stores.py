@@ -17,7 +17,8 @@ from quorate.hosts.cli import request_ids
 from quorate.hosts.cli import store_tables as tables
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.paths import path
-from quorate.hosts.cli.terminal import line, word
+from quorate.hosts.cli.tables import more
+from quorate.hosts.cli.terminal import line
 
 SESSION = "Session-Token"
 
@@ -30,9 +31,8 @@ async def run(args: argparse.Namespace, client: AdminClient) -> tuple[Any, str]:
     if args.verb == "keys":
         query = {"prefix": args.prefix, "after": args.after, "limit": args.limit}
         body = await client.ask("GET", path("stores", args.store, "keys"), query=query)
-        last = word(body["keys"][-1]) if body["keys"] else ""
-        more = f"\n(there are more: --after {last})" if body["more"] else ""
-        return body, ("\n".join(map(line, body["keys"])) or "no keys") + more
+        text = "\n".join(map(line, body["keys"])) or "no keys"
+        return body, text + more(body["more"] and body["keys"][-1])
     if args.verb == "conflicts":
         query = {"after": args.after, "limit": args.limit}
         body = await client.ask("GET", path("stores", args.store, "conflicts"), query=query)
@@ -97,4 +97,5 @@ async def partition(args: argparse.Namespace, client: AdminClient) -> tuple[Any,
         body = await client.ask("GET", "/v1/partition")
         return body, tables.partition(body)
     body = await client.ask("GET", "/v1/partition/reports", query={"limit": args.limit})
-    return body, tables.reports(body["reports"])
+    older = "\n(there are older ones: --limit shows more)" if body.get("more") else ""
+    return body, tables.reports(body["reports"]) + older

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, cast
 
-from quorate.hosts.cli.terminal import line
+from quorate.hosts.cli.terminal import line, word
 
 CONNECTED: dict[object, str] = {True: "connected", False: "not connected"}
 
@@ -100,6 +100,11 @@ def things(rows: Sequence[Mapping[str, Any]], empty: str) -> str:
         return empty
     header = list(rows[0])
     return table([name.upper() for name in header], ([r.get(n) for n in header] for r in rows))
+
+
+def more(after: str | None) -> str:
+    """What stands under a list that goes on."""
+    return f"\n(there are more: --after {word(after)})" if after else ""
 
 
 def reachability(body: Mapping[str, Any]) -> str:

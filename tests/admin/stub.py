@@ -86,6 +86,8 @@ class StubPort(StubStores):
     def _holds(self, key: str, compare: Compare) -> bool:
         record = self.records.get(key)
         version, revision = (record.version, record.revision) if record else (0, 0)
+        if revision in compare.not_revisions:
+            return False
         return compare.version in (None, version) and compare.revision in (None, revision)
 
     async def kv_put(
@@ -115,8 +117,7 @@ class StubPort(StubStores):
         self.changed = asyncio.Event()
         return Receipt(3, 10 + self.revision, self.revision)
 
-    async def kv_watch(self, prefix: str, from_revision: int | None) -> AsyncIterator[Change]:
-        start = self.revision + 1 if from_revision is None else from_revision
+    async def kv_watch(self, prefix: str, start: int) -> AsyncIterator[Change]:
         if start < self.oldest_revision:
             raise Compacted("history is gone", self.oldest_revision)
         seen = 0
@@ -128,17 +129,19 @@ class StubPort(StubStores):
             seen = len(self.history)
             await changed.wait()
 
-    async def names(self, prefix: str, pattern: str | None, limit: int) -> list[dict[str, Any]]:
+    async def names(
+        self, prefix: str, pattern: str | None, after: str, limit: int
+    ) -> list[dict[str, Any]]:
         self.calls.append(("names", prefix, pattern, limit))
         return [{"name": "cart:7", "value": b"\x01"}, {"name": "cart:8", "value": None}][:limit]
 
     async def name(self, name: str) -> dict[str, Any] | None:
         return {"name": name, "value": 1} if name == "cart/7" else None
 
-    async def locks(self) -> list[dict[str, Any]]:
+    async def locks(self, prefix: str, after: str, limit: int) -> list[dict[str, Any]]:
         return [{"name": "rebuild", "token": 5}]
 
-    async def elections(self) -> list[dict[str, Any]]:
+    async def elections(self, prefix: str, after: str, limit: int) -> list[dict[str, Any]]:
         return [{"name": "cron", "term": 2}]
 
     async def members(self) -> list[dict[str, Any]]:

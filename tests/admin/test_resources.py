@@ -55,7 +55,8 @@ def test_an_order_with_a_wrong_field_is_refused() -> None:
 def test_names_locks_elections_and_snapshots_are_listed() -> None:
     async def story(port: StubPort, http: aiohttp.ClientSession, url: str) -> None:
         page = await (await http.get(f"{url}/v1/names?prefix=cart:&pattern=*7&limit=1")).json()
-        assert page == {"names": [{"name": "cart:7", "value": {"$bytes": "AQ=="}}], "more": True}
+        names = [{"name": "cart:7", "value": {"$bytes": "AQ=="}}]
+        assert page == {"names": names, "more": True, "after": "cart:7"}
         assert port.calls == [("names", "cart:", "*7", 2)]
         assert (await (await http.get(f"{url}/v1/names/cart/7")).json())["name"] == "cart/7"
         assert (await http.get(f"{url}/v1/names/cart/9")).status == 404

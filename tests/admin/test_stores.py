@@ -68,9 +68,9 @@ def test_keys_are_listed_in_pages() -> None:
         for name in ("b", "a1", "a2", "a3"):
             await http.put(f"{url}{CARTS}/keys/{name}", json=1)
         page = await (await http.get(f"{url}{CARTS}/keys?prefix=a&limit=2")).json()
-        assert page == {"keys": ["a1", "a2"], "more": True}
+        assert page == {"keys": ["a1", "a2"], "more": True, "after": "a2"}
         rest = await (await http.get(f"{url}{CARTS}/keys?prefix=a&after=a2")).json()
-        assert rest == {"keys": ["a3"], "more": False}
+        assert rest == {"keys": ["a3"], "more": False, "after": None}
 
     run(story)
 
@@ -82,7 +82,7 @@ def test_the_feed_of_conflicts_is_read_in_pages() -> None:
         assert (row["key"], row["winner"]) == ("ann", {"qty": 3})
         assert row["losers"] == [{"$bytes": "AQ=="}]
         again = await (await http.get(f"{url}{CARTS}/conflicts?after={page['next']}")).json()
-        assert again == {"conflicts": [], "next": page["next"]}
+        assert again == {"conflicts": [], "next": page["next"], "more": False}
 
     run(story)
 

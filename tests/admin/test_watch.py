@@ -25,7 +25,7 @@ async def take(answer: aiohttp.ClientResponse, events: int) -> list[dict[str, An
         if line:
             name, _, text = line.partition(": ")
             fields[name] = json.loads(text) if name == "data" else text
-        elif fields:
+        elif "data" in fields:
             taken.append(fields)
             fields = {}
     return taken

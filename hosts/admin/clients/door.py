@@ -92,5 +92,6 @@ OPERATIONS = (
         "The WebSocket of `quorate.connect`",
         answer="application/cbor",
         stream=True,
+        statuses=(101,),
     ),
 )

@@ -1,0 +1,87 @@
+"""Of runs, schedules, queues and topics. Pure."""
+
+from __future__ import annotations
+
+from quorate.hosts.admin.schemas import agents
+from quorate.hosts.admin.schemas.stores import WRITTEN
+from quorate.hosts.admin.schemas.words import (
+    COUNT,
+    FLAG,
+    NUMBER,
+    OBJECT,
+    SECONDS,
+    TEXT,
+    TEXTS,
+    TIME,
+    VALUE,
+    WHOLE,
+    WORD,
+    Maybe,
+    answer,
+    choice,
+    each,
+    either,
+    list_of,
+    maybe,
+    or_null,
+    order,
+    page,
+)
+
+ID = answer("Id", id=TEXT)
+NAMED = answer("Named", name=TEXT)
+_DELAY = Maybe(or_null({**NUMBER, "minimum": 0}))
+
+RUN_STATUS = choice("waiting", "running", "done", "failed", "cancelled")
+RUN = answer(
+    "Run",
+    **each(TEXT, "id agent method"),
+    status=RUN_STATUS,
+    **each(TIME, "started changed"),
+    error=or_null(TEXT),
+    steps=WHOLE,
+    answer=Maybe(VALUE),
+)
+RUNS = page("Runs", "runs", RUN)
+START = order("StartRun", agent=WORD, **agents.MESSAGE, delay=_DELAY)
+SEND = order("Send", name=WORD, value=Maybe(VALUE))
+RETRY = order("RetryRun", step=Maybe(TEXT))
+STEPS = {"step": answer("Step", step=TEXT, at=TIME, value=VALUE, error=or_null(TEXT)), "end": RUN}
+PIECES = {**agents.PIECES, "end": RUN}
+_EVERY = {**either(SECONDS, WORD), "description": "Seconds, or a cron line"}
+_SCHEDULE = answer("Schedule", **each(TEXT, "name agent method tz last"), every=_EVERY, next=TIME)
+SCHEDULES = page("Schedules", "schedules", _SCHEDULE)
+SET_SCHEDULE = order(
+    "SetSchedule", agent=WORD, **agents.MESSAGE, every=_EVERY, **maybe(tz=TEXT, overlap=FLAG)
+)
+
+_QUEUE = answer(
+    "Queue", name=TEXT, oldest_s=NUMBER, **each(WHOLE, "depth failed put_total failures_total")
+)
+QUEUES = answer("Queues", queues=list_of(_QUEUE))
+JOB_STATUS = choice("waiting", "running", "done", "failed")
+JOB = answer("Job", id=TEXT, status=JOB_STATUS, stage=WHOLE, token=WHOLE, errors=TEXTS, value=VALUE)
+JOBS = page("Jobs", "jobs", JOB)
+PUT = order("PutJob", **maybe(value=VALUE, priority=choice("high", "normal", "low")), delay=_DELAY)
+TAKE = order("TakeJob", ttl=Maybe(or_null(SECONDS)))
+TAKEN = answer("Taken", job=or_null(JOB))
+DONE = order("JobDone", token=COUNT, result=Maybe(VALUE))
+FAIL = order("JobFailed", token=COUNT, reason=Maybe(TEXT))
+
+TOPICS = page("Topics", "topics", TEXT)
+TOPIC = answer(
+    "Topic",
+    **each(TEXT, "name cursor"),
+    **each(WHOLE, "messages size_bytes"),
+    **each(NUMBER, "ttl messages_max bytes_max"),
+    groups=list_of(answer("TopicGroup", name=TEXT, pattern=TEXT, waiting=WHOLE, taken=WHOLE)),
+    handlers=list_of(answer("Handler", **each(TEXT, "kind method pattern agent"))),
+)
+KEEP = order("Keep", **maybe(ttl=or_null(SECONDS), messages_max=COUNT, bytes_max=COUNT))
+PUBLISH = order("Publish", subject=WORD, value=Maybe(VALUE))
+PUBLISHED = answer("Published", **WRITTEN)
+_MESSAGE = answer(
+    "Message", **each(TEXT, "id topic subject host cursor correlation_id"), at=TIME, value=VALUE
+)
+MESSAGES = {"begin": OBJECT, "message": _MESSAGE}
+FORGOTTEN = answer("Forgotten", forgotten=FLAG)
