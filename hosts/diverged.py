@@ -12,7 +12,7 @@ import json
 import logging
 from pathlib import Path
 
-from quorate.core.errors import InvariantBroken
+from quorate.core.errors import ConfigError, InvariantBroken
 from quorate.core.storage.file_errors import file_error
 from quorate.core.storage.folder import sync_folder, write_durably
 
@@ -44,13 +44,16 @@ def overrule(folder: Path) -> None:
 
 def set_aside(folder: Path) -> None:
     """Before the folder is opened: act on a verdict. Raises `InvariantBroken` where a person has to
-    decide, and `StorageFailed`."""
+    decide, and `StorageFailed` or `ConfigError` for what can be no folder."""
     try:
-        verdict = json.loads((folder / VERDICT).read_bytes())
+        data = (folder / VERDICT).read_bytes()
     except FileNotFoundError:
         return
     except OSError as error:
         raise file_error(error, folder, "opening the data folder") from error
+    except ValueError as error:  # a zero, or a letter that the locale lacks
+        raise ConfigError(f"{str(folder)!r} cannot name a folder here: {error}") from error
+    verdict = json.loads(data)
     if not verdict["outvoted"]:
         raise InvariantBroken(
             f"{verdict['why']}. No majority could tell which state is right, so the hosts that "

@@ -28,6 +28,7 @@ CAUSES: Final = (
     (f"{NO_TEXT}|\0", "is not UTF-8: save the file as UTF-8"),
     ("[\u2018-\u201f\xab\xbb]", 'has typographic quotes: write "'),
     ("[\xa0\u2000-\u200f\u202f\u3000\ufeff]", "has an unusual or invisible space: type it anew"),
+    ("^```", "is a fence of Markdown: delete it"),
     (r'"[^"]*\\', "has a backslash between double quotes: write 'single quotes'"),
     (r"^\s*[\w-]+\s*:", "has a colon: write name = value"),
     (r"=\s*[A-Za-z/.~]|=\s*[\d.]+:", "has a bare word: write texts in quotes, and true or false"),

@@ -166,11 +166,10 @@ OPERATIONS = (
         "PUT",
         "/v1/kv/{key+}",
         put,
-        "Write a key, if the compare holds",
+        f"Write a key, if the compare holds; a body of {BINARY} is kept as bytes",
         (KEY, *COMPARE, TIMEOUT),
         VALUE,
         schemas.RECEIPT,
-        raw=True,
     ),
     Operation(
         "DELETE",

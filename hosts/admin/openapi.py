@@ -66,10 +66,9 @@ def _operation(operation: Operation) -> dict[str, Any]:
         "security": [] if operation.open else [{"token": [operation.needs]}, {}],
     }
     if (body := operation.body) is not None:
-        raw = {BINARY: {"schema": BYTES}} if operation.raw else {}
         described["requestBody"] = {
             "required": bool(body.get("required")) or body.get("type") != "object",
-            "content": {JSON: {"schema": body}, **raw},
+            "content": {JSON: {"schema": body}},
         }
     return described
 

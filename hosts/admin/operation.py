@@ -60,8 +60,6 @@ class Operation:
     """The answer, where that is JSON."""
     statuses: tuple[int, ...] = (200,)
     """Of the answers that are no problems."""
-    raw: bool = False
-    """The body may also be bytes."""
     answer: str = JSON
     open: bool = False
     """Needs no token: probes."""

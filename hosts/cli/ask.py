@@ -70,7 +70,8 @@ async def reachability(args: argparse.Namespace, client: AdminClient) -> Answer:
 
 def _of(module: str, name: str) -> Callable[[argparse.Namespace, AdminClient], Awaitable[Any]]:
     """A command of another file, which is loaded only for it."""
-    return lambda *given: getattr(import_module(f"quorate.hosts.cli.{module}"), name)(*given)
+    home = f"quorate.hosts.cli.{module}"
+    return lambda args, client: getattr(import_module(home), name)(args, client)
 
 
 WATCHES = {"kv": "kv", "run": "runs", "topic": "topics"}

@@ -71,7 +71,7 @@ AGENT = answer(
 _LETTERS = list_of(answer("DeadLetter", at=TIME, **each(TEXT, "target method kind sender why")))
 MAILBOX = answer("Mailbox", status=TEXT, **_BUSY, dead_letters=_LETTERS)
 DEAD_LETTERS = answer("DeadLetters", dead_letters=_LETTERS)
-STATE = answer("AgentState", keys=OBJECT, more=FLAG, statistics=OBJECT)
+STATE = answer("KeptState", keys=OBJECT, more=FLAG, statistics=OBJECT)
 _LINE = answer("AgentChange", revision=WHOLE, epoch=WHOLE, **each(TEXT, "what host why"))
 LOG = answer("AgentLog", log=list_of(_LINE), more=FLAG)
 CLASSES = answer("AgentClasses", classes=map_of(map_of(WHOLE)))
