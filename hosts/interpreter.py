@@ -1,6 +1,6 @@
 """The interpreter under a host: two settings of the whole process, made once.
 
-The law of this file: nothing else in the package changes the interpreter, and this only for
+The law of this file: nothing else changes the interpreter of a program, and this only for
 `tune_interpreter=True`, which processes say that are nothing but a host.
 """
 

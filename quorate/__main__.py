@@ -3,6 +3,7 @@ and `quorate bench`, to those of the laboratory and of the measurements; nothing
 
 from __future__ import annotations
 
+import gc
 import sys
 
 
@@ -16,8 +17,11 @@ def main() -> int:
         from quorate.bench.__main__ import main as bench
 
         return bench(sys.argv[2:])
+    gc.disable()  # walking what is loaded, now and at the exit, is a fifth of a short command
     from quorate.hosts.cli.main import main as hosts
 
+    gc.freeze()
+    gc.enable()
     return hosts()
 
 

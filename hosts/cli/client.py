@@ -52,7 +52,7 @@ class AdminClient:
         if not 0 < timeout_s <= TIMEOUT_MAX_S:
             raise UsageError(f"--timeout is more than 0 and at most {TIMEOUT_MAX_S} seconds")
         self.timeout_s = timeout_s
-        self._tls = None if ca is None else believing(ca)
+        self._tls = believing(ca) if ca is not None or "https://" in addresses else None
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
         self._know_ids: set[Place] = set()
 

@@ -86,7 +86,7 @@ def build(only: str | None = None) -> argparse.ArgumentParser:
     _partition(commands)
     _check(commands)
     _demo(commands)
-    return parser if made.choices else build()
+    return parser if made.choices or only == "--version" else build()
 
 
 @cache
