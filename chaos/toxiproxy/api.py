@@ -105,7 +105,9 @@ class ToxiproxyApi:
     # --- the server -------------------------------------------------------------------------------
 
     async def version(self) -> str:
-        return str((await self._call("GET", "/version"))["version"])
+        """Older servers answer with plain text."""
+        answer = await self._call("GET", "/version")
+        return answer.strip() if isinstance(answer, str) else str(answer["version"])
 
     async def metrics(self) -> str:
         """In the text format of Prometheus."""

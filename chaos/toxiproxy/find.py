@@ -13,6 +13,8 @@ from pathlib import Path
 from quorate.chaos.lab.children import LabError
 
 VERSION = "2.12.0"
+OLDEST = (2, 6)
+"""Servers before it know no PATCH."""
 MODULE = "github.com/Shopify/toxiproxy/v2"
 BINARY = "toxiproxy-server"
 NAMED = "TOXIPROXY_SERVER"
@@ -44,6 +46,15 @@ def find_server() -> Path | None:
         return Path(path)
     path = shutil.which(BINARY) or shutil.which(BINARY, path=str(cache_folder()))
     return None if path is None else Path(path)
+
+
+def too_old(binary: Path | None, why: str) -> ToxiproxyMissing:
+    """For a server that is there, and of no use."""
+    return ToxiproxyMissing(
+        f"{binary} {why}, and Toxiproxy {OLDEST[0]}.{OLDEST[1]} or newer is needed. Name such a "
+        f"one in {NAMED}; or take this one out of the PATH and of {NAMED}, and run "
+        "`quorate chaos install-toxiproxy`"
+    )
 
 
 def instructions(why: str) -> str:

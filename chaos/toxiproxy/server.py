@@ -12,6 +12,7 @@ links once, those of other runs too if they shared it.
 from __future__ import annotations
 
 import asyncio
+import re
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
@@ -19,6 +20,7 @@ from typing import Self
 
 from quorate.chaos.lab.children import die_with_parent
 from quorate.chaos.toxiproxy.api import Proxy, ToxiproxyApi, ToxiproxyError, ToxiproxyHung
+from quorate.chaos.toxiproxy.find import OLDEST, too_old
 from quorate.chaos.toxiproxy.install import require_server
 from quorate.core.wire.ports import free_ports
 
@@ -26,6 +28,8 @@ START_S = 60.0
 END_S = 2.0
 ASK_AGAIN_S = 0.02
 STARTS_MAX = 3
+UNKNOWN_OPTION = 2
+"""The exit code of a program in Go that is given one."""
 
 
 class ToxiproxyServer:
@@ -108,12 +112,16 @@ class ToxiproxyServer:
         while True:
             if not self.alive:
                 code = None if self._process is None else self._process.returncode
+                if code == UNKNOWN_OPTION:
+                    raise too_old(self._binary, "does not know its options")
                 raise ToxiproxyError(
                     f"the Toxiproxy server at {self.address} ended with {code} at once: is the "
                     f"port taken?"
                 )
             with suppress(ToxiproxyHung):
-                await self.api.version()
+                told = re.search(r"(\d+)\.(\d+)[.\d]*", await self.api.version())  # or "git"
+                if told and (int(told[1]), int(told[2])) < OLDEST:
+                    raise too_old(self._binary, f"is version {told[0]}")
                 return
             await asyncio.sleep(ASK_AGAIN_S)
 

@@ -3,7 +3,7 @@ another.
 
 `HardenedRaft` overrides private methods of PySyncObj. An override that silently stops being called
 would bring a closed hazard back, so the source of every module we stand on is hashed at import and
-compared with the audited one.
+compared with the audited one. Where only bytecode is shipped, the version alone decides.
 """
 
 from __future__ import annotations
@@ -36,21 +36,25 @@ _MODULES = (
 )
 
 
-def source_sha256() -> str:
-    """The hash of the engine's source as installed here, hex."""
+def source_sha256() -> str | None:
+    """The hash of the engine's source as installed here, hex; None without the source."""
     digest = hashlib.sha256()
     for module in _MODULES:
         digest.update(module.__name__.encode())
-        digest.update(inspect.getsource(module).encode())
+        try:
+            digest.update(inspect.getsource(module).encode())
+        except (OSError, TypeError):  # compiled, or frozen into a program
+            return None
     return digest.hexdigest()
 
 
 def require_audited_engine() -> None:
     """Raise `InvariantBroken` unless the installed PySyncObj is the audited one, byte for byte."""
     found = source_sha256()
-    if pysyncobj.version.VERSION != AUDITED_VERSION or found != AUDITED_SHA256:
+    if pysyncobj.version.VERSION != AUDITED_VERSION or found not in (AUDITED_SHA256, None):
+        source = "without its source" if found is None else f"sha256 {found[:16]}..."
         raise InvariantBroken(
-            f"PySyncObj {pysyncobj.version.VERSION} (sha256 {found[:16]}...) is not the audited "
+            f"PySyncObj {pysyncobj.version.VERSION} ({source}) is not the audited "
             f"engine {AUDITED_VERSION} (sha256 {AUDITED_SHA256[:16]}...); install "
             f"pysyncobj=={AUDITED_VERSION} from the lock file, or audit the new one and run "
             "tests/contracts before changing core/raft/pin.py"

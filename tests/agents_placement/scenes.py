@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from quorate.hosts.agents.placement.choose import BOUND, HostPool
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.demand import Demand, demand
-from quorate.hosts.agents.placement.host_view import HostView, Load
+from quorate.hosts.agents.placement.views import HostView, Load
 
 ANY = demand("shop")
 """What an agent needs that needs nothing but its class."""

@@ -9,7 +9,7 @@ from quorate.core.errors import ClusterAtCapacity
 from quorate.hosts.agents.placement.choose import HostPool, choose, rank
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.demand import Demand, demand
-from quorate.hosts.agents.placement.host_view import HostView, Load
+from quorate.hosts.agents.placement.views import HostView, Load
 from tests.agents_placement.scenes import ANY, check_bound, host, hosts, names, place_all
 
 

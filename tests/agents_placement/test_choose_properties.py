@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from quorate.hosts.agents.placement.choose import HostPool, explain, short_of
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.demand import Demand
-from quorate.hosts.agents.placement.host_view import HostView
+from quorate.hosts.agents.placement.views import HostView
 from tests.agents_placement.scenes import (
     ANY,
     check_bound,

@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from quorate.hosts.agents.placement.choose import HostPool
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.demand import Demand, demand
-from quorate.hosts.agents.placement.host_view import HostView, Load
 from quorate.hosts.agents.placement.rebalance import (
     MovableAgent,
     Move,
@@ -18,6 +17,7 @@ from quorate.hosts.agents.placement.rebalance import (
     levelled,
     rebalance,
 )
+from quorate.hosts.agents.placement.views import HostView, Load
 from tests.agents_placement.scenes import ANY, check_quotas, demands, host, hosts, names, place_all
 
 HOT = Load(cpu=0.97, memory=0.5)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from quorate.hosts.agents.placement.choose import HostPool, choose
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.host_view import point
+from quorate.hosts.agents.placement.views import point
 from tests.agents_placement.scenes import ANY, hosts, names
 
 ROOT = Path(__file__).resolve().parents[2]

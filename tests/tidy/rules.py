@@ -173,7 +173,7 @@ DECIDERS: tuple[str, ...] = (
     *(f"hosts/agents/reminders/{name}.py" for name in ("due", "retries", "schedule")),
     *(
         f"hosts/agents/placement/{name}.py"
-        for name in ("choose", "counts", "demand", "host_view", "rebalance")
+        for name in ("choose", "counts", "demand", "rebalance", "views")
     ),
     *(
         f"hosts/agents/state/{name}.py"

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from pathlib import Path
 
 import pytest
 
 from quorate.chaos.toxiproxy import install
 from quorate.chaos.toxiproxy.find import ToxiproxyMissing, cache_folder, find_server, instructions
+from quorate.chaos.toxiproxy.server import ToxiproxyServer
 
 
 def program(folder: Path, name: str, text: str = "exit 0") -> Path:
@@ -113,3 +115,13 @@ def test_a_go_that_was_fetched_before_is_used_and_a_broken_one_is_not(
         place.mkdir(parents=True)
         program(place, "go", text)
     assert asyncio.run(install.find_go(tmp_path / "cache")) == str(place / "go")
+
+
+@pytest.mark.parametrize("version", ["2.5.0", None])
+def test_a_server_that_is_too_old_is_named(tmp_path: Path, version: str | None) -> None:
+    (tmp_path / "version").write_text(str(version))
+    serves = f"exec '{sys.executable}' -m http.server -d '{tmp_path}' -b $2 $4"
+    server = ToxiproxyServer(program(tmp_path, "old", serves if version else "exit 2"))
+    with pytest.raises(ToxiproxyMissing, match=f"old .*{version or 'options'}.*2.6 or newer"):
+        asyncio.run(server.start())
+    assert not server.alive

@@ -18,9 +18,9 @@ from quorate.hosts.agents.model.classes import BUILT_IN
 from quorate.hosts.agents.placement.choose import HostPool, choose
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.demand import Demand
-from quorate.hosts.agents.placement.host_view import HostView
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy, demand_of
+from quorate.hosts.agents.placement.views import HostView
 
 LOADS_S: Final = 0.25
 

@@ -25,7 +25,7 @@ from typing import Final
 from quorate.core.errors import ClusterAtCapacity
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.demand import MEMORY_MB, SLOTS, Demand, Shape
-from quorate.hosts.agents.placement.host_view import HostView, point
+from quorate.hosts.agents.placement.views import HostView, point
 
 BOUND: Final = 1.25
 EXPLAINED_HOSTS_MAX: Final = 12

@@ -18,7 +18,7 @@ from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.model.environment import Probe, Reading, Send
-from quorate.hosts.agents.placement.host_view import STALE_S, Load
+from quorate.hosts.agents.placement.views import STALE_S, Load
 
 TYPE: Final = "agents.load"
 TELL_S: Final = 1.0

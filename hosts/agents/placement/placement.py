@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.model.classes import Classes
     from quorate.hosts.agents.model.environment import AgentWorld
     from quorate.hosts.agents.model.spec import Spec
-    from quorate.hosts.agents.placement.host_view import HostView
+    from quorate.hosts.agents.placement.views import HostView
 
 SWEEP_BEATS: Final = 25
 

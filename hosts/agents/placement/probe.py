@@ -6,17 +6,19 @@ never waits. Figures are since the look before; the first look says nothing of t
 
 from __future__ import annotations
 
-from contextlib import suppress
+import os
 from pathlib import Path
 from typing import Final
 
 import psutil
 
 from quorate.hosts.agents.model.environment import Reading
+from quorate.hosts.agents.placement.control_groups import ControlGroups
 
 MEGABYTE: Final = 1024 * 1024
 _LIMIT: Final = Path("/sys/fs/cgroup/memory.max")
-_USED: Final = Path("/sys/fs/cgroup/memory.current")
+"""Of the topmost control group in sight; all others lie beside and below it."""
+_OWN: Final = Path("/proc/self/cgroup")
 
 
 class SystemProbe:
@@ -24,23 +26,19 @@ class SystemProbe:
 
     def __init__(self) -> None:
         self._process = psutil.Process()
-        self._cores = psutil.cpu_count() or 1
+        self._groups = ControlGroups(_LIMIT.parent, _OWN)
+        self._cores = self._groups.cores(_processors())
         self._process.cpu_percent()
         self._times = _times()
 
     def __call__(self) -> Reading:
         memory = psutil.virtual_memory()
-        total_mb = memory.total / MEGABYTE
-        used = memory.percent / 100
-        allowed_mb, group_mb = _control_group()
-        if allowed_mb is not None and allowed_mb < total_mb:
-            total_mb = allowed_mb
-            used = max(used, group_mb / allowed_mb)
+        allowed_bytes, full = self._groups.memory(memory.total)
         return Reading(
             cpu_machine=self._cpu_machine(),
             cpu_process=_part(self._process.cpu_percent() / 100),
-            memory=_part(used),
-            memory_mb=total_mb,
+            memory=_part(max(memory.percent / 100, full)),
+            memory_mb=allowed_bytes / MEGABYTE,
             process_mb=self._process.memory_info().rss / MEGABYTE,
             cores=self._cores,
         )
@@ -53,6 +51,13 @@ class SystemProbe:
         return _part(busy_s / all_s) if all_s > 0 else 0.0
 
 
+def _processors() -> int:
+    """On how many this process may run."""
+    if hasattr(os, "sched_getaffinity"):
+        return len(os.sched_getaffinity(0))
+    return psutil.cpu_count() or 1
+
+
 def _times() -> tuple[float, float]:
     """(busy, busy and idle) seconds of all cores since the machine started."""
     times = psutil.cpu_times()
@@ -63,12 +68,3 @@ def _times() -> tuple[float, float]:
 
 def _part(value: float) -> float:
     return min(1.0, max(0.0, value))
-
-
-def _control_group() -> tuple[float | None, float]:
-    """(allowed, used) megabytes of the control group that this process is in; None: no bound."""
-    with suppress(OSError, ValueError):
-        allowed = int(_LIMIT.read_text())
-        if allowed > 0:
-            return allowed / MEGABYTE, int(_USED.read_text()) / MEGABYTE
-    return None, 0.0
