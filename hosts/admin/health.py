@@ -50,17 +50,18 @@ async def health(request: web.Request) -> web.Response:
     return refuse(plain(503, "NotWell", verdict["text"], **verdict))
 
 
-async def scrape(request: web.Request) -> web.Response:
-    """The statistics of this host in the Prometheus text format."""
-    text = metrics.exposition(request.app[metrics.REGISTRY])
-    return web.Response(body=text, headers={"Content-Type": metrics.CONTENT_TYPE})
-
-
 OPERATIONS = (
     Operation("GET", "/livez", livez, "The process is alive", gives=schemas.LIVE, open=True),
     Operation("GET", "/readyz", readyz, "The host can serve", gives=schemas.READY, open=True),
     Operation(
         "GET", "/v1/health", health, "Whether the cluster is well", (TIMEOUT,), gives=schemas.HEALTH
     ),
-    Operation("GET", "/metrics", scrape, "Prometheus metrics", answer="text/plain"),
+    Operation(
+        "GET",
+        "/metrics",
+        metrics.scrape,
+        "Prometheus metrics",
+        (metrics.NAMES,),
+        answer="text/plain",
+    ),
 )

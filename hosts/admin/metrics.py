@@ -1,89 +1,110 @@
 """A host's status and statistics as Prometheus metrics. The only importer of prometheus_client.
 
-The law of this file: one registry per host, never the global one, and nothing is counted here: a
-scrape reads `status()` and `statistics()` and forgets. A nested dictionary becomes one name joined
-by underscores; a dictionary by host, link or table becomes a label; `*_total` is a counter, every
-other number a gauge; text is left out. The methods of agents are histograms.
+The law of this file: no global registry, and nothing is counted here: a scrape reads `status()` and
+`statistics()` and forgets. `*_total` is a counter, every other number a gauge, and text is left
+out. A former name (see `metric_names.py`) is a copy without a type.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, cast
 
 from aiohttp import web
-from prometheus_client import CollectorRegistry
+from prometheus_client import ProcessCollector
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.metrics_core import (
     CounterMetricFamily,
     GaugeMetricFamily,
     HistogramMetricFamily,
     Metric,
+    UnknownMetricFamily,
 )
 from prometheus_client.registry import Collector
 
+from quorate.core.version import VERSION
+from quorate.hosts.admin import metric_names
+from quorate.hosts.admin.asked import one_of, port_of
+from quorate.hosts.admin.metric_names import Labels, Sample
+from quorate.hosts.admin.operation import Parameter
 from quorate.hosts.admin.port import AdminPort
+from quorate.hosts.admin.schemas.words import choice
 
-CONTENT_TYPE = CONTENT_TYPE_LATEST
 Counts = Callable[[], Mapping[str, Any]]
 COUNTS: web.AppKey[Counts] = web.AppKey("counts")
 """What the API counts of itself: connections, orders, refusals."""
-REGISTRY: web.AppKey[CollectorRegistry] = web.AppKey("metrics")
 
-LABELS = {
-    "peers": "peer",
-    "links": "peer",
-    "followers": "peer",
-    "absent_s": "peer",
-    "tables": "table",
-    "queues": "queue",
-    "pools": "pool",
-    "caches": "cache",
+NAMES = Parameter(
+    "names",
+    "current: without former names; all: with every one of them",
+    schema=choice("current", "all"),
+)
+SCRAPER = "X-Prometheus-Scrape-Timeout-Seconds"
+"""Who sends this header stores what it gets, for boards and alerts that may use any former name."""
+
+HELP = {
+    "quorate_commit_seconds": "Strong writes of this host, from the call until it is applied here",
+    "quorate_read_seconds": "Strong reads of this host, from the call until it may be answered",
+    "quorate_sync_seconds": "Writes of the group's log, until the host hears that they are on disk",
+    "quorate_ask_seconds": "Questions of this host to agents, until their answer or error",
+    "quorate_method_seconds": "Methods of agents here, from the mailbox to the end of the turn",
+    "quorate_build_info": "1, with the release of this host",
+    "quorate_has_leader": "1 while this host knows a leader",
+    "quorate_is_leader": "1 while this host leads",
+    "quorate_leaders_total": "Elections whose winner this host has learnt of",
+    "quorate_member_lag_entries": "Entries of the leader's log that a member lacks",
+    "quorate_partition_reaches_quorum": "1 while this host reaches a majority of the voters",
+    "quorate_raft_storage_full": "1 while the group's log cannot be written here",
 }
-"""Dictionaries whose keys are things, not fields: the key becomes a label of that name."""
-LEFT_OUT = frozenset(("applied", "acked", "actor", "latency"))
-"""Vectors and names of actors: as many as there ever were data folders, and no measure."""
-
-Sample = tuple[str, tuple[tuple[str, str], ...], float]
-"""(name, labels, value)"""
+"""All others are described by their path."""
 
 
-def nothing() -> dict[str, Any]:
-    return {}
+async def scrape(request: web.Request) -> web.Response:
+    """The statistics of this host in the Prometheus text format."""
+    names = one_of(request, NAMES.name, ("current", "all"))
+    if names is None and SCRAPER in request.headers:
+        names = "all"
+    text = exposition(port_of(request), request.app[COUNTS], names)
+    return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST, "Vary": SCRAPER})
 
 
-def registry(port: AdminPort, counts: Counts = nothing) -> CollectorRegistry:
-    """A fresh registry that reads `port`, and the API's own `counts`, at every scrape."""
-    made = CollectorRegistry(auto_describe=False)
-    made.register(_HostCollector(port, counts))
-    return made
+def exposition(port: AdminPort, counts: Counts = dict[str, Any], names: str | None = None) -> bytes:
+    """`names`: see `NAMES`; None: with the former names that only lack their `_total`."""
+    return generate_latest(_Scrape(port, counts, names))
 
 
-def exposition(of: CollectorRegistry) -> bytes:
-    return generate_latest(of)
-
-
-class _HostCollector(Collector):
-    def __init__(self, port: AdminPort, counts: Counts) -> None:
-        self._port = port
-        self._counts = counts
+class _Scrape(Collector):
+    def __init__(self, port: AdminPort, counts: Counts, names: str | None) -> None:
+        self._status = port.status()
+        self._statistics: dict[str, Any] = {**port.statistics(), "admin": counts()}
+        self._names = names
 
     def collect(self) -> Iterable[Metric]:
-        status = self._port.status()
-        samples = list(_status_samples(status))
-        statistics, host = self._port.statistics(), str(status["host"])
-        samples += flatten("quorate", {**statistics, "admin": self._counts()})
-        latency = HistogramMetricFamily(
-            "quorate_method_seconds",
-            "from the mailbox to the end of the turn",
-            labels=("host", "class", "method"),
-        )
-        for row in statistics.get("agents", {}).get("methods", ()):
-            labels = (host, row["kind"], row["method"])
-            latency.add_metric(labels, list(row["buckets"].items()), row["sum_s"])
-            samples += _method_samples(row)
-        return families(samples, host=host) + ([latency] if latency.samples else [])
+        statistics, host = self._statistics, str(self._status["host"])
+        methods = statistics.get("agents", {}).get("methods", ())
+        samples = [*_status_samples(self._status), *metric_names.current(statistics)]
+        samples += [sample for row in methods for sample in _method_samples(row)]
+        yield from _families(samples, host)
+        for name, row in statistics.get("latency", {}).items():
+            yield _histogram(name, ("host",), {(host,): row})
+        if methods:
+            rows = {(host, row["kind"], row["method"]): row for row in methods}
+            yield _histogram("method", ("host", "class", "method"), rows)
+        yield from ProcessCollector(registry=None).collect()
+        if self._names != "current":
+            there = {name for name, _, _ in samples}
+            former = [one for one in metric_names.former(statistics) if one[0] not in there]
+            if self._names != "all":
+                former = [one for one in former if one[0] in metric_names.COUNTS]
+            yield from _families(former, host, former=True)
+
+
+def _histogram(what: str, labels: tuple[str, ...], rows: Mapping[Any, Any]) -> Metric:
+    name = f"quorate_{what}_seconds"
+    family = HistogramMetricFamily(name, HELP[name], labels=labels)
+    for values, row in rows.items():
+        family.add_metric(values, list(row["buckets"].items()), row["sum_s"])
+    return family
 
 
 def _method_samples(row: Mapping[str, Any]) -> Iterator[Sample]:
@@ -97,6 +118,7 @@ def _method_samples(row: Mapping[str, Any]) -> Iterator[Sample]:
 
 
 def _status_samples(status: Mapping[str, Any]) -> Iterator[Sample]:
+    yield "quorate_build_info", (("version", VERSION),), 1.0
     yield "quorate_is_leader", (), float(status.get("leader") == status["host"])
     yield "quorate_has_leader", (), float(status.get("leader") is not None)
     for name in ("term", "commit_index", "applied_index", "last_index", "revision"):
@@ -115,38 +137,11 @@ def _status_samples(status: Mapping[str, Any]) -> Iterator[Sample]:
             yield "quorate_member_lag_entries", (("member", member["id"]),), float(member["lag"])
 
 
-def flatten(
-    prefix: str, values: Mapping[str, Any], labels: tuple[tuple[str, str], ...] = ()
-) -> Iterator[Sample]:
-    """Every number in a nested dictionary as a sample."""
-    for key, value in values.items():
-        if key in LEFT_OUT:
-            continue
-        name = f"{prefix}_{_word(str(key))}"
-        if isinstance(value, bool | int | float):
-            yield name, labels, float(value)
-        elif isinstance(value, Mapping):
-            inner = cast("Mapping[str, Any]", value)
-            if key not in LABELS:
-                yield from flatten(name, inner, labels)
-                continue
-            for thing, about in inner.items():
-                labelled = (*labels, (LABELS[key], str(thing)))
-                if isinstance(about, Mapping):
-                    yield from flatten(name, cast("Mapping[str, Any]", about), labelled)
-                elif isinstance(about, bool | int | float):
-                    yield name, labelled, float(about)
-
-
-def _word(text: str) -> str:
-    return re.sub(r"[^a-zA-Z0-9_]", "_", text)
-
-
-def families(samples: Iterable[Sample], *, host: str) -> list[Metric]:
+def _families(samples: Iterable[Sample], host: str, *, former: bool = False) -> list[Metric]:
     """Samples gathered by name and label names, each with the label `host`; a repeated one keeps
     the first value."""
     gathered: dict[str, Metric] = {}
-    seen: set[tuple[str, tuple[tuple[str, str], ...]]] = set()
+    seen: set[tuple[str, Labels]] = set()
     for name, labels, value in samples:
         if (name, labels) in seen:
             continue
@@ -155,6 +150,9 @@ def families(samples: Iterable[Sample], *, host: str) -> list[Metric]:
         family = gathered.get(name)
         if family is None:
             kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
-            family = gathered[name] = kind(name, name.replace("_", " "), labels=names)
+            text = HELP.get(name) or name.replace("_", " ")
+            if former:
+                kind, text = UnknownMetricFamily, "A former name: ?names=current leaves it out"
+            family = gathered[name] = kind(name, text, labels=names)
         cast("GaugeMetricFamily", family).add_metric([host, *(text for _, text in labels)], value)
     return list(gathered.values())

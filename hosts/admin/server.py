@@ -104,12 +104,11 @@ def application(
     trace = app[TRACE] = Trace()
     guests = app[GUESTS] = Guests(connections_max, monotonic)
     files = {} if certificates is None else {"certificates": certificates}
-    counts = app[metrics.COUNTS] = lambda: {
+    app[metrics.COUNTS] = lambda: {
         **guests.statistics(),
         **trace.statistics(),
         **{name: held.status() for name, held in files.items()},
     }
-    app[metrics.REGISTRY] = metrics.registry(port, counts)
     app[events.OPEN] = set()
     for operation in OPERATIONS:
         route = app.router.add_route(

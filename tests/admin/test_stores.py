@@ -5,7 +5,7 @@ from __future__ import annotations
 import aiohttp
 
 from quorate.core.errors import NoQuorum, OutcomeUnknown, StaleReplica
-from quorate.hosts.admin.metrics import flatten
+from quorate.hosts.admin.metric_names import flatten
 from quorate.hosts.admin.stores import text_of
 from quorate.hosts.admin.stores_port import StoreRead, StoreWrite
 from tests.admin.stub import StubPort, run

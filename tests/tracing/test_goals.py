@@ -15,7 +15,7 @@ from tests.tracing.witness import Witness
 
 
 def scraped(host, method):
-    text = metrics.exposition(metrics.registry(host)).decode()
+    text = metrics.exposition(host).decode()
     return {
         sample.labels.get("le", sample.name.removeprefix("quorate_method_")): sample.value
         for family in text_string_to_metric_families(text)

@@ -1,0 +1,87 @@
+"""What the numbers of `statistics()` are called as metrics. Pure.
+
+The law of this file: a path through the dictionaries is one name, joined by underscores; what tells
+things apart is a label; what only grows ends in `_total`; units are base units, in full. The plain
+path, which release 78b4aa7 had for a name, stays to be had: it is the former name.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, cast
+
+Labels = tuple[tuple[str, str], ...]
+Sample = tuple[str, Labels, float]
+"""(name, labels, value)"""
+
+LABELS: Final = {
+    **dict.fromkeys(("peers", "links", "followers", "absent_s"), "peer"),
+    **{f"{thing}s": thing for thing in ("table", "queue", "pool", "cache")},
+}
+"""Dictionaries whose keys are things, not fields: the key becomes a label of that name."""
+THINGS: Final = {
+    "quorate_wire_heard": "peer",
+    "quorate_wire_inbound": "peer",
+    "quorate_wire_refused": "reason",
+    "quorate_stores_stores": "store",
+}
+"""The same by their whole path. Former names have the thing in them."""
+LEFT_OUT: Final = frozenset(("applied", "acked", "actor", "latency"))
+"""Vectors and names of actors, as many as there ever were data folders; and the histograms."""
+UNITS: Final = {"s": ("seconds", 1), "ms": ("seconds", 0.001), "mb": ("bytes", 1 << 20)}
+
+_COUNTS: Final = {
+    "raft": "turns snapshots_sent",
+    "raft_state_snapshots": "exported installed received refused",
+    "raft_state_store": "flushes flushed_records full",
+    "raft_state_store_engine": "bytes commits full grown records replays",
+    "stores_exchange": "answered answered_keys_received answered_keys_sent begun busy complete "
+    "bytes_answered bytes_received bytes_sent incomplete keys_received keys_sent malformed",
+    "stores_mover": "dropping_dropped_partitions gaining_given_up_partitions gaining_moves",
+    "stores_mover_upkeep": "advanced asked periodic",
+    "stores_replica": "changes collected_keys conflicts written flush_flushes flush_full",
+    "stores_replica_incoming": "ahead batches duplicates gaps malformed unknown updates",
+    "stores_replica_log": "bytes full groups records trimmed",
+    "stores_replica_outgoing": "gaps pushed_bytes pushes rewinds",
+    "stores_steward": "proposals",
+    "wire": "accept_errors bytes_in bytes_out evicted frames_in frames_out links_connects "
+    "malformed messages_in refused unsent_messages heard_bytes heard_connections heard_reads",
+}
+COUNTS: Final = frozenset(
+    f"quorate_{part}_{word}" for part, words in _COUNTS.items() for word in words.split()
+)
+"""What only grows although its key, which programs read, does not say so."""
+
+
+def flatten(
+    prefix: str, values: Mapping[str, Any], labels: Labels = (), things: Mapping[str, str] = THINGS
+) -> Iterator[Sample]:
+    """Every number in a nested dictionary as a sample, under its path."""
+    for key, value in values.items():
+        if key in LEFT_OUT:
+            continue
+        name = f"{prefix}_{re.sub(r'[^a-zA-Z0-9_]', '_', str(key))}"
+        label = LABELS.get(key) or things.get(name)
+        parts: list[tuple[Labels, Any]] = [(labels, value)]
+        if label and isinstance(value, Mapping):
+            by_thing = cast("Mapping[str, Any]", value).items()
+            parts = [((*labels, (label, str(thing))), about) for thing, about in by_thing]
+        for labelled, about in parts:
+            if isinstance(about, Mapping):
+                yield from flatten(name, cast("Mapping[str, Any]", about), labelled, things)
+            elif isinstance(about, int | float):
+                yield name, labelled, float(about)
+
+
+def current(statistics: Mapping[str, Any]) -> Iterator[Sample]:
+    """By the conventions."""
+    for name, labels, value in flatten("quorate", statistics):
+        stem, _, last = name.rpartition("_")
+        unit, factor = UNITS.get(last, (last, 1))
+        yield f"{stem}_{unit}{'_total' if name in COUNTS else ''}", labels, value * factor
+
+
+def former(statistics: Mapping[str, Any]) -> Iterator[Sample]:
+    """By their paths; most are the current ones, too."""
+    return flatten("quorate", statistics, things={})
