@@ -7,7 +7,6 @@ identity is checked against the host id in the handshake, so `check_hostname` is
 from __future__ import annotations
 
 import datetime as dt
-import ipaddress
 import ssl
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -71,55 +70,22 @@ def dev_certificates(
 
     Needs the extra `tls` (cryptography). Keys are written unencrypted, readable by the owner only.
     """
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+    from quorate.core.wire.authority import Authority, pem_of
 
     folder.mkdir(parents=True, exist_ok=True)
     start = dt.datetime.now(dt.UTC) - dt.timedelta(days=starts_days_ago)
-    end = start + dt.timedelta(days=days)
-
-    def name(text: str) -> x509.Name:
-        return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
-
-    def builder(subject: str, key: ec.EllipticCurvePrivateKey) -> x509.CertificateBuilder:
-        return (
-            x509.CertificateBuilder()
-            .subject_name(name(subject))
-            .issuer_name(name("quorate development"))
-            .public_key(key.public_key())
-            .serial_number(x509.random_serial_number())
-            .not_valid_before(start)
-            .not_valid_after(end)
-        )
+    life = (start, start + dt.timedelta(days=days))
 
     def write(path: Path, data: bytes) -> Path:
         path.touch(mode=0o600)
         path.write_bytes(data)
         return path
 
-    ca_key = ec.generate_private_key(ec.SECP256R1())
-    ca_usage = x509.BasicConstraints(ca=True, path_length=0)
-    ca = builder("quorate development", ca_key).add_extension(ca_usage, critical=True)
-    ca_cert = ca.sign(ca_key, hashes.SHA256())
-    ca_path = write(folder / "ca.pem", ca_cert.public_bytes(serialization.Encoding.PEM))
+    authority = Authority.new("quorate development", life)
+    ca_path = write(folder / "ca.pem", pem_of(authority.certificate))
     result: dict[str, MutualTls] = {}
     for host_id in host_ids:
-        key = ec.generate_private_key(ec.SECP256R1())
-        names = x509.SubjectAlternativeName(
-            [x509.DNSName(host_id), x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]
-        )
-        usage = x509.ExtendedKeyUsage(
-            [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        )
-        leaf = builder(host_id, key).add_extension(names, critical=False)
-        cert = leaf.add_extension(usage, critical=False).sign(ca_key, hashes.SHA256())
-        pem = key.private_bytes(
-            serialization.Encoding.PEM,
-            serialization.PrivateFormat.PKCS8,
-            serialization.NoEncryption(),
-        )
-        cert_path = write(folder / f"{host_id}.pem", cert.public_bytes(serialization.Encoding.PEM))
-        result[host_id] = MutualTls(cert_path, write(folder / f"{host_id}.key", pem), ca_path)
+        cert, key = map(pem_of, authority.issue(host_id, ["127.0.0.1"], life))
+        cert_path = write(folder / f"{host_id}.pem", cert)
+        result[host_id] = MutualTls(cert_path, write(folder / f"{host_id}.key", key), ca_path)
     return result

@@ -59,6 +59,10 @@ def main(argv: Sequence[str] | None = None) -> int:
 async def _command(args: argparse.Namespace) -> int:
     if args.command == "host":
         _as_order_about_a_host(args)
+    if args.command == "certs":
+        from quorate.hosts.cli import certs
+
+        return certs.run(args)
     if args.command == "check":
         from quorate.hosts.cli import check
 

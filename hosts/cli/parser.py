@@ -16,6 +16,7 @@ from quorate.consistency.check.names import MODELS
 from quorate.hosts.cli import (
     agent_words,
     backup_words,
+    cert_words,
     queue_words,
     request_ids,
     run_words,
@@ -83,6 +84,7 @@ def build(only: str | None = None) -> argparse.ArgumentParser:
     run_words.add(commands, _ask)
     topic_words.add(commands, _ask)
     backup_words.add(commands, _ask, _common())
+    cert_words.add(commands, _common())
     _partition(commands)
     _check(commands)
     _demo(commands)

@@ -1,0 +1,129 @@
+"""An authority of a cluster's own, and the certificates that it signs. Needs the extra `tls`.
+
+The law of this file: bytes and times in, bytes out; files are the caller's. What it makes passes
+the strict checks of RFC 5280, which Python's default context asks for from 3.13 on.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import datetime
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+Life = tuple[datetime, datetime]
+"""(from, until)"""
+Extensions = Iterable[tuple[x509.ExtensionType, bool]]
+"""Each with whether it is critical."""
+
+
+@dataclass(frozen=True, slots=True)
+class Authority:
+    """Who signs."""
+
+    certificate: x509.Certificate
+    key: Key
+
+    @classmethod
+    def new(cls, name: str, life: Life) -> Authority:
+        key = ec.generate_private_key(ec.SECP256R1())
+        extensions = (
+            (x509.BasicConstraints(ca=True, path_length=0), True),
+            (_usage(authority=True), True),
+            (x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False),
+        )
+        draft = _draft(_name(name), key.public_key(), life, extensions).issuer_name(_name(name))
+        return cls(draft.sign(key, hashes.SHA256()), key)
+
+    @classmethod
+    def read(cls, certificate_pem: bytes, key_pem: bytes) -> Authority:
+        """Raises `ValueError`."""
+        try:
+            certificate = x509.load_pem_x509_certificate(certificate_pem)
+            key = serialization.load_pem_private_key(key_pem, None)
+        except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+            raise ValueError("want a certificate and a key without a password, as PEM") from error
+        if not isinstance(key, Key) or key.public_key() != certificate.public_key():
+            raise ValueError("the key is not that of the certificate, or neither ECDSA nor RSA")
+        return cls(certificate, key)
+
+    def issue(self, host_id: str, names: Iterable[str], life: Life) -> tuple[x509.Certificate, Key]:
+        """For both ends of a link, and for an admin API at these DNS names and IP addresses."""
+        key = ec.generate_private_key(ec.SECP256R1())
+        all_names = dict.fromkeys((x509.DNSName(host_id), *map(_alternative, names)))
+        both_ends = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)
+        extensions = (
+            (x509.BasicConstraints(ca=False, path_length=None), True),
+            (_usage(authority=False), True),
+            (x509.ExtendedKeyUsage(both_ends), False),
+            (x509.SubjectAlternativeName(all_names), False),
+            (x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False),
+            (x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), False),
+        )
+        return self._sign(_draft(_name(host_id), key.public_key(), life, extensions)), key
+
+    def renew(self, old: x509.Certificate, life: Life) -> x509.Certificate:
+        """The same names and the same key for another time; its own certificate, too."""
+        extensions = [(one.value, one.critical) for one in old.extensions]
+        return self._sign(_draft(old.subject, old.public_key(), life, extensions))
+
+    def has_signed(self, certificate: x509.Certificate) -> bool:
+        try:
+            certificate.verify_directly_issued_by(self.certificate)
+        except (ValueError, TypeError, InvalidSignature):
+            return False
+        return True
+
+    def _sign(self, draft: x509.CertificateBuilder) -> x509.Certificate:
+        return draft.issuer_name(self.certificate.subject).sign(self.key, hashes.SHA256())
+
+
+def pem_of(thing: x509.Certificate | Key) -> bytes:
+    """A key is not encrypted."""
+    pem = serialization.Encoding.PEM
+    if isinstance(thing, x509.Certificate):
+        return thing.public_bytes(pem)
+    return thing.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+
+
+def _draft(
+    subject: x509.Name, key: CertificatePublicKeyTypes, life: Life, extensions: Extensions
+) -> x509.CertificateBuilder:
+    draft = x509.CertificateBuilder().subject_name(subject).public_key(key)
+    for extension, critical in extensions:
+        draft = draft.add_extension(extension, critical)
+    draft = draft.not_valid_before(life[0]).not_valid_after(life[1])
+    return draft.serial_number(x509.random_serial_number())
+
+
+def _name(text: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
+
+
+def _alternative(name: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(name))
+    except ValueError:
+        return x509.DNSName(name)
+
+
+def _usage(*, authority: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=not authority,
+        key_cert_sign=authority,
+        crl_sign=authority,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
+        decipher_only=False,
+    )

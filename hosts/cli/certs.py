@@ -1,0 +1,205 @@
+"""`quorate certs`: a folder with an authority and the certificates of hosts. Asks no host.
+
+The law of this file: no key is ever replaced, and everything is checked before anything is written.
+A file is whole under its name at every moment, so running hosts may read from the folder.
+"""
+
+from __future__ import annotations
+
+import argparse
+import ipaddress
+import json
+import os
+import re
+import stat
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, Final
+
+from quorate.core.errors import UsageError
+from quorate.core.storage.private import FOLDER_MODE, new_file
+from quorate.core.wire.x509 import certificates
+from quorate.hosts.cli.terminal import say, word
+from quorate.hosts.config import check_host_id
+
+try:
+    from cryptography import x509
+
+    from quorate.core.wire.authority import Authority, Key, Life, pem_of
+except ImportError as missing:
+    raise UsageError(
+        'quorate certs needs an extra: pip install "quorate-cluster[tls]"'
+    ) from missing
+
+CA: Final = "ca"
+LIFE_DAYS_MAX: Final = 36_500
+EARLY: Final = timedelta(hours=1)
+"""A certificate is valid from so long ago: the clocks of other machines may be behind."""
+LOOPBACK: Final = ("127.0.0.1", "::1")
+DNS_NAME: Final = re.compile(r"(?=.{1,253}$)(\*\.)?[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
+PUBLIC_MODE: Final = 0o644
+Made = dict[str, tuple[x509.Certificate, Key | None]]
+
+
+def run(args: argparse.Namespace) -> int:
+    """Do the verb of these options; the exit code of the process."""
+    for option in ("days", "within"):
+        days = getattr(args, option, None)
+        if days is not None and not 0 < days <= LIFE_DAYS_MAX:
+            raise UsageError(f"--{option} is {days:g}: want above 0, and {LIFE_DAYS_MAX} at most")
+    folder = Path(args.dir)
+    try:
+        made = {"init": _init, "host": _host, "renew": _renew}[args.verb](folder, args)
+        rows = [_save(folder, id_, *pair) for id_, pair in made.items()]
+    except OSError as error:
+        raise UsageError(f"{error.filename or folder}: {error.strerror}") from error
+    say(json.dumps({"certificates": rows}) if args.json else _told(args.verb, folder, rows))
+    return 0
+
+
+def _init(folder: Path, args: argparse.Namespace) -> Made:
+    _require_new(folder, CA)
+    folder.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
+    name = f"quorate authority {os.urandom(4).hex()}"
+    authority = Authority.new(name, _life(timedelta(args.days)))
+    return {CA: (authority.certificate, authority.key)}
+
+
+def _host(folder: Path, args: argparse.Namespace) -> Made:
+    authority, made = _authority(folder), Made()
+    life = _life(timedelta(args.days), authority)
+    others = _signed(folder, authority)
+    for id_ in map(check_host_id, args.ids):
+        if id_ == CA:
+            raise UsageError(f"{CA}.pem is the authority: give the host another id")
+        _require_new(folder, id_)
+        names = [_checked(name.replace("{id}", id_)) for name in args.name]
+        # A certificate stands for every host whose id is among its DNS names.
+        for name in names:
+            if name != id_ and name in (*others, *args.ids):
+                raise UsageError(f"--name {name} is another host's id: {id_} could pose as it")
+        for other, certificate in others.items():
+            if any(id_ in one.names for one in certificates(pem_of(certificate))):
+                raise UsageError(f"{other}.pem names {id_} too: host {other} could pose as it")
+        made[id_] = authority.issue(id_, (*names, *LOOPBACK), life)
+    return made
+
+
+def _renew(folder: Path, args: argparse.Namespace) -> Made:
+    authority, made = _authority(folder), Made()
+    known = _signed(folder, authority)
+    for id_ in sorted(args.ids or known.keys() - {CA}, key=lambda id_: (id_ != CA, id_)):
+        if id_ not in known:
+            raise UsageError(f"{folder / id_}.pem is not one certificate that {CA}.key has signed")
+        old = known[id_]
+        ends = old.not_valid_after_utc
+        if args.within and ends > datetime.now(UTC) + timedelta(args.within):
+            continue
+        as_before = max(EARLY, ends - old.not_valid_before_utc - EARLY)
+        length = timedelta(args.days) if args.days else as_before
+        new = authority.renew(old, _life(length, None if id_ == CA else authority))
+        if id_ == CA:
+            authority = Authority(new, authority.key)
+        made[id_] = (new, None)
+    return made
+
+
+def _life(length: timedelta, under: Authority | None = None) -> Life:
+    """A certificate may outlast its authority's, which can be renewed under it."""
+    now = datetime.now(UTC)
+    if under is not None and under.certificate.not_valid_after_utc <= now:
+        raise UsageError(f"the authority has ended: first `quorate certs renew {CA}`")
+    return now - EARLY, now + length
+
+
+def _checked(name: str) -> str:
+    with suppress(ValueError):
+        return str(ipaddress.ip_address(name))
+    if not DNS_NAME.fullmatch(name.lower()):
+        raise UsageError(f"--name {name!r}: want a DNS name in ASCII or an IP address, and no port")
+    return name.lower()
+
+
+# --- the folder -----------------------------------------------------------------------------------
+
+
+def _authority(folder: Path) -> Authority:
+    try:
+        return Authority.read(*((folder / f"{CA}.{end}").read_bytes() for end in ("pem", "key")))
+    except FileNotFoundError as error:
+        raise UsageError(
+            f"there is no {error.filename}: name the authority's folder with --dir, or make one "
+            "with `quorate certs init`"
+        ) from error
+    except ValueError as error:
+        raise UsageError(f"{CA}.pem and {CA}.key in {folder} cannot be used: {error}") from error
+
+
+def _signed(folder: Path, authority: Authority) -> dict[str, x509.Certificate]:
+    """By id: the files that hold one certificate of this authority, and nothing beside it."""
+    found: dict[str, x509.Certificate] = {}
+    for path in folder.glob("*.pem"):
+        with suppress(ValueError):
+            certificate = x509.load_pem_x509_certificate(pem := path.read_bytes())
+            if pem.count(b"-----BEGIN") == 1 and authority.has_signed(certificate):
+                found[path.stem] = certificate
+    return found
+
+
+def _require_new(folder: Path, id_: str) -> None:
+    for path in (folder / f"{id_}.pem", folder / f"{id_}.key"):
+        if os.path.lexists(path):
+            raise UsageError(
+                f"{path} is there already: `quorate certs renew {id_}` gives it more time; for a "
+                f"new key move {id_}.pem and {id_}.key away first"
+            )
+
+
+def _save(folder: Path, id_: str, certificate: x509.Certificate, key: Key | None) -> dict[str, Any]:
+    path, key_path = folder / f"{id_}.pem", folder / f"{id_}.key"
+    if key is not None:
+        _write(key_path, pem_of(key), secret=True)
+    _write(path, pem_of(certificate), secret=False)
+    ends = certificate.not_valid_after_utc.isoformat()
+    return {"id": id_, "certificate": str(path), "key": str(key_path), "ends": ends}
+
+
+def _write(path: Path, data: bytes, *, secret: bool) -> None:
+    """A certificate that is replaced keeps its owner and its rights."""
+    path = path.resolve()
+    unfinished = path.with_name(f".{path.name}.{os.urandom(4).hex()}.unfinished")
+    try:
+        with new_file(unfinished) as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+        if secret:
+            path.hardlink_to(unfinished)  # fails if another command was faster
+            return
+        old = path.stat() if path.exists() else None
+        unfinished.chmod(PUBLIC_MODE if old is None else stat.S_IMODE(old.st_mode))
+        if old is not None:
+            with suppress(PermissionError):
+                os.chown(unfinished, old.st_uid, old.st_gid)
+        unfinished.replace(path)
+    finally:
+        unfinished.unlink(missing_ok=True)
+
+
+def _told(verb: str, folder: Path, rows: list[dict[str, Any]]) -> str:
+    lines: list[str] = []
+    for row in rows:
+        certificate, key = word(row["certificate"]), word(row["key"])
+        lines.append(f"{certificate} is valid until {row['ends'][:10]}")
+        if verb == "init":
+            lines.append(f"Whoever has {key} can make hosts: keep it off their machines.")
+            lines.append(f"Next: quorate certs host a b c --dir {word(str(folder))}")
+        elif verb == "host":
+            ca = word(str(folder / f"{CA}.pem"))
+            lines.append(
+                f"  --id {row['id']} --tls-cert {certificate} --tls-key {key} --tls-ca {ca}"
+            )
+    if verb == "renew":
+        lines.append("Hosts read new files by themselves." if rows else "Nothing is to be renewed.")
+    return "\n".join(lines)
