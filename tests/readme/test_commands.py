@@ -78,7 +78,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 def test_the_commands_of_a_page_do_what_it_says(page: Path) -> None:
     lines = [line for line in commands(page) if Terminal.runs(line)]
     with Terminal() as terminal:
-        if not lines[0].startswith(("quorate host ", "quorate check ")):
+        if not lines[0].startswith(("quorate host ", "quorate check ", "quorate certs ")):
             terminal.type(FOUNDED)
         for line in lines:
             judged = line.startswith("quorate check ")

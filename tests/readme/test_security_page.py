@@ -14,7 +14,8 @@ PAGE = (ROOT / "docs" / "security.md").read_text(encoding="utf-8")
 
 
 def test_what_is_said_to_guard_something_is_a_setting() -> None:
-    named = set(re.findall(r"^\| `(\w+)` \|", PAGE, flags=re.MULTILINE))
+    table = PAGE.partition("## What each setting guards")[2]
+    named = set(re.findall(r"^\| `(\w+)` \|", table, flags=re.MULTILINE))
     assert named and named <= {one.name for one in dataclasses.fields(Settings)}
 
 

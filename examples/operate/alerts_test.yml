@@ -1,0 +1,191 @@
+# promtool test rules alerts_test.yml
+# Half an hour in which all is well, then half an hour of trouble: for each alert.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a:7501"}', values: 1x30 0x30}
+    alert_rule_test:
+      - {alertname: QuorateHostDown, eval_time: 30m}
+      - alertname: QuorateHostDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: "a:7501"}
+            exp_annotations: {summary: "a:7501 does not answer Prometheus. Start it; `quorate health` says what the others see."}
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",host="a"}', values: 1x30 0x30}
+    alert_rule_test:
+      - {alertname: QuorateNoHost, eval_time: 30m}
+      - alertname: QuorateNoHost
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "No host answers Prometheus. Start them, or check the token and the authority of the scrape."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_partition_reaches_quorum{job="quorate",host="a"}', values: 1x30 0x30}
+    alert_rule_test:
+      - {alertname: QuorateNoQuorum, eval_time: 30m}
+      - alertname: QuorateNoQuorum
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, host: a}
+            exp_annotations: {summary: "Host a reaches no majority. Start the others, or mend the network."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_has_leader{job="quorate",host="a"}', values: 1x30 0x30}
+      - {series: 'quorate_partition_reaches_quorum{job="quorate",host="a"}', values: 1x30 1x30}
+    alert_rule_test:
+      - {alertname: QuorateNoLeader, eval_time: 30m}
+      - alertname: QuorateNoLeader
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, host: a}
+            exp_annotations: {summary: "Host a knows no leader. `quorate health` says what it waits for."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_wire_links_up{job="quorate",host="a",peer="b"}', values: 1x30 0x30}
+    alert_rule_test:
+      - {alertname: QuorateLinkDown, eval_time: 30m}
+      - alertname: QuorateLinkDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a, peer: b}
+            exp_annotations: {summary: "Host a cannot send to b. `quorate reachability` says why."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_leaders_total{job="quorate",host="a"}', values: 0x30 1+1x30}
+    alert_rule_test:
+      - {alertname: QuorateLeaderChanges, eval_time: 30m}
+      - alertname: QuorateLeaderChanges
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations: {summary: "The leader changes all the time. Look for slow disks, slow links and blocked loops."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_member_lag_entries{job="quorate",host="a",member="b"}', values: 3x30 5000x30}
+    alert_rule_test:
+      - {alertname: QuorateMemberBehind, eval_time: 30m}
+      - alertname: QuorateMemberBehind
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a, member: b}
+            exp_annotations: {summary: "Host b does not keep up. Look at its disk and its link."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_raft_storage_full{job="quorate",host="a"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: QuorateDiskFull, eval_time: 30m}
+      - alertname: QuorateDiskFull
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, host: a}
+            exp_annotations: {summary: "The disk of host a takes no writes. Make room; it goes on by itself."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_raft_state_store_engine_free_bytes{job="quorate",host="a"}', values: 5000000000x30 1000x30}
+    alert_rule_test:
+      - {alertname: QuorateDiskLow, eval_time: 30m}
+      - alertname: QuorateDiskLow
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Host a has less than 1 GiB of disk left. Make room."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_sync_seconds_bucket{job="quorate",host="a",le="0.01"}', values: 0+100x30 3000x30}
+      - {series: 'quorate_sync_seconds_bucket{job="quorate",host="a",le="5.0"}', values: 0+100x61}
+      - {series: 'quorate_sync_seconds_bucket{job="quorate",host="a",le="+Inf"}', values: 0+100x61}
+    alert_rule_test:
+      - {alertname: QuorateSlowDisk, eval_time: 30m}
+      - alertname: QuorateSlowDisk
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Syncs of host a take over 250 ms. Give it a disk of its own."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_commit_seconds_bucket{job="quorate",host="a",le="0.01"}', values: 0+100x30 3000x30}
+      - {series: 'quorate_commit_seconds_bucket{job="quorate",host="a",le="5.0"}', values: 0+100x61}
+      - {series: 'quorate_commit_seconds_bucket{job="quorate",host="a",le="+Inf"}', values: 0+100x61}
+    alert_rule_test:
+      - {alertname: QuorateSlowCommits, eval_time: 30m}
+      - alertname: QuorateSlowCommits
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Strong writes of host a take over 500 ms. Compare syncs, round trips and load."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_group_proposer_ended_without_answer_total{job="quorate",host="a"}', values: 0x30 10+10x30}
+      - {series: 'quorate_group_proposer_submitted_total{job="quorate",host="a"}', values: 0x30 100+100x30}
+    alert_rule_test:
+      - {alertname: QuorateWritesFail, eval_time: 30m}
+      - alertname: QuorateWritesFail
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Over 5 % of the strong writes of host a get no answer. Ask `quorate health`."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_certificate_ends_timestamp_seconds{job="quorate",host="a",certificate="own"}', values: 9000000x30 90000x30}
+    alert_rule_test:
+      - {alertname: QuorateCertificateEnds, eval_time: 30m}
+      - alertname: QuorateCertificateEnds
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a, certificate: own}
+            exp_annotations: {summary: "A certificate (own) of host a ends within 14 days. See `quorate certs renew`."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_certificate_files_refused{job="quorate",host="a"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: QuorateCertificateRefused, eval_time: 30m}
+      - alertname: QuorateCertificateRefused
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Host a does not use its new TLS files. Its log says why."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_agents_health_loop_lag_seconds{job="quorate",host="a"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: QuorateLoopLags, eval_time: 30m}
+      - alertname: QuorateLoopLags
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "The event loop of host a lags. Its log names what blocks it."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_agents_placing_placer_waiting{job="quorate",host="a"}', values: 0x30 1x30}
+      - {series: 'quorate_is_leader{job="quorate",host="a"}', values: 1x30 1x30}
+    alert_rule_test:
+      - {alertname: QuorateAgentsWait, eval_time: 30m}
+      - alertname: QuorateAgentsWait
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Agents find no host. Add one that runs their class and has room."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_agents_given_up_total{job="quorate",host="a"}', values: 0x30 1+1x30}
+    alert_rule_test:
+      - {alertname: QuorateAgentGivenUp, eval_time: 30m}
+      - alertname: QuorateAgentGivenUp
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Host a gave up an agent that broke too often. Its log names it."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_agents_queues_oldest_seconds{job="quorate",host="a",queue="ocr"}', values: 1x30 1000x30}
+    alert_rule_test:
+      - {alertname: QuorateQueueStands, eval_time: 30m}
+      - alertname: QuorateQueueStands
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, queue: ocr}
+            exp_annotations: {summary: "A job has waited for 15 minutes in ocr. Start more workers."}

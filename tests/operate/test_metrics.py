@@ -1,0 +1,139 @@
+"""The metrics of real hosts with TLS: by the conventions, as released, and as the examples want."""
+
+import asyncio
+import json
+import re
+import shutil
+import subprocess
+from contextlib import AsyncExitStack
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pytest
+
+import quorate
+from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.tls import dev_certificates
+from quorate.hosts.admin import metric_names
+from quorate.hosts.admin.metrics import SCRAPER
+from tests.tidy.source import ROOT
+
+EXAMPLES = ROOT / "examples" / "operate"
+RELEASED = set(Path(__file__).with_name("released_metrics.txt").read_text().splitlines()[1:])
+WAYS = {
+    "plain": ("", {}),
+    "scraper": ("", {SCRAPER: "10"}),
+    "current": ("?names=current", {SCRAPER: "10"}),
+    "all": ("?names=all", {}),
+}
+
+
+class Echo(quorate.Agent):
+    async def ping(self):
+        return 1
+
+
+def get(host, query, headers):
+    with urlopen(Request(f"http://{host.admin_address}/metrics{query}", headers=headers)) as answer:
+        return answer.read().decode()
+
+
+def types(texts):
+    return dict(re.findall(r"^# TYPE (\w+) (\w+)", "".join(texts), flags=re.MULTILINE))
+
+
+async def scrape_busy_hosts(folder):
+    peers = dict(zip("abc", free_addresses(3), strict=True))
+    patient = {"timeout_s": 120, "leader_wait_s": 120, "agent_lease_s": 60}
+    async with AsyncExitStack() as stack:
+        hosts = []
+        for id_, files in dev_certificates(folder, peers).items():
+            tls = quorate.TlsFiles(str(files.cert), str(files.key), str(files.ca))
+            where = {"data": folder / id_, "peers": peers, "admin": "127.0.0.1:0"}
+            hosts.append(quorate.Host(id_, tls=tls, **where, **patient))
+            await hosts[-1].start()
+            stack.push_async_callback(hosts[-1].kill)
+        a = hosts[0]
+        await a.ready(120)
+        a.agents.register(Echo)
+        await a.agents.ready(120)
+        await a.agents.get(Echo, "echo").options(retry=20).ping()
+        await a.store("carts").put("ann", 1, retry=20)
+        await a.queue("ocr").put(1, retry=20)
+        await a.snapshot()
+        a.cache("prices")
+        with pytest.raises(HTTPError, match="400"):
+            await asyncio.to_thread(get, a, "?names=old", {})
+        texts = {way: [] for way in WAYS}
+        for _ in range(60):  # some are there only on a leader, or once peers have been heard
+            await asyncio.sleep(1)  # tidy-ok: as a scraper does
+            for way, how in WAYS.items():
+                texts[way] += [await asyncio.to_thread(get, host, *how) for host in hosts]
+            now = [
+                {n for n, kind in types(one).items() if kind != "untyped"} for one in texts.values()
+            ]
+            if all(one == now[0] for one in now) and types(texts["all"]).keys() >= RELEASED:
+                break
+        return texts
+
+
+@pytest.fixture(scope="module")
+def scraped(tmp_path_factory):
+    return asyncio.run(scrape_busy_hosts(tmp_path_factory.mktemp("metrics")))
+
+
+def test_current_names_keep_the_conventions(scraped):
+    found = types(scraped["current"])
+    assert not [name for name in found if {"s", "ms", "mb", "a", "b", "c"} & set(name.split("_"))]
+    assert all(name.endswith("_total") == (kind == "counter") for name, kind in found.items())
+    assert "untyped" not in found.values()
+    counts = metric_names.COUNTS - {"quorate_wire_refused"}
+    assert not {f"{name}_total" for name in counts} - found.keys()
+    for what in ("commit", "sync", "read", "ask"):
+        assert re.search(rf'quorate_{what}_seconds_count{{host="a"}} [1-9]', scraped["current"][0])
+
+
+def test_a_scraper_gets_every_name_of_the_last_release(scraped):
+    assert not RELEASED - types(scraped["all"]).keys()
+    assert "quorate_agents_health_loop_lag_s" in types(scraped["scraper"])
+    assert "quorate_agents_health_loop_lag_s" not in types(scraped["plain"])
+    assert types(scraped["plain"])["quorate_wire_bytes_in"] == "untyped"
+
+
+def test_things_are_labels_and_units_are_converted():
+    wire = {"heard": {"b-1": {"bytes": 1}, "b.1": {"bytes": 2}}, "refused": {"busy": 3}}
+    statistics = {"wire": wire, "rtt_ms": 500, "process_mb": 2}
+    assert list(metric_names.current(statistics)) == [
+        ("quorate_wire_heard_bytes_total", (("peer", "b-1"),), 1),
+        ("quorate_wire_heard_bytes_total", (("peer", "b.1"),), 2),
+        ("quorate_wire_refused_total", (("reason", "busy"),), 3),
+        ("quorate_rtt_seconds", (), 0.5),
+        ("quorate_process_bytes", (), 2 << 20),
+    ]
+    assert ("quorate_rtt_ms", (), 500) in metric_names.former(statistics)
+
+
+def test_every_metric_that_alerts_board_and_manual_name_is_there(scraped):
+    there = set(re.findall(r"\bquorate_\w+", "".join(scraped["current"])))
+    for text in (
+        (EXAMPLES / "alerts.yml").read_text(),
+        str(json.loads((EXAMPLES / "grafana.json").read_text())),
+        (ROOT / "docs" / "metrics.md").read_text().partition("## Former names")[0],
+    ):
+        named = set(re.findall(r"\bquorate_\w+", text))
+        assert named and not named - there
+
+
+def test_every_alert_has_its_test():
+    alerts = set(re.findall(r"alert: (\w+)", (EXAMPLES / "alerts.yml").read_text()))
+    assert alerts == set(
+        re.findall(r"alertname: (\w+)", (EXAMPLES / "alerts_test.yml").read_text())
+    )
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
+def test_promtool_has_no_remark(scraped):
+    for text in (*scraped["plain"][-3:], scraped["current"][0]):
+        subprocess.run(["promtool", "check", "metrics"], input=text, text=True, check=True)
+    subprocess.run(["promtool", "test", "rules", "alerts_test.yml"], cwd=EXAMPLES, check=True)
