@@ -1,7 +1,7 @@
 """`quorate certs`: a folder with an authority and the certificates of hosts. Asks no host.
 
 The law of this file: no key is ever replaced, and everything is checked before anything is written.
-A file is whole under its name at every moment, so running hosts may read from the folder.
+A certificate is whole under its name at every moment, so running hosts may read from the folder.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
-from quorate.core.storage.private import FOLDER_MODE, new_file
+from quorate.core.storage.private import FILE_MODE, FOLDER_MODE, new_file
 from quorate.core.wire.x509 import certificates
 from quorate.hosts.cli.terminal import say, word
 from quorate.hosts.config import check_host_id
@@ -175,8 +175,7 @@ def _write(path: Path, data: bytes, *, secret: bool) -> None:
             file.flush()
             os.fsync(file.fileno())
         if secret:
-            path.hardlink_to(unfinished)  # fails if another command was faster
-            return
+            path.touch(FILE_MODE, exist_ok=False)  # fails if another command was faster
         old = path.stat() if path.exists() else None
         unfinished.chmod(PUBLIC_MODE if old is None else stat.S_IMODE(old.st_mode))
         if old is not None:
