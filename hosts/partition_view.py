@@ -13,6 +13,8 @@ from typing import Any, Literal, NamedTuple
 
 State = Literal["whole", "majority_side", "minority", "isolated"]
 Kind = Literal["partitioned", "healed"]
+HEARD_S = 3.0
+"""A link that works carries a ping every second."""
 
 
 class Links(NamedTuple):
@@ -161,10 +163,16 @@ class PartitionView:
         )
 
 
+def is_heard(link: Mapping[str, Any]) -> bool:
+    """Whether the peer's connection carries. That of a machine that vanished stays open."""
+    return bool(link.get("inbound")) and (link.get("last_heard_s") or 0) < HEARD_S
+
+
 def links_of(
     reachability: Mapping[str, Mapping[str, object]], members: list[str], voters: tuple[str, ...]
 ) -> Links:
     """The mesh's own words (`Mesh.reachability`) about the other members."""
     to = {m: bool(reachability.get(m, {}).get("connected")) for m in members}
     back = {m: bool(reachability.get(m, {}).get("inbound")) for m in members}
+    back |= {m: is_heard(reachability.get(m, {})) for m in members if not to[m]}
     return Links(to, back, voters)

@@ -8,6 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from quorate.hosts.partition_view import is_heard
+
 Report = dict[str, Any]
 """See `report.py`."""
 
@@ -59,8 +61,10 @@ class Findings:
 
     def reaches(self, source: str, target: str) -> bool | None:
         """Whether what `source` sends arrives: both ends must think so, if they answered."""
-        said = self.link(source, target).get("connected"), self.link(target, source).get("inbound")
-        return None if said == (None, None) else False not in said
+        sent, got = self.link(source, target), self.link(target, source)
+        if not sent:
+            return is_heard(got) if got else None
+        return sent["connected"] and got.get("inbound", True)
 
     def is_cut(self, source: str, target: str) -> bool:
         """It does not arrive, and for longer than a reconnect takes."""
@@ -76,7 +80,9 @@ class Findings:
 
     def way_to(self, host: str) -> str | None:
         """Whom to ask next for the report of `host`: itself, or one that talks with it."""
-        ways = (host if one == self.host else one for one in self.talks_with(host))
+        own = self.link(self.host, host)
+        ways = [host] if own.get("connected") and own.get("inbound") else []
+        ways += [one for one in self.talks_with(host) if one != self.host]
         return next((by for by in ways if (by, host) not in self.tried), None)
 
     def lag(self, host: str) -> int | None:
