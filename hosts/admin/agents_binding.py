@@ -55,6 +55,7 @@ class AgentsOfHost:
             if len(page) < PAGE_AGENTS:
                 break
             after = page[-1].name
+            await asyncio.sleep(0)  # a filter that few fit walks all agents
         return found[:limit]
 
     async def agent(self, name: str, timeout_s: float) -> dict[str, Any]:

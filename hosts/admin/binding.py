@@ -26,6 +26,7 @@ from quorate.hosts.admin.port import Change, Compare, Level, Receipt, Record
 from quorate.hosts.admin.server import AdminServer, start_server
 from quorate.hosts.admin.stores_binding import StoresOfHost
 from quorate.hosts.backup.making import Making
+from quorate.hosts.health.overview import overview_of
 from quorate.hosts.health.survey import REACHABILITY
 
 if TYPE_CHECKING:
@@ -114,6 +115,10 @@ class HostPort(StoresOfHost, AgentsOfHost):
 
     async def health(self, timeout_s: float) -> dict[str, Any]:
         return await self._host.survey.health(timeout_s)
+
+    async def overview(self, timeout_s: float) -> dict[str, Any]:
+        found = await self._host.survey.find(timeout_s, details=True)
+        return overview_of(found, self.agent_hosts() if found.own["in_service"] else ())
 
     async def reachability(self, timeout_s: float) -> dict[str, Any]:
         """{host: {peer: link}}: our own row, and what every other member says of its links."""

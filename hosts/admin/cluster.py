@@ -6,6 +6,7 @@ from aiohttp import web
 
 from quorate.hosts.admin.answers import ok
 from quorate.hosts.admin.asked import only, port_of, timeout_s
+from quorate.hosts.admin.gate import ROLE
 from quorate.hosts.admin.metrics import COUNTS
 from quorate.hosts.admin.operation import TIMEOUT, Operation
 from quorate.hosts.admin.schemas import group as schemas
@@ -33,6 +34,16 @@ async def reachability(request: web.Request) -> web.Response:
     return ok(to_json(await port_of(request).reachability(timeout_s(request))))
 
 
+async def overview(request: web.Request) -> web.Response:
+    """What the page shows of all hosts, and the role of who asks."""
+    only(request)
+    port = port_of(request)
+    found = await port.overview(timeout_s(request))
+    for host in found["hosts"]:
+        host["admin"] = port.admin_address_of(host["id"])
+    return ok(to_json({**found, "role": request[ROLE]}))
+
+
 async def statistics(request: web.Request) -> web.Response:
     """Every counter of this host, as it stands in the code."""
     only(request)
@@ -55,5 +66,6 @@ OPERATIONS = (
         (TIMEOUT,),
         gives=schemas.REACHABILITY,
     ),
+    Operation("GET", "/v1/overview", overview, "All hosts at one glance", (TIMEOUT,)),
     Operation("GET", "/v1/statistics", statistics, "Every counter of this host"),
 )

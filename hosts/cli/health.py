@@ -30,7 +30,8 @@ def _unknown(why: Problem) -> dict[str, Any]:
         401: "Give its token: --token, or $QUORATE_TOKEN.",
         404: "That host is of an older release: ask another, or use `quorate status`.",
     }.get(why.body.get("status", 0), "Start the host, or ask another one with --admin.")
-    told = {"kind": "unknown", "level": "critical", "hosts": (), "text": str(why), "remedy": remedy}
+    said = f"Asking failed: {why}."
+    told = {"kind": "unknown", "level": "critical", "hosts": (), "text": said, "remedy": remedy}
     text = "No host tells how the cluster is."
     return {"ok": False, "level": "critical", "text": text, "problems": [told], "hosts": []}
 

@@ -111,6 +111,10 @@ class Links:
             if len(set(pair) & set(minority)) == 1:
                 relay.cut()
 
+    def cut_one(self, here: str, there: str) -> None:
+        """Cut the link on which `here` sends to `there`."""
+        self._relays[here, there].cut()
+
     def heal(self) -> None:
         for relay in self._relays.values():
             relay.heal()

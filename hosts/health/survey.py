@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, QuorateError, Stopped, UsageError
 from quorate.hosts.health.census import Census
+from quorate.hosts.health.details import Details
 from quorate.hosts.health.findings import Findings, Report
 from quorate.hosts.health.report import report_of
 from quorate.hosts.health.verdict import judge
@@ -36,6 +37,7 @@ class Survey:
         self._status = status
         self._requests = runtime.group.requests
         self._census = Census(runtime.group)
+        self._details = Details(runtime)
         self.admin_certificates: Callable[[], object] = lambda: None
         self._requests.handle(REPORT, self._on_asked)
         self._requests.handle(
@@ -70,7 +72,9 @@ class Survey:
             async with asyncio.timeout(timeout_s):
                 try:
                     report = await self._requests.ask(by, REPORT, [host, details], timeout_s)
-                except UsageError:  # it does not know the question: an answer all the same
+                except UsageError as error:
+                    if "has no method" not in str(error):  # the words of the first release
+                        raise
                     found.older[host] = {}
                     found.older[host] = await self._requests.ask(host, REACHABILITY, [], timeout_s)
                     return
@@ -85,8 +89,11 @@ class Survey:
             else:
                 asked = self._requests.ask_nowait(host, REPORT, args, HAND_ON_S)
                 asked.add_done_callback(lambda done: reply(done.exception() or done.result()))
-        except Stopped as error:
-            reply(NotCommitted(str(error)))
+        except Exception as error:  # being looked at must not take a host out of service
+            if not isinstance(error, QuorateError):
+                text = f"this host cannot tell how it is: {error!r}"
+                self._runtime.chronicle.tell("problem", text, "warning", same=REPORT)
+            reply(NotCommitted(repr(error)))
 
     def _report(self, details: bool) -> Report:
         status = self._status()
@@ -94,4 +101,4 @@ class Survey:
             raise Stopped(f"host {status['host']!r} is {status['state']}")
         report = report_of(self._runtime, status)
         report["admin_certificates"] = self.admin_certificates()
-        return report
+        return report | self._details.take() if details else report

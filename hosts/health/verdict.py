@@ -12,6 +12,7 @@ from itertools import combinations
 from typing import Any, Final, NamedTuple
 
 from quorate.hosts.health.findings import Findings, Report
+from quorate.hosts.partition_view import HEARD_S
 
 BEHIND_ENTRIES: Final = 1000
 BEHIND_UPDATES: Final = 10_000
@@ -24,6 +25,7 @@ CLOCK_APART_S: Final = 5.0
 CRITICAL: Final = ("out_of_service", "no_member", "no_quorum", "no_leader")
 STATES: Final = {
     "out_of_service": "out of service",
+    "no_quorum": "no quorum",
     "down": "down",
     "silent": "no answer",
     "cut_off": "cut off",
@@ -42,7 +44,7 @@ NETWORK: Final = (
 
 
 class Found(NamedTuple):
-    """A problem. `what` fits into the cluster's sentence; `more` follows it in its own."""
+    """A problem. `what` fits into the cluster's sentence; in its own, a colon and `more` follow."""
 
     kind: str
     hosts: Sequence[str]
@@ -90,10 +92,10 @@ def judge(found: Findings) -> dict[str, Any]:
 def _summary(found: Findings, problems: Sequence[Found]) -> str:
     if not problems:
         count = len(found.members)
-        who = {1: "its one host answers", 2: "both hosts answer"}.get(count)
-        return (
-            f"the cluster is well: {who or f'all {count} hosts answer'}, and {found.leader} leads"
+        who = {1: "its one host answers", 2: "both hosts answer"}.get(
+            count, f"all {count} hosts answer"
         )
+        return f"the cluster is well: {who}, and host {found.leader} leads"
     if problems[0].kind in CRITICAL:
         return problems[0].what
     more = f" (and {_count(len(problems) - 1, 'more problem')})" if problems[1:] else ""
@@ -130,7 +132,7 @@ def _of_the_group(found: Findings) -> Iterator[Found]:
     effect = "strong reads and writes, locks and starts of agents fail"
     if len(able) < needed:
         missing = sorted(set(voters) - set(able))
-        some = "" if needed - len(able) == len(missing) else f"{needed - len(able)} of "
+        some = "" if needed - len(able) == len(missing) else f"at least {needed - len(able)} of "
         what = (
             f"there is no quorum as host {found.host} sees it, with {len(able)} of "
             f"{_count(len(voters), 'voter')} at work and {needed} needed"
@@ -141,7 +143,7 @@ def _of_the_group(found: Findings) -> Iterator[Found]:
                 " If the others run, this side is cut off: ask one of them. Only if they are lost "
                 "for good: `quorate recover`."
             )
-        yield Found("no_quorum", [], what, remedy, effect)
+        yield Found("no_quorum", able, what, remedy, effect)
     elif found.leader is None:
         remedy = "An election takes some seconds. If it lasts, read the logs of the voters."
         why = found.own["waits_for"] or effect
@@ -157,8 +159,10 @@ def _of_the_absent(found: Findings) -> Iterator[Found]:
         risk = "one more lost voter stops the cluster" if last and host in found.voters else ""
         heard = [one for one in found.reports if found.reaches(host, one)]
         reached = [one for one in found.reports if found.reaches(one, host)]
-        if found.talks_with(host):
-            remedy = "See whether its process is stopped, swapping or blocked, or its network gone."
+        # A link to a machine that vanished stays up for some seconds, and nothing is acknowledged.
+        waits = any((found.link(one, host)["acknowledged_s"] or 0) > HEARD_S / 2 for one in reached)
+        if waits or found.talks_with(host):
+            remedy = "See whether that host is stopped, swapping or blocked, or its network gone."
             what = f"host {host} is connected and does not answer"
             yield Found("silent", [host], what, remedy, risk)
         elif heard or reached:
@@ -166,7 +170,7 @@ def _of_the_absent(found: Findings) -> Iterator[Found]:
             what = f"host {host} is cut off in one direction"
             yield Found("cut_off", [host], what, NETWORK, f"{how}, but not the other way round")
         else:
-            remedy = "Start it, or mend the network to it."
+            remedy = f"Start host {host}, or mend the network to it."
             if found.leader is not None:
                 remedy += f" If it is gone for good: `quorate member remove {host}`."
             yield Found("down", [host], f"host {host} is down or cut off", remedy, risk)

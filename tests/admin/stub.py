@@ -62,6 +62,8 @@ class StubPort(StubStores):
     async def health(self, timeout_s: float) -> dict[str, Any]:
         raise NotFound("as a host of the first release answers")
 
+    overview = health
+
     async def reachability(self, timeout_s: float) -> dict[str, Any]:
         return {"a": {"b": {"connected": True, "rtt_ms": 0.2}}, "b": "unknown: no answer"}
 

@@ -1,6 +1,7 @@
 """The command and a client tell the same of real hosts, down to the last one and beyond."""
 
 import json
+import re
 
 import quorate
 from tests.cli.test_ask import Shell
@@ -20,7 +21,7 @@ async def test_exit_codes_and_states(capsys):
         await cluster.kill("c")
         await comes("health", 1, "warning: Host c is down")
         await comes("status", 0, "host c is down")
-        assert shell.out.splitlines()[4].endswith(" down")
+        assert re.search("^c .* down$", shell.out, re.MULTILINE)
         await cluster.kill("b")
         await comes("health", 2, "Host b is down")
         await comes("status", 1, "no quorum")

@@ -8,8 +8,10 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.bindings import Bindings
+from quorate.hosts.admin.binding import HostPort
 from quorate.hosts.health import census, survey
 from quorate.hosts.health.verdict import judge
+from quorate.hosts.partition_view import links_of
 from tests.agents_runs.hosts import pause
 from tests.stories import FAST, run_story
 
@@ -21,6 +23,11 @@ async def led_by_a():
         await cluster.hosts["a"].transfer_leadership("a")
         await pause(1)
         yield cluster, *cluster.hosts.values()
+
+
+async def surveyed():
+    async with led_by_a() as (_, a, _, _):
+        return await a.survey.find(5, details=False)
 
 
 async def seen(host):
@@ -37,7 +44,7 @@ async def cut(cluster, *pairs):
 def test_hosts_die_and_come_back():
     async def story():
         async with led_by_a() as (cluster, a, b, c):
-            well = "The cluster is well: all 3 hosts answer, and a leads."
+            well = "The cluster is well: all 3 hosts answer, and host a leads."
             assert await b.health() == (True, well, [])
             await cluster.kill(c)
             await pause(6)
@@ -48,7 +55,7 @@ def test_hosts_die_and_come_back():
             assert "one more lost voter" in text and "`quorate member remove c`" in remedy
             await cluster.kill(b)
             await pause(6)
-            assert await seen(a) == [("no_quorum",), ("down", "b"), ("down", "c")]
+            assert await seen(a) == [("no_quorum", "a"), ("down", "b"), ("down", "c")]
             health = await a.health()
             assert health.level == "critical" and "1 of 3 voters" in health.text
             assert "member remove" not in str(health), "it cannot be done without a quorum"
@@ -84,11 +91,15 @@ def test_a_silent_host_does_not_make_it_late_and_an_older_one_is_no_problem():
     async def story():
         async with led_by_a() as (_, a, b, c):
             del a.group.requests._handlers[survey.REPORT]
-            assert (await b.health()).text.endswith("all 3 hosts answer, and a leads.")
+            assert (await b.health()).text.endswith("all 3 hosts answer, and host a leads.")
             c.group.requests.handle(survey.REPORT, lambda *_: None)
             async with asyncio.timeout(1):
                 health = await a.health(timeout=1)
             assert [one.kind for one in health.problems] == ["silent"]
+
+            b.survey.admin_certificates = lambda: 1 / 0
+            assert ("silent", "b") in await seen(a)
+            assert b.status()["ready"], "a report that fails does its host no harm"
 
     run_story(story())
 
@@ -108,7 +119,7 @@ def test_disks_fill_and_fail():
             assert await seen(a) == [("disk_full", "c")]
             disks["b"].full = True
             await write()
-            assert await seen(a) == [("no_quorum",), ("disk_full", "b"), ("disk_full", "c")]
+            assert await seen(a) == [("no_quorum", "a"), ("disk_full", "b"), ("disk_full", "c")]
             assert "recover" not in str(await a.health())
             disks["b"].full = disks["c"].full = False
             await write()
@@ -116,6 +127,8 @@ def test_disks_fill_and_fail():
             disks["c"].failing = True
             await write()
             assert await seen(c) == [("out_of_service", "c")]
+            shown = (await HostPort(c).overview(5))["hosts"]
+            assert [one["states"] for one in shown[1:]] == [["unknown"], ["out of service"]]
 
     run_story(story())
 
@@ -130,11 +143,7 @@ def test_a_host_that_waits_to_join_says_so():
 
 
 def test_what_reports_tell_beside():
-    async def story():
-        async with led_by_a() as (_, a, _, _):
-            return await a.survey.find(5, details=False)
-
-    found = run_story(story())
+    found = run_story(surveyed())
     usual = found.reports["b"]
     ends = {"ending": ["own"], "own_ends_at": usual["at"] + 3 * 86_400}
     for change, said in (
@@ -148,6 +157,17 @@ def test_what_reports_tell_beside():
     ):
         found.reports["b"] = usual | change
         assert said in judge(found)["text"]
+
+
+def test_the_open_connection_of_a_machine_that_vanished_is_no_sign_of_life():
+    found = run_story(surveyed())
+    del found.reports["c"]
+    for connected, silent_s, kind in ((True, 4, "silent"), (False, 6, "down")):
+        for report in found.reports.values():
+            link = report["links"]["c"]
+            link.update(connected=connected, last_heard_s=silent_s, acknowledged_s=silent_s)
+        assert [one["kind"] for one in judge(found)["problems"]] == [kind]
+    assert links_of(found.own["links"], ["b", "c"], ()).back == {"b": True, "c": False}
 
 
 class Idle(quorate.Agent):

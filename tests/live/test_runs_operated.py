@@ -124,5 +124,7 @@ def test_the_page(tmp_path):
             await page.emulate_media(color_scheme="dark")
             assert await page.evaluate("document.documentElement.scrollWidth") <= 390
             await page.screenshot(path=tmp_path / "runs-phone.png", full_page=True)
+            await page.goto(f"http://{host.admin_address}/runs#cocoa")
+            await expect(page.locator("#about")).to_have_text('done "cocoa"')
 
     asyncio.run(story())

@@ -11,7 +11,7 @@ from quorate.hosts.admin.server import OPERATIONS
 from tests.tidy.source import ROOT
 
 PAGE = (ROOT / "docs" / "http-api.md").read_text(encoding="utf-8")
-ROW = re.compile(r"^\| ([A-Z]+) \| `(/.+?)` \| .+? \| (.*?) ?\|$", flags=re.MULTILINE)
+ROW = re.compile(r"^\| ([A-Z]+) \| `(/.*?)` \| .+? \| (.*?) ?\|$", flags=re.MULTILINE)
 NAMED = re.compile(r"(?:^|, |^body )`([\w-]+)`")
 TOLD = {(method, path): text for method, path, text in ROW.findall(PAGE)}
 

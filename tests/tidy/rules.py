@@ -165,7 +165,7 @@ DECIDERS: tuple[str, ...] = (
     *(f"hosts/admin/{name}.py" for name in ("values", "problems", "openapi")),
     *(f"hosts/cli/{name}.py" for name in ("parser", "paths", "tables", "store_tables")),
     *(f"hosts/demo/{name}.py" for name in ("record", "level_record", "agent_record", "lines")),
-    *(f"hosts/health/{name}.py" for name in ("answer", "findings", "verdict")),
+    *(f"hosts/health/{name}.py" for name in ("answer", "findings", "overview", "verdict")),
     "hosts/config.py",
     "hosts/partition_view.py",
     "hosts/reconciliation.py",

@@ -1,38 +1,52 @@
-"""Pages for people, each one file without a build step.
+"""The page for people: its files are put into one answer, without a build step.
 
-The law of this file: a page holds nothing of the cluster, so it needs no token; it asks the API
+The law of this file: the page holds nothing of the cluster, so it needs no token; it asks the API
 with the one that its reader gives. It may run its own script only, and reach this host only.
 """
 
 from __future__ import annotations
 
-import re
 from base64 import b64encode
 from functools import cache
 from hashlib import sha256
-from pathlib import Path
+from importlib.resources import files
 
 from aiohttp import web
 
 from quorate.hosts.admin.operation import Operation
 
+PARTS = {
+    "style": ("page.css",),
+    "script": ("parts.js", "api.js", "cluster.js", "agents.js", "data.js", "runs.js", "page.js"),
+}
+POLICY = (
+    "default-src 'none'; connect-src 'self'; img-src data:; frame-ancestors 'none'; "
+    "base-uri 'none'; form-action 'none'"
+)
+
+
+def _read(name: str) -> str:
+    return files(__name__).joinpath(name).read_text(encoding="utf-8")
+
 
 @cache
-def _read(name: str) -> tuple[str, str]:
+def _whole() -> tuple[str, str]:
     """(the page, its policy)"""
-    text = Path(__file__).with_name(name).read_text(encoding="utf-8")
-    policy = ["default-src 'none'", "connect-src 'self'", "img-src data:", "frame-ancestors 'none'"]
-    for tag, inside in re.findall(r"<(script|style)>(.*?)</\1>", text, flags=re.DOTALL):
-        policy.append(f"{tag}-src 'sha256-{b64encode(sha256(inside.encode()).digest()).decode()}'")
-    return text, "; ".join(policy)
+    text, policy = _read("page.html"), POLICY
+    for tag, names in PARTS.items():
+        inside = "\n".join(map(_read, names))
+        text = text.replace(f"<{tag}>", f"<{tag}>{inside}", 1)
+        policy += f"; {tag}-src 'sha256-{b64encode(sha256(inside.encode()).digest()).decode()}'"
+    return text, policy
 
 
-async def runs(request: web.Request) -> web.Response:
-    text, policy = _read("runs.html")
-    headers = {"Content-Security-Policy": policy}
+async def page(request: web.Request) -> web.Response:
+    text, policy = _whole()
+    headers = {"Content-Security-Policy": policy, "Cache-Control": "no-cache"}
     return web.Response(text=text, content_type="text/html", headers=headers)
 
 
 OPERATIONS = (
-    Operation("GET", "/runs", runs, "Runs and schedules, as a page", answer="text/html", open=True),
+    Operation("GET", "/", page, "The cluster, as a page", answer="text/html", open=True),
+    Operation("GET", "/runs", page, "The page, opened at its runs", answer="text/html", open=True),
 )

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.model.turn import Turn
 
 TYPE: Final = "agents.probe"
+CIRCLES_KEPT: Final = 10
 SUSPECT_S: Final = 0.1
 """A turn that waits for so long, with asks behind it, is looked at."""
 AGAIN_S: Final = 0.5
@@ -70,7 +71,10 @@ class Circles:
         self._passed: dict[tuple[str, int, str, str], float] = {}
         """(host, number, agent that began it, agent here that passed it on) -> when."""
         self._arriving: deque[dict[str, Any]] = deque()
+        self._wall = world.group.clock.wall
         self.found = 0
+        self.last: deque[tuple[float, str, str]] = deque(maxlen=CIRCLES_KEPT)
+        """(seconds since the epoch, agent, who waited for whom)"""
 
     def look(self, now: float) -> None:
         """Send a probe after each turn that waits and has asks of other agents behind it."""
@@ -183,6 +187,7 @@ class Circles:
         for message in list(activation.queue):
             if _waits(message) and message.chain[-1] == path[-2]:
                 self.found += 1
+                self.last.append((self._wall(), activation.name, " > ".join(path)))
                 activation.queue.remove(message)
                 message.fail(
                     CircularAsk(

@@ -9,6 +9,7 @@ somebody tries it again; its name, its owners and its state stay.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 CALL_TIMEOUT_S: Final = 5.0
 AGAIN_S: Final = 0.2
 BROKEN_AGENTS_KEPT: Final = 10_000
+RESTARTS_KEPT: Final = 10
 
 Life = tuple[str, int]
 """(name, life)"""
@@ -67,6 +69,8 @@ class Restarts:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._stopped = False
         self._counts = dict.fromkeys(("restarts", "given_up"), 0)
+        self.last: deque[tuple[float, str, str]] = deque(maxlen=RESTARTS_KEPT)
+        """(seconds since the epoch, agent, why)"""
 
     # --- what breaks ------------------------------------------------------------------------------
 
@@ -121,6 +125,7 @@ class Restarts:
     def _later(self, activation: Activation, why: str, wait_s: float, *, anew: bool) -> None:
         name, epoch = activation.name, activation.epoch
         self._waiting[name] = (epoch, why)
+        self.last.append((self._group.clock.wall(), name, why))
         work = self._start_anew(name, epoch, wait_s, anew=anew)
         task = self._world.loop.create_task(work, name=f"restart {name}")
         self._tasks.add(task)

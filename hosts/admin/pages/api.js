@@ -1,0 +1,96 @@
+// Asking the host. Only what is on the screen is asked for, each thing at its own pace: what is slow
+// holds up nothing else, and is asked for more seldom. No order leaves without a question.
+
+const PAUSE_MS = 2000, PAUSE_MAX_MS = 10000, READ_S = 4, ORDER_S = 60, GRACE_S = 4;
+const answers = new Map();  // path -> { value, error, at, due, asking, wanted, once, follow }
+const UTF8 = new TextEncoder();
+let locked = false, outcome = null;
+
+/** path`agents/${name}`; null for a name that a browser would read as a step up or as none. */
+const path = (texts, ...names) => names.some(name => /^\.\.?$/.test(name)) ? null
+  : String.raw(texts, ...names.map(encodeURIComponent));
+
+async function ask(where, seconds, more) {
+  if (!where) throw new Error("A browser cannot ask for this name: use the command `quorate`.");
+  const { token } = sessionStorage, headers = { "Request-Timeout": seconds };
+  if (token) headers.Authorization = "Bearer " + String.fromCharCode(...UTF8.encode(token));
+  if (more?.body) headers["Content-Type"] = "application/json";
+  const signal = AbortSignal.timeout(1000 * (seconds + GRACE_S));
+  const answer = await fetch("v1/" + where, { headers, signal, cache: "no-store", ...more })
+    .catch(() => null);
+  if (answer?.ok) return answer;
+  if (answer?.status == 401 && token == sessionStorage.token) locked = true;
+  const problem = await answer?.json().catch(() => null);
+  const error = new Error(problem?.detail ?? "The host gives no answer.");
+  throw Object.assign(error, { outcome: problem?.outcome ?? "unknown" });
+}
+
+/** JSON whose long integers keep their digits, where the browser can do that. */
+const parse = text => JSON.parse(text, (key, value, read) =>
+  /^-?\d{16,}$/.test(read?.source) && !Number.isSafeInteger(value)
+    ? JSON.rawJSON(read.source) : value);
+
+/** What is known of a path; it is kept fresh for as long as each drawing wants it. */
+function known(where) {
+  if (!answers.has(where)) answers.set(where, { due: 0 });
+  return Object.assign(answers.get(where), { wanted: true });
+}
+
+function live(where, show) {
+  const { value, error } = known(where);
+  if (error) return h("p.wrong", sentence(capital(error.message)));
+  return value ? show(value) : note("Asking…");
+}
+
+function forgetUnwanted() {
+  for (const [where, entry] of answers) {
+    if (!entry.wanted && answers.delete(where)) entry.stream?.abort();
+    entry.wanted = false;
+  }
+}
+
+function askWhatIsDue() {
+  if (locked || document.hidden) return;
+  answers.forEach(async (entry, where) => {
+    const began = performance.now();
+    if (entry.asking || began < entry.due) return;
+    Object.assign(entry, { asking: true, due: Infinity });
+    try {
+      if (entry.follow) await entry.follow();
+      else entry.value = parse(await (await ask(where, READ_S)).text());
+      Object.assign(entry, { error: null, at: Date.now() / 1000 });
+    } catch (error) {
+      entry.error = error;
+    }
+    const now = performance.now(), slow = where == "overview" ? 0 : 10 * (now - began);
+    if (entry.follow ? entry.error : !entry.once)
+      entry.due = Math.min(entry.due, now + Math.min(Math.max(PAUSE_MS, slow), PAUSE_MAX_MS));
+    entry.asking = false;
+    draw();
+  });
+}
+
+/** A button that gives an order. `done(answer)`: the sentence that tells of its success. */
+function order(label, { id, question, where, method = "POST", body = {}, done }) {
+  async function onclick() {
+    if (!confirm(question)) return;
+    tell("active", `${label}: under way…`);
+    try {
+      const sent = { method, body: method == "POST" ? JSON.stringify(body) : null };
+      tell("ok", done(await (await ask(where, ORDER_S, sent)).json()));
+    } catch (error) {
+      const open = error.outcome != "not_applied";
+      tell("critical", `${label} ${open ? "may or may not have been done; look before you try again"
+        : "failed"}: ${error.message}`);
+    }
+    for (const entry of answers.values()) if (!entry.follow) entry.due = 0;
+  }
+  const disabled = known("overview").value.role == "read";
+  return h(method == "DELETE" ? "button.wrong" : "button",
+    { id, onclick, disabled, title: disabled && "This token may only read." }, label);
+}
+
+function tell(tone, text) {
+  outcome = text && { tone, text };
+  draw();
+}

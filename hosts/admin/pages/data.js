@@ -1,0 +1,68 @@
+// Stores, topics and queues.
+
+function storesView(all, { store, after }) {
+  const counted = (one, field) => shown(one[field]) + (one[field + "_more"] ? "+" : "");
+  const lags = gathered(all, report =>
+    Object.entries(report.store_peers).map(([peer, lag]) => ({ peer, ...lag })));
+  return [
+    card(["Stores", remark(`keys and conflicts on host ${all.host}`)], live("stores", ({ stores }) =>
+      table(["Store", "Resolver", "Replicas", "Keys", "Conflicts"], stores.map(one => [
+        one.name, one.resolver, one.replicas, counted(one, "keys"),
+        one.conflicts && link(counted(one, "conflicts"), { view: "stores", store: one.name })]),
+        "No store is in use.", "stores"))),
+    store && card(`Conflicts in ${store}`, live(
+      paged(path`stores/${store}/conflicts`, { after }), ({ conflicts, next }) => [
+        table(["Key", "When", "Resolved by", "Won", "Lost"], conflicts.map(one => [
+          one.key, time(one.at_ms / 1000), one.resolver, json(one.winner),
+          one.losers.map(lost => h("div", json(lost)))]), "None.", "conflicts"),
+        pager(conflicts.length == PAGE_ROWS && next)])),
+    pair(
+      card("Lag", table(["Host", "Peer", "Updates to get", "Kept for it"], lags.map(one => [
+        one.host, [one.peer, !one.connected && [" ", badge("cut off")]],
+        one.connected ? one.behind_updates : null, bytes(one.hints_bytes)]),
+        "Nothing is replicated.")),
+      card("Moves of keys", table(["Host", "Ring", "Parts to get", "To give up"],
+        reportsOf(all).filter(one => one.store_moves).map(({ host, store_moves: moves }) => [
+          host, [`epoch ${moves.epoch} `, badge(moves.ready ? "complete" : "moving")],
+          moves.to_get, moves.to_drop]), "No store is in use."))),
+  ];
+}
+
+const paged = (where, fields) => where && where + query({ limit: PAGE_ROWS, ...fields });
+
+function topicsView(all, { after }) {
+  const cells = name => {
+    const { value: topic, error } = known(path`topics/${name}`);
+    if (error || !topic) return [name, null, null, null, error?.message, null];
+    return [name, topic.messages, bytes(topic.size_bytes), span(topic.ttl),
+      topic.groups.map(one =>
+        h("div", one.name, remark(`${shown(one.waiting)} waiting, ${shown(one.taken)} taken`))),
+      topic.handlers.map(one => h("div", className(one.kind), ".", one.method, remark(one.pattern)))];
+  };
+  return card("Topics", live(paged("topics", { after, limit: 10 }), page => [
+    table(["Topic", "Messages", "Size", "Kept for", "Groups", "Handlers"], page.topics.map(cells),
+      "No topic has messages.", "topics"),
+    pager(page.after)]));
+}
+
+function queuesView(all, { queue, status, after }) {
+  const again = ({ id }) => order("Try again", {
+    where: path`queues/${queue}/jobs/${id}/retry`, question: `Try the job ${id} again?`,
+    done: () => `The job ${id} is in line again.`,
+  });
+  return [
+    card("Queues", live("queues", ({ queues }) =>
+      table(["Queue", "Open jobs", "Oldest", "Set aside", "Put in all", "Failed tries"],
+        queues.map(one => [link(one.name, { view: "queues", queue: one.name }), one.depth,
+          one.depth ? span(one.oldest_s) : null,
+          one.failed && link(shown(one.failed), { view: "queues", queue: one.name, status: "failed" }),
+          one.put_total, one.failures_total]), "No queue is in use.", "queues"))),
+    queue && card(`Jobs of ${queue}`,
+      row(filter("Status", "status", ["waiting", "running", "done", "failed"])),
+      live(paged(path`queues/${queue}/jobs`, { status, after }), page => [
+        table(["Job", "Status", "Value", "Last error", ""], page.jobs.map(job => [
+          job.id, badge(job.status), json(job.value), job.errors.at(-1),
+          job.status == "failed" && again(job)]), "None.", "jobs"),
+        pager(page.after)])),
+  ];
+}

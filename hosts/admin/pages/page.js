@@ -1,0 +1,78 @@
+// The frame: the sentence, the views, the token. What is not fresh never looks as if it were.
+
+const VIEWS = {
+  cluster: clusterView, agents: agentsView, stores: storesView, topics: topicsView,
+  queues: queuesView, runs: runsView, partitions: partitionsView, events: eventsView,
+};
+const SIGNS = { ok: "✓", warning: "!", critical: "✕", plain: "…" };
+const STALE_S = 15;
+
+function verdict(level, text, ...more) {
+  document.title = `${SIGNS[level]} ${text} · quorate`;
+  return h("div.verdict." + level, h("span.sign", { "aria-hidden": true }, SIGNS[level]),
+    h("h1", { "aria-live": "polite" }, text), more);
+}
+
+function healthOf({ level, text, problems }) {
+  return verdict(level, text, folded(problems.map((one, at) => {
+    if (at) return h("p", h("b", sentence(one.text)), " ", sentence(one.remedy));
+    const rest = one.text.split(": ").slice(1).join(": ");  // the heading has said the beginning
+    return h("p", sentence(capital(rest)), " ", sentence(one.remedy));
+  }), 3, "more problem"));
+}
+
+function silence({ value: all, error, at }) {
+  const others = all?.hosts.filter(one => one.admin && one.id != all.host) ?? [];
+  return verdict("critical", `${all ? "Host " + all.host : "The host"}, which serves this page, `
+    + "does not tell how the cluster is.",
+    h("p", error.message, all && [" What you see is from ", time(at), "."], " The page keeps asking."),
+    row(others.map(one => h("a", { href: pageOf(one) }, `Open host ${one.id}`))));
+}
+
+function useToken(token) {
+  sessionStorage.token = token;
+  locked = !token;
+  forgetUnwanted();  // between drawings that is everything
+  tell();
+  return false;
+}
+
+const login = () => verdict("plain", "This host asks for a token.",
+  h("form.row", { id: "login", onsubmit: () => useToken($("token").value.trim()) },
+    h("label", "Token", h("input", { id: "token", type: "password", autocomplete: "off",
+      required: true, autofocus: true })),
+    h("button", "Open")),
+  sessionStorage.token ? h("p.wrong", { role: "alert" }, "That token was refused.")
+    : note("It is kept in this tab only."));
+
+function draw() {
+  const overview = known("overview"), all = !locked && overview.value, place = here();
+  const stale = Boolean(overview.error) || Date.now() / 1000 - overview.at > STALE_S;
+  fill("top",
+    row(h("b", "quorate", all && all.cluster != "quorate" && ` · ${all.cluster}`),
+      all && h("small", `seen from host ${all.host} at `, time(overview.at),
+        all.role == "read" && ", read only")),
+    all && sessionStorage.token && h("button.end", { onclick: () => useToken("") }, "Sign out"));
+  fill("health", locked ? login() : overview.error ? silence(overview)
+    : all && !stale ? healthOf(all.health) : verdict("plain", "Asking the hosts…"));
+  fill("views", all && Object.keys(VIEWS).map(view =>
+    h("a", { href: address({ view }), "aria-current": view == place.view && "page" },
+      capital(view))));
+  fill("outcome", outcome && h("section." + outcome.tone, h("p", outcome.text),
+    h("button.end", { onclick: () => tell() }, "Close")));
+  $("view").classList.toggle("stale", stale);
+  fill("view", all && VIEWS[place.view](all, place));
+  if (document.hidden) document.title = "quorate";  // a hidden tab asks nothing, so knows nothing
+  forgetUnwanted();
+  askWhatIsDue();
+}
+
+onhashchange = () => {
+  if (!$("views").contains(document.activeElement)) $("view").focus({ preventScroll: true });
+  if (outcome?.tone == "ok") outcome = null;
+  scrollTo(0, Math.min(scrollY, $("views").offsetTop));
+  draw();
+};
+document.onvisibilitychange = draw;
+setInterval(askWhatIsDue, 250);
+draw();

@@ -1,0 +1,65 @@
+// Runs, their steps as they come, and schedules.
+
+function runsView(all, place) {
+  const { run, pattern = "", state, after, schedules } = place;
+  const runLink = id => link(id, { ...place, run: id });
+  const call = one => [one.agent, " · ", one.method];
+  return [
+    run && h("section", { id: "one" },
+      row(h("h2", run), h("span.end", link("Close", { ...place, run: "" }))),
+      live(path`runs/${run}`, oneRun)),
+    card("Runs",
+      row(filter("Id", "pattern"),
+        filter("Status", "state", ["running", "waiting", "done", "failed", "cancelled"])),
+      live(paged("runs", { pattern: pattern + "*", status: state, after }), page => [
+        table(["Run", "Status", "Call", "Steps", "Started"], page.runs.map(one =>
+          [runLink(one.id), badge(one.status), call(one), one.steps, time(one.started)]),
+          "None.", "runs"),
+        pager(page.after)])),
+    card("Schedules", live(paged("schedules", { after: schedules }), page => [
+      table(["Name", "Every", "Next", "Call", "Last run"], page.schedules.map(one => [
+        one.name, one.every > 0 ? `${shown(one.every)} s` : `${one.every} (${one.tz})`,
+        time(one.next), call(one), one.last && runLink(one.last)]), "None.", "schedules"),
+      pager(page.after, "schedules")])),
+  ];
+}
+
+function oneRun(run) {
+  const again = ["failed", "cancelled"].includes(run.status);
+  const retry = { where: path`runs/${run.id}/retry`, done: () => `The run ${run.id} goes on.` };
+  return [
+    h("p", { id: "about" }, badge(run.status), " ",
+      run.error ?? (run.status == "done" ? json(run.answer) : ["since ", time(run.started)])),
+    table(["Step", "Result", ""], stepsOf(run).map(({ step, value, error }) => [
+      step, error ? h("span.wrong", error) : json(value),
+      again && order("From here",
+        { ...retry, body: { step }, question: `Do ${step} and all later steps again?` })]),
+      "No step yet.", "steps"),
+    row(again ? order("Try again",
+      { ...retry, id: "retry", question: "Try again what failed or was undone?" })
+      : run.status != "done" && order("Cancel", {
+        id: "cancel", where: path`runs/${run.id}/cancel`,
+        question: `End the run ${run.id}, and undo its steps?`,
+        done: () => `The run ${run.id} is being cancelled.`,
+      })),
+  ];
+}
+
+/** They are read anew when the run has changed: a retry takes steps back. Till then the old stay. */
+function stepsOf(run) {
+  const where = path`runs/${run.id}/watch`, entry = known(`${where} ${run.status} ${run.changed}`);
+  entry.value ??= [...answers].find(([key]) => key?.startsWith(where + " "))[1].value;
+  entry.follow ??= async () => {
+    entry.stream = new AbortController();
+    const answer = await ask(where, READ_S, { signal: entry.stream.signal });
+    const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+    entry.value = [];
+    for (let rest = "", part; !(part = await reader.read()).done; draw()) {
+      const events = (rest + part.value).split("\n\n");
+      rest = events.pop();
+      for (const [, data] of events.map(one => one.split("\nevent: step\ndata: ")))
+        if (data) entry.value.push(parse(data));
+    }
+  };
+  return entry.value ?? [];
+}

@@ -1,0 +1,58 @@
+"""All hosts at one glance: what the page is drawn from. Pure.
+
+The law of this file: the verdict and the figures are of one survey, so they never disagree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from quorate.hosts.health.findings import Findings
+from quorate.hosts.health.verdict import judge
+
+EVENTS_SHOWN: Final = 100
+TOLD_ELSEWHERE: Final = ("members", "links", "events")
+
+
+def overview_of(found: Findings, agent_hosts: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """`found`: with details. `agent_hosts`: see `Agents.hosts`. Events: the newest first."""
+    verdict = judge(found)
+    running = {row["id"]: row for row in agent_hosts}
+    events = [event for report in found.reports.values() for event in report["events"]]
+    return {
+        "host": found.host,
+        "cluster": found.own["cluster"],
+        "at": found.own["at"],
+        "leader": found.leader,
+        "health": verdict,
+        "hosts": [
+            judged | _host(found, member, running.get(member["id"], {}))
+            for member, judged in zip(found.own["members"], verdict["hosts"], strict=True)
+        ],
+        "agents": found.agents,
+        "events": sorted(events, key=lambda event: event["at"])[::-1][:EVENTS_SHOWN],
+    }
+
+
+def _host(found: Findings, member: dict[str, Any], running: dict[str, Any]) -> dict[str, Any]:
+    host = member["id"]
+    report = found.reports.get(host)
+    heard = (found.link(other, host).get("last_heard_s") for other in found.reports)
+    return {
+        "address": member["address"],
+        "role": member["role"],
+        "older": host in found.older,
+        "agents": running.get("agents"),
+        "draining": running.get("draining", False),
+        "unheard_s": min((age_s for age_s in heard if age_s is not None), default=None),
+        "links": {
+            peer: {
+                "reaches": found.reaches(host, peer),
+                **{name: found.link(host, peer).get(name) for name in ("rtt_ms", "problem")},
+            }
+            for peer in found.members
+            if peer != host
+        },
+        "report": report and {key: report[key] for key in report if key not in TOLD_ELSEWHERE},
+    }

@@ -1,0 +1,201 @@
+"""A night at the page, in a real browser. With QUORATE_SHOTS=FOLDER each scene leaves pictures."""
+
+import asyncio
+import os
+from pathlib import Path
+
+from tests.browser import chromium, window
+from tests.client.world import until
+from tests.live.page_world import AGAIN, ODD, TOKENS, shop
+
+SHOTS = os.environ.get("QUORATE_SHOTS")
+DESK, PHONE = {"width": 1280, "height": 800}, {"width": 375, "height": 700}
+
+
+class Reader:
+    def __init__(self, page):
+        self.page, self.agrees = page, True
+        self.questions, self.requests = [], []
+        page.on("dialog", self._answer)
+        page.on("request", lambda request: self.requests.append(request))
+
+    async def _answer(self, question):
+        self.questions.append(question.message)
+        await (question.accept() if self.agrees else question.dismiss())
+
+    async def sees(self, where, text):
+        await self.page.locator(where, has_text=text).first.wait_for()
+
+    async def presses(self, where, text):
+        """By the keyboard."""
+        await self.page.locator(where, has_text=text).first.press("Enter")
+
+    async def signs_in(self, token):
+        await self.page.fill("#token", token)
+        await self.page.press("#token", "Enter")
+
+    async def orders(self, where, label, done):
+        """Again if an election came between."""
+        while not done():
+            buttons = self.page.locator(f"{where} button:text-is('{label}')")
+            await buttons.evaluate_all("found => found[0]?.click()")  # it may be gone by now
+            await self.page.wait_for_selector("#outcome .active", state="detached")
+            await asyncio.sleep(0.5)
+
+    async def looks(self, scene):
+        page = self.page
+        text, width = await page.evaluate("[document.body.innerText, document.body.scrollWidth]")
+        assert not [word for word in ("undefined", "NaN", "[object") if word in text], text
+        assert width <= PHONE["width"], scene
+        for size, scheme in ((DESK, "light"), (DESK, "dark"), (PHONE, "dark"), (PHONE, "light")):
+            if SHOTS:
+                await page.set_viewport_size(size)
+                await page.emulate_media(color_scheme=scheme)
+                name = f"{scene}-{size['width']}-{scheme}.png"
+                await page.screenshot(path=Path(SHOTS, name), full_page=True)
+
+
+async def all_is_well(reader, cluster):
+    await reader.signs_in("not the tökén €")
+    await reader.sees("#health", "That token was refused")
+    await reader.looks("token")
+    await reader.signs_in(TOKENS["read"])
+    await reader.sees("#host-a button:disabled", "Drain")
+    await reader.presses("button", "Sign out")
+    await reader.signs_in(TOKENS["operate"])
+    await reader.sees("h1", "The cluster is well")
+    await reader.sees("#view", "0/s")
+    await reader.looks("well")
+    await reader.presses("nav a", "Topics")
+    await reader.sees("#topics", "7 d")
+    await reader.looks("topics")
+    await reader.presses("nav a", "Queues")
+    await reader.presses("#queues a", "labels")
+    await reader.sees("#jobs", '{"to":"Ann"}out of paper')
+    await reader.looks("queues")
+    counts = cluster.hosts["a"].statistics
+    await reader.orders(
+        "#jobs", "Try again", lambda: counts()["agents"]["queues"]["labels"]["depth"]
+    )
+    await reader.sees("#jobs", "waiting")
+
+
+async def an_agent_is_moved_and_stopped(reader, cluster):
+    agents, page = cluster.hosts["a"].agents, reader.page
+    await reader.presses("nav a", "Agents")
+    await reader.sees("#mailboxes", "pay for")
+    await reader.sees("#agents", "cart:ann")
+    await reader.looks("agents")
+    await page.focus("#name")
+    await page.keyboard.type("50%")
+    await reader.sees("#agents tr:only-child", ODD)
+    assert await page.evaluate("document.activeElement.value") == "50%"
+    await reader.presses("#agents a", ODD)
+    await reader.sees("#log", "started")
+
+    reader.agrees = False
+    await reader.orders("#agent", "Stop", lambda: ODD in reader.questions[-1])
+    assert "DELETE" not in {request.method for request in reader.requests}
+    reader.agrees = True
+    to = "b" if agents.look(ODD).host == "c" else "c"
+    await reader.orders("#agent", f"Move to {to}", lambda: agents.look(ODD).host == to)
+    await reader.sees("#log", f"moved{to}")
+    while not await page.locator("#kept", has_text=f"<b>tea</b>{2**60 + 1}").count():
+        await reader.presses("button", "Read again")
+        await asyncio.sleep(1)
+    await reader.looks("move")
+    await reader.orders("#agent", "Stop", lambda: agents.look(ODD) is None)
+    await reader.sees("#log", "stopped")
+
+
+async def a_host_is_drained_and_another_leads(reader, cluster):
+    a = cluster.hosts["a"]
+    await a.agents.stop("till:1", retry=AGAIN)
+    await reader.presses("nav a", "Cluster")
+    await reader.orders("#host-c", "Drain", lambda: a.agents.hosts()[2]["draining"])
+    await reader.sees("#host-c", "drained")
+    await reader.orders("#host-c", "Undrain", lambda: not a.agents.hosts()[2]["draining"])
+    for host in "ba":
+        await reader.orders(f"#host-{host}", "Make leader", lambda host=host: a.leader == host)
+    await reader.presses("#outcome button", "Close")
+
+
+async def links_are_cut_and_heal(reader, cluster):
+    cluster.links.cut_one("c", "b")
+    await reader.sees("#health", "Host c does not reach b")
+    await reader.sees("#link-c-b", "✕ not this way")
+    await reader.sees("#link-b-c", "✓")
+    await reader.looks("one-way")
+    cluster.links.cut(["c"])
+    await reader.sees("h1", "host c is down or cut off")
+    for host, price in (("a", 4), ("c", 5)):
+        await cluster.hosts[host].store("prices").put("tea", price)
+    await reader.presses("nav a", "Partitions")
+    await until(lambda: "c" in cluster.hosts["a"].partition.status().unreachable)
+    await reader.sees("#view", "partitioned")
+    await reader.looks("partition")
+    cluster.links.heal()
+    await reader.sees("h1", "The cluster is well")
+    await reader.sees("#view", "came back after")
+    await reader.looks("healed")
+    await reader.presses("nav a", "Stores")
+    await reader.sees("#stores", "prices")
+    met = [one async for one in cluster.hosts["a"].store("prices").conflicts(follow=False)]
+    if met:  # unless b had resolved it before a heard of it
+        await reader.presses("#stores tr:has-text('prices') a", "")
+        await reader.sees("#conflicts", "tea")
+    await reader.looks("stores")
+
+
+async def a_disk_fills(reader, cluster):
+    await reader.presses("nav a", "Cluster")
+    cluster.disks["b"].full = True
+    await cluster.hosts["a"].kv.put("k", 1, retry=AGAIN)
+    await until(lambda: cluster.hosts["b"].status()["storage_full"])
+    await reader.sees("h1", "the disk of host b is full")
+    await reader.sees("#host-b", "disk full")
+    await reader.looks("full-disk")
+    cluster.disks["b"].full = False
+    await reader.presses("nav a", "Events")
+    await reader.sees(".events", "the disk takes writes again")
+    await reader.looks("events")
+
+
+async def the_hosts_die(reader, cluster):
+    await reader.presses("nav a", "Cluster")
+    await cluster.kill("c")
+    await reader.sees("#health code", "quorate member remove c")
+    await reader.looks("dead-host")
+    await cluster.kill("b")
+    await reader.sees("h1", "There is no quorum")
+    await reader.sees("#host-b", "down")
+    await reader.looks("no-quorum")
+    await cluster.kill("a")
+    await reader.sees("#health a", "Open host b")
+    await reader.sees("#view.stale", "The group")
+    await reader.looks("no-answer")
+
+
+def test_a_night_at_the_page(tmp_path):
+    program = chromium()
+
+    async def story():
+        async with window(program) as tabs, shop(tmp_path) as cluster:
+            reader = Reader(await tabs.new_page())
+            home = f"http://{cluster.hosts['a'].admin_address}/"
+            await reader.page.set_viewport_size(PHONE)
+            await reader.page.goto(home)
+            for scene in (
+                all_is_well,
+                an_agent_is_moved_and_stopped,
+                a_host_is_drained_and_another_leads,
+                links_are_cut_and_heal,
+                a_disk_fills,
+                the_hosts_die,
+            ):
+                await scene(reader, cluster)
+            assert all(request.url.startswith(home) for request in reader.requests)
+            orders = [request for request in reader.requests if request.method != "GET"]
+            assert len(orders) == len(reader.questions) - 1, "each but the one that was declined"
+
+    asyncio.run(story())
