@@ -72,6 +72,11 @@ class Terminal:
             return 0
         if words[:2] == ["quorate", "recover"]:
             self._stop(Path(words[words.index("--data") + 1]).name)
+        for _ in range(5 if words[1] == "status" else 0):  # it ends with 1 during an election
+            if main(words[1:]) == 0:
+                return 0
+            for host in self._hosts.values():
+                self._do(host.ready(30))
         return main(words[1:])
 
     def _place(self, address: str) -> str:
