@@ -15,7 +15,7 @@ from typing import Any
 from quorate.consistency.replica.redo_log import META, RedoLog
 from quorate.core import codec
 from quorate.core.errors import InvariantBroken
-from quorate.core.storage.engine import Engine
+from quorate.core.storage.engine import LogEngine
 
 IDENTITY = b"identity"
 MARK = b"mark"
@@ -25,7 +25,7 @@ ACTOR_BITS = 52
 class Identity:
     """Read once at the start, which also writes what a crash made necessary."""
 
-    def __init__(self, engine: Engine, log: RedoLog, rng: random.Random, mark: str) -> None:
+    def __init__(self, engine: LogEngine, log: RedoLog, rng: random.Random, mark: str) -> None:
         self._engine = engine
         self._log = log
         self._rng = rng

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.core.clock import Scheduler, Timer
 from quorate.core.errors import StorageFailed, StorageFull
-from quorate.core.storage.engine import Engine, Writer
+from quorate.core.storage.engine import LogEngine, Writer
 
 LOG, META = "log", "meta"
 LOG_TABLES = (LOG, META)
@@ -44,7 +44,7 @@ class RedoLog:
 
     def __init__(
         self,
-        engine: Engine,
+        engine: LogEngine,
         scheduler: Scheduler,
         config: ReplicaConfig,
         *,

@@ -34,7 +34,7 @@ from quorate.core.raft.journal_records import BASE_INDEX, HEAD, KEY, REPLACE, re
 from quorate.core.raft.journal_records import TABLES as TABLES
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.staging import Flight, Op, Staging
-from quorate.core.storage.engine import Engine
+from quorate.core.storage.engine import LogEngine
 
 _FIRST_ROWS, _ROWS_MAX = 4, 64
 
@@ -48,7 +48,7 @@ class Journal(PySyncObjJournal):
 
     def __init__(
         self,
-        engine: Engine,
+        engine: LogEngine,
         *,
         folder_id: str = "",
         mark: str = "",

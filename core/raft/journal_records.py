@@ -14,7 +14,7 @@ from typing import Any
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage
 from quorate.core.raft.members import Configuration
-from quorate.core.storage.engine import Engine
+from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.file_errors import KEEP_FOLDER
 
 TABLES = ("log", "meta", "terms", "config")
@@ -50,7 +50,7 @@ class Recovered:
     mark: str
 
 
-def recover(engine: Engine) -> Recovered:
+def recover(engine: LogEngine) -> Recovered:
     """Read everything but the entries' bodies. Raises `CorruptStorage`."""
     base, hard = engine.get("meta", b"base"), engine.get("meta", b"hard")
     doubt, mark = engine.get("meta", b"doubt"), engine.get("meta", b"mark")
@@ -78,7 +78,7 @@ def recover(engine: Engine) -> Recovered:
     return found
 
 
-def _follow_chain(engine: Engine, found: Recovered, starts: dict[int, int]) -> None:
+def _follow_chain(engine: LogEngine, found: Recovered, starts: dict[int, int]) -> None:
     """Follow the chain through the newest entries; note where it breaks and the highest commit
     index.
     """

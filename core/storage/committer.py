@@ -10,13 +10,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from queue import SimpleQueue
-from threading import Lock, Thread
 from typing import Any, TypeAlias
 
 import lmdb
 
 from quorate.core.storage.faults import StorageFaults
+from quorate.core.storage.job_thread import JobThread
 from quorate.core.storage.lmdb_errors import reason_of
 
 Transaction: TypeAlias = "lmdb.Transaction[bytes]"
@@ -34,53 +33,31 @@ class Committer:
         self._folder = folder
         self._faults = faults
         self._open: Transaction | None = None
-        self._jobs: SimpleQueue[tuple[Transaction | None, bool, Reply] | None] = SimpleQueue()
-        self._waiting_to_start = Lock()
-        self._thread = Thread(target=self._run, name=f"storage {folder.name}", daemon=True)
-        self._thread.start()
+        self.thread = JobThread(f"storage {folder.name}", self._do, self._at_end)
 
     def begin(self, reply: Reply) -> None:
         """Opens a transaction; the writer must have none."""
-        self._give(None, False, reply)
+        self.thread.give((None, False, reply))
 
     def commit(self, transaction: Transaction, reply: Reply) -> None:
         """Commits (synced to disk), then opens the next transaction."""
-        self._give(transaction, True, reply)
+        self.thread.give((transaction, True, reply))
 
     def abort(self, transaction: Transaction, reply: Reply) -> None:
         """Gives the transaction up and replies with none open (so that the map may grow)."""
-        self._give(transaction, False, reply)
+        self.thread.give((transaction, False, reply))
 
-    def stop(self) -> None:
-        """Ends the thread after what it was given; aborts the open transaction."""
-        self._jobs.put(None)
-        self._thread.join()
+    def _do(self, job: tuple[Transaction | None, bool, Reply]) -> None:
+        transaction, wanted, reply = job
+        if transaction is None:
+            reply(*self._begin(None))
+        elif wanted:
+            reply(*self._commit(transaction))
+        else:
+            self._abort(transaction)
+            reply(None, None)
 
-    def let_start(self, wait_s: float) -> None:
-        """Gives up the interpreter lock until the thread took its job, at most `wait_s` seconds.
-
-        A loop that never sleeps takes the interpreter lock back faster than another thread wakes
-        up, for seconds in the worst case: only a real wait hands it over.
-        """
-        if self._waiting_to_start.acquire(timeout=wait_s):
-            self._waiting_to_start.release()
-
-    def _give(self, transaction: Transaction | None, wanted: bool, reply: Reply) -> None:
-        self._waiting_to_start.acquire(blocking=False)
-        self._jobs.put((transaction, wanted, reply))
-
-    def _run(self) -> None:
-        take = self._jobs.get
-        while (job := take()) is not None:
-            self._waiting_to_start.release()
-            transaction, wanted, reply = job
-            if transaction is None:
-                reply(*self._begin(None))
-            elif wanted:
-                reply(*self._commit(transaction))
-            else:
-                self._abort(transaction)
-                reply(None, None)
+    def _at_end(self) -> None:
         if self._open is not None:
             self._abort(self._open)
 

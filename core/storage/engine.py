@@ -17,9 +17,11 @@ carries the process that holds the folder.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol
+
+from quorate.core.errors import UsageError
 
 KEY_BYTES_MAX = 511
 """The longest key in bytes that a store takes (LMDB's compiled-in limit); the shortest is 1."""
@@ -58,8 +60,8 @@ class Writer(Protocol):
         ...
 
 
-class Engine(Protocol):
-    """One store, with one open write transaction at a time."""
+class LogEngine(Protocol):
+    """One store, with one open write transaction at a time: what a log needs of it."""
 
     def writer(self) -> Writer | None:
         """The open transaction, or None while a commit is in flight (and after a failure or
@@ -112,10 +114,9 @@ class Engine(Protocol):
         *,
         reverse: bool = False,
         limit: int | None = None,
-        bytes_max: int | None = None,
     ) -> list[Record]:
         """Committed records with start <= key < stop in key order (reversed: from the last), at
-        most `limit`, and none behind the one that reaches `bytes_max`.
+        most `limit`.
         """
         ...
 
@@ -123,9 +124,34 @@ class Engine(Protocol):
         """What the committed records of a table take, about."""
         ...
 
-    def first(self, table: str) -> Record | None: ...
-
     def last(self, table: str) -> Record | None: ...
+
+    def statistics(self) -> dict[str, object]: ...
+
+    def close(self) -> None:
+        """Waits for the running commit, drops what is not committed, frees the store. Twice is no
+        error.
+        """
+        ...
+
+
+class Engine(LogEngine, Protocol):
+    """And what a state needs, which is copied."""
+
+    def scan(
+        self,
+        table: str,
+        start: bytes = b"",
+        stop: bytes | None = None,
+        *,
+        reverse: bool = False,
+        limit: int | None = None,
+        bytes_max: int | None = None,
+    ) -> list[Record]:
+        """With no record behind the one that reaches `bytes_max`."""
+        ...
+
+    def first(self, table: str) -> Record | None: ...
 
     def copy_to(self, path: Path, done: Done) -> None:
         """A consistent compacted copy of the last committed state into the new file `path`, off the
@@ -136,13 +162,9 @@ class Engine(Protocol):
         """
         ...
 
-    def statistics(self) -> dict[str, object]: ...
 
-    def close(self) -> None:
-        """Waits for the running commit, drops what is not committed, frees the store. Twice is no
-        error.
-        """
-        ...
+def no_table(table: str, tables: Iterable[str]) -> UsageError:
+    return UsageError(f"this store has no table {table!r}; its tables are {', '.join(tables)}")
 
 
 def check_record(table: str, key: bytes, value: bytes) -> str | None:

@@ -74,6 +74,7 @@ class LmdbEngine:
         map_size_max_bytes: int = 1 << 42,
         low_space_bytes: int = 256 << 20,
         faults: StorageFaults = NO_FAULTS,
+        behind_redo: bool = False,
     ) -> None:
         self.path = Path(path)
         self._call_later = call_later
@@ -85,14 +86,15 @@ class LmdbEngine:
             identity=identity or {},
             once=once or {},
             map_size_bytes=min(map_size_bytes, map_size_max_bytes),
+            behind_redo=behind_redo,
         )
-        self._store = store
-        self._map = LmdbMap(store.env, map_size_max_bytes)
+        self.store = store
+        self.map = LmdbMap(store.env, map_size_max_bytes)
         self._reader = LmdbReader(store.env, store.tables, self.path)
         self._copier = Copier(store.env)
         self._committer = Committer(store.env, faults, self.path)
         self._writer: LmdbWriter | None = None
-        self._refusal: QuorateError | None = None
+        self.refusal: QuorateError | None = None
         self._in_flight: tuple[LmdbWriter, Done] | None = None
         self._answers = Answers(post)
         self._commit_id = 0
@@ -116,12 +118,12 @@ class LmdbEngine:
     def when_writable(self, callback: Callable[[], object]) -> None:
         if self._writer is not None:
             self._answers.soon(callback)
-        elif self._refusal is None:
+        elif self.refusal is None:
             self._waiting.append(callback)
 
     def commit(self, done: Done) -> None:
-        if self._refusal is not None:
-            self._answers.soon(partial(done, self._refusal))
+        if self.refusal is not None:
+            self._answers.soon(partial(done, self.refusal))
             return
         writer = self._take_writer()
         if not writer.ops:
@@ -132,13 +134,11 @@ class LmdbEngine:
         self._submit(writer)
 
     def commit_blocking(self) -> None:
-        if self._refusal is not None:
-            raise self._refusal
-        while self._in_flight is not None:
+        while self._in_flight is not None and self.refusal is None:
             self._answers.wait()
         outcomes: list[Exception | None] = []
-        if self._refusal is not None:
-            raise self._refusal
+        if self.refusal is not None:
+            raise self.refusal
         writer = self._take_writer()
         if not writer.ops:
             self._writer = writer
@@ -153,15 +153,15 @@ class LmdbEngine:
     def poll(self) -> None:
         """Takes the outcome of a commit that the disk has finished, at once; else returns at once.
 
-        For a busy owning thread, once per turn: see `Committer.let_start`. Waits at most about 0.1
+        For a busy owning thread, once per turn: see `JobThread.let_start`. Waits at most about 0.1
         ms for the storage thread, and never for the disk.
         """
         if self._in_flight is None:
             return
-        self._committer.let_start(_HAND_OVER_S)
+        self._committer.thread.let_start(_HAND_OVER_S)
         if self._answers.take():
             return
-        if self._store.env.info()["last_txnid"] >= self._commit_id:
+        if self.store.env.info()["last_txnid"] >= self._commit_id:
             self._answers.wait(_HAND_OVER_S)
 
     def _take_writer(self) -> LmdbWriter:
@@ -207,9 +207,9 @@ class LmdbEngine:
         self._counts["bytes"] += writer.bytes
         if (
             fresh is not None
-            and self._refusal is None
+            and self.refusal is None
             and not self._copier.busy
-            and self._map.is_due()
+            and self.map.is_due()
         ):
             self._committer.abort(fresh, self._answer(self._settle_and_finish))
             return
@@ -217,34 +217,34 @@ class LmdbEngine:
 
     def _replay(self, error: BaseException | None, fresh: Transaction | None) -> None:
         """No transaction is open and the map was too small: grow it, put all again, commit."""
-        if self._refusal is not None:
-            self._finish(self._refusal, None)
+        if self.refusal is not None:
+            self._finish(self.refusal, None)
         elif self._copier.busy:
             self._after_copy.append(partial(self._replay, None, None))
-        elif self._map.grow() or (self._current()[0].frees and self._map.lend()):
+        elif self.map.grow() or (self._current()[0].frees and self.map.lend()):
             self._counts["replays"] += 1
             self._committer.begin(self._answer(self._replay_onto))
         else:
-            full = self._map.is_full(self.path)
+            full = self.map.is_full(self.path)
             self._committer.begin(self._answer(lambda _, fresh: self._finish(full, fresh)))
 
     def _replay_onto(self, error: BaseException | None, fresh: Transaction | None) -> None:
-        if fresh is None or self._refusal is not None:
-            self._finish(self._refusal or self._begin_failed(error), None)
+        if fresh is None or self.refusal is not None:
+            self._finish(self.refusal or self._begin_failed(error), None)
             return
         writer = self._current()[0]
         writer.replay(fresh)
         self._submit(writer)
 
     def _settle_and_finish(self, error: BaseException | None, fresh: Transaction | None) -> None:
-        if self._refusal is None:
-            self._map.settle()
+        if self.refusal is None:
+            self.map.settle()
             self._committer.begin(self._answer(self._finish_begun))
         else:
             self._finish(None, None)
 
     def _finish_begun(self, error: BaseException | None, fresh: Transaction | None) -> None:
-        if fresh is None and self._refusal is None:
+        if fresh is None and self.refusal is None:
             self._become(self._begin_failed(error))
         self._finish(None, fresh)
 
@@ -260,11 +260,11 @@ class LmdbEngine:
             self._become(outcome)
         elif isinstance(outcome, StorageFull):
             self._counts["full"] += 1
-        if self._refusal is None:
+        if self.refusal is None:
             if fresh is None:
                 self._become(self._begin_failed(None))
             else:
-                self._writer = LmdbWriter(self._store.tables, fresh)
+                self._writer = LmdbWriter(self.store.tables, fresh)
         done(outcome)
         if self._writer is not None and self._waiting:
             waiting, self._waiting = self._waiting, []
@@ -284,8 +284,8 @@ class LmdbEngine:
 
     def _become(self, refusal: QuorateError) -> None:
         """From here on everything is refused: the first reason stays."""
-        if self._refusal is None:
-            self._refusal = refusal
+        if self.refusal is None:
+            self.refusal = refusal
         self._writer = None
         self._waiting.clear()
 
@@ -298,8 +298,8 @@ class LmdbEngine:
     # --- reading ----------------------------------------------------------------------------------
 
     def _open_reader(self) -> LmdbReader:
-        if self._refusal is not None:
-            raise self._refusal
+        if self.refusal is not None:
+            raise self.refusal
         return self._reader
 
     def get(self, table: str, key: bytes) -> bytes | None:
@@ -329,8 +329,8 @@ class LmdbEngine:
     # --- copies, figures, the end -----------------------------------------------------------------
 
     def copy_to(self, path: Path, done: Done) -> None:
-        if self._refusal is not None:
-            self._answers.soon(partial(done, self._refusal))
+        if self.refusal is not None:
+            self._answers.soon(partial(done, self.refusal))
             return
 
         def reply(error: BaseException | None) -> None:
@@ -351,19 +351,19 @@ class LmdbEngine:
     @property
     def identity(self) -> dict[str, str]:
         """What the folder belongs to, as recorded in it."""
-        return dict(self._store.identity)
+        return dict(self.store.identity)
 
     def statistics(self) -> dict[str, object]:
         free = free_bytes(self.path)
-        closed = isinstance(self._refusal, Stopped)
+        closed = isinstance(self.refusal, Stopped)
         return {
             **self._counts,
-            "state": "ready" if self._refusal is None else "closed" if closed else "failed",
+            "state": "ready" if self.refusal is None else "closed" if closed else "failed",
             "in_flight": self._in_flight is not None,
             "waiting_for_copy": len(self._after_copy),
-            "used_bytes": 0 if closed else self._map.used_bytes(),
-            "grown": self._map.grown,
-            "map_size_bytes": self._map.size_bytes,
+            "used_bytes": 0 if closed else self.map.used_bytes(),
+            "grown": self.map.grown,
+            "map_size_bytes": self.map.size_bytes,
             "free_bytes": free,
             "space_low": free < self._low_space_bytes,
         }
@@ -371,7 +371,7 @@ class LmdbEngine:
     def on_forked(self) -> None:
         """A child must neither use nor close its parent's environment: they share the table of
         readers."""
-        self._closed, self._in_flight, self._refusal = True, None, None
+        self._closed, self._in_flight, self.refusal = True, None, None
         self._become(Stopped(f"the store in {self.path} belongs to the process that forked this"))
 
     def close(self) -> None:
@@ -379,9 +379,9 @@ class LmdbEngine:
             return
         self._closed = True
         self._become(Stopped(f"the store in {self.path} is closed"))
-        self._committer.stop()
+        self._committer.thread.stop()
         self._copier.wait()
-        self._store.close()
+        self.store.close()
 
     # --- hand-over --------------------------------------------------------------------------------
 

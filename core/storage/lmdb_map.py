@@ -37,6 +37,10 @@ class LmdbMap:
         """
         return (self._env.info()["last_pgno"] + 1) * self._page_bytes
 
+    def room_bytes(self) -> int:
+        """What the file may grow by before the map must."""
+        return self.size_bytes - self.used_bytes()
+
     def is_due(self) -> bool:
         """Time to grow, or to give back what was lent."""
         may_grow = self.size_bytes < self._size_max_bytes

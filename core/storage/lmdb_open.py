@@ -15,6 +15,7 @@ from pathlib import Path
 import lmdb
 
 from quorate.core.errors import UsageError, WrongDataFolder
+from quorate.core.storage.engine import Writer
 from quorate.core.storage.file_errors import KEEP_FOLDER, damaged, file_error
 from quorate.core.storage.folder import (
     DATA_FILE,
@@ -30,6 +31,7 @@ from quorate.core.storage.lmdb_errors import explain_use
 from quorate.core.storage.lmdb_writer import Table
 from quorate.core.storage.private import FILE_MODE
 from quorate.core.storage.records import seal, seed_of, unseal
+from quorate.core.storage.redo_records import Mark
 
 FORMAT_TABLE = "quorate.format"
 ENGINE_NAME = "lmdb-0.9"
@@ -38,6 +40,7 @@ LIB_VERSION = 0
 """LMDB 0.9: py-lmdb 3 carries two engines whose files do not mix."""
 
 _FORMAT_KEY = b"format"
+_REDO = "redo 1"
 _IDENTITY_KEY = b"identity"
 
 
@@ -49,6 +52,23 @@ class OpenStore:
     tables: dict[str, Table]
     lock: FolderLock
     identity: dict[str, str]
+    facts: dict[str, object]
+    """The record of its format, as it was found."""
+
+    @property
+    def redo_mark(self) -> Mark | None:
+        """As it was found; None: the store lacks nothing."""
+        if _REDO not in self.facts:
+            return None
+        salt, number = str(self.facts[_REDO]).split()
+        return Mark(bytes.fromhex(salt), int(number))
+
+    def put_redo_mark(self, writer: Writer, mark: Mark | None) -> None:
+        """Into the record of the format: the first release refuses one that it does not know."""
+        facts = _without_mark(self.facts)
+        if mark is not None:
+            facts[_REDO] = f"{mark.salt.hex()} {mark.number}"
+        writer.put(FORMAT_TABLE, _FORMAT_KEY, json.dumps(facts, sort_keys=True).encode())
 
     def close(self) -> None:
         self.env.close()
@@ -63,6 +83,7 @@ def open_store(
     identity: Mapping[str, str],
     once: Mapping[str, str],
     map_size_bytes: int,
+    behind_redo: bool = False,
 ) -> OpenStore:
     """Opens or creates. Raises WrongDataFolder, CorruptStorage, StorageFailed, StorageFull; leaves
     nothing open then.
@@ -76,13 +97,19 @@ def open_store(
     except OSError as error:
         raise file_error(error, folder, "opening") from error
     try:
-        return _open_locked(folder, names, format_version, identity, once, map_size_bytes, lock)
+        store = _open_locked(folder, names, format_version, identity, once, map_size_bytes, lock)
     except OSError as error:
         lock.free()
         raise file_error(error, folder, "opening") from error
     except BaseException:
         lock.free()
         raise
+    if not behind_redo:
+        del store.tables[FORMAT_TABLE]
+        if store.redo_mark is not None:
+            store.close()
+            raise WrongDataFolder(f"{folder} has writes in redo files: open it as a RedoEngine")
+    return store
 
 
 def _open_locked(
@@ -120,8 +147,8 @@ def _open_locked(
     except BaseException:
         env.close()
         raise
-    known, held = handles
-    return OpenStore(env=env, tables=known, lock=lock, identity=held)
+    known, held, facts = handles
+    return OpenStore(env=env, tables=known, lock=lock, identity=held, facts=facts)
 
 
 def _prepare(
@@ -133,7 +160,7 @@ def _prepare(
     once: Mapping[str, str],
     *,
     fresh: bool,
-) -> tuple[dict[str, Table], dict[str, str]]:
+) -> tuple[dict[str, Table], dict[str, str], dict[str, object]]:
     """Checks or writes format and identity, and opens every table, in one transaction."""
     try:
         with env.begin(write=True) as transaction:
@@ -141,18 +168,24 @@ def _prepare(
             facts = {"engine": ENGINE_NAME, "record": RECORD_FORMAT, "version": format_version}
             if fresh:
                 _write(transaction, about, _FORMAT_KEY, facts)
-            _check_format(folder, _read(transaction, about, _FORMAT_KEY, folder), facts)
+            found = _read(transaction, about, _FORMAT_KEY, folder)
+            _check_format(folder, found and _without_mark(found), facts)
             held = _read(transaction, about, _IDENTITY_KEY, folder) or {}
             known = {**once, **{k: str(v) for k, v in held.items()}}
             merged = _check_identity(folder, known, identity)
             if merged != held:
                 _write(transaction, about, _IDENTITY_KEY, merged)
             opened = {
-                name: (seed_of(name), env.open_db(name.encode(), txn=transaction)) for name in names
+                name: (seed_of(name), env.open_db(name.encode(), txn=transaction))
+                for name in (*names, FORMAT_TABLE)
             }
     except lmdb.Error as error:
         raise explain_use(error, folder, "opening") from error
-    return opened, merged
+    return opened, merged, found or {}
+
+
+def _without_mark(facts: Mapping[str, object]) -> dict[str, object]:
+    return {name: fact for name, fact in facts.items() if name != _REDO}
 
 
 def _check_format(

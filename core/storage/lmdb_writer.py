@@ -12,9 +12,9 @@ from zlib import crc32
 
 import lmdb
 
-from quorate.core.errors import InvariantBroken, LimitExceeded, UsageError
+from quorate.core.errors import InvariantBroken, LimitExceeded
 from quorate.core.storage.committer import Transaction
-from quorate.core.storage.engine import KEY_BYTES_MAX, VALUE_BYTES_MAX, check_record
+from quorate.core.storage.engine import KEY_BYTES_MAX, VALUE_BYTES_MAX, check_record, no_table
 
 Table = tuple[int, Any]
 """(the CRC seed of the table's name, its lmdb database handle)"""
@@ -116,10 +116,6 @@ class LmdbWriter:
             return self._tables[table][1]
         except KeyError:
             raise no_table(table, self._tables) from None
-
-
-def no_table(table: str, tables: dict[str, Table]) -> UsageError:
-    return UsageError(f"this store has no table {table!r}; its tables are {', '.join(tables)}")
 
 
 def apply_op(transaction: Transaction, op: Op) -> None:

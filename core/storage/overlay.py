@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
-from quorate.core.storage.engine import Record
+from quorate.core.storage.engine import LogEngine, Record
 from quorate.core.storage.sorted_table import SortedTable
 
 Value = bytes | None
@@ -108,3 +108,26 @@ def living(entries: Iterator[Entry], limit: int | None) -> list[Record]:
     """Drops tombstones and stops at the limit."""
     found = ((key, value) for key, value in entries if value is not None)
     return list(found if limit is None else islice(found, limit))
+
+
+def scan_layers(
+    engine: LogEngine,
+    layers: Iterable[Layer | None],
+    table: str,
+    span: tuple[bytes, bytes | None],
+    *,
+    reverse: bool,
+    limit: int | None,
+) -> list[Record]:
+    """`engine.scan` as it will be when it has these layers, the oldest first."""
+    entries = in_chunks(
+        lambda low, high, chunk: engine.scan(table, low, high, reverse=reverse, limit=chunk),
+        *span,
+        reverse=reverse,
+        limit=limit,
+    )
+    for layer in layers:
+        if layer is not None and layer.tables[table].records:
+            above = layer.tables[table].scan(*span, reverse=reverse)
+            entries = laid_over(above, entries, reverse=reverse)
+    return living(entries, limit)

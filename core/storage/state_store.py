@@ -32,7 +32,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.storage.engine import KEY_BYTES_MAX, Done, Engine, Record, Writer, check_record
-from quorate.core.storage.overlay import ABSENT, Entry, Layer, Value, in_chunks, laid_over, living
+from quorate.core.storage.overlay import ABSENT, Layer, Value, scan_layers
 
 FLUSH_SLICE_RECORDS = 200
 """Puts per turn of the loop while flushing: about 0.3 ms, so that no commit waits longer for it."""
@@ -138,20 +138,8 @@ class StateStore:
         """Records with start <= key < stop, in order, at most `limit`; a limit makes it lazy."""
         if table not in self._active.tables:
             raise self._no_table(table)
-        entries: Iterator[Entry] = in_chunks(
-            lambda low, high, chunk: self._engine.scan(
-                table, low, high, reverse=reverse, limit=chunk
-            ),
-            start,
-            stop,
-            reverse=reverse,
-            limit=limit,
-        )
-        for layer in (self._frozen, self._active):
-            if layer is not None and layer.tables[table].records:
-                above = layer.tables[table].scan(start, stop, reverse=reverse)
-                entries = laid_over(above, entries, reverse=reverse)
-        return living(entries, limit)
+        layers = (self._frozen, self._active)
+        return scan_layers(self._engine, layers, table, (start, stop), reverse=reverse, limit=limit)
 
     # --- how much is waiting ----------------------------------------------------------------------
 

@@ -29,6 +29,7 @@ from quorate.core.storage.folder import DATA_FILE, STORE_FILE, sync_folder
 from quorate.core.storage.generations import FIRST_GENERATION, copy_durably
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.private import FOLDER_MODE
+from quorate.core.storage.redo_engine import RedoEngine
 from quorate.core.storage.state_store import StateStore
 from quorate.hosts.backup import edits
 from quorate.hosts.backup.info import Recovery
@@ -43,7 +44,7 @@ class _Survivor(NamedTuple):
 
     folder: Path
     host: str
-    log: LmdbEngine
+    log: RedoEngine
     journal: Journal
     applied_index: int
     ring: Ring | None
@@ -66,6 +67,7 @@ def recover(data: str | Path, *, keep_host: str | None = None) -> Recovery:
     `StorageFailed`: nothing was changed then."""
     with _opened(Path(data), keep_host) as survivor:
         plan = _planned(survivor)
+        survivor.log.commit_blocking()  # all of it is in the one file that is kept
         way_back = _keep_log(survivor.folder)
         _go_alone(survivor, plan)
         overrule(survivor.folder)
@@ -96,8 +98,8 @@ def _folder_of(data: Path, keep_host: str | None) -> Path:
 
 
 @contextmanager
-def _log_of(folder: Path) -> Generator[LmdbEngine]:
-    log = LmdbEngine(
+def _log_of(folder: Path) -> Generator[RedoEngine]:
+    log = RedoEngine(
         folder / LOG,
         tables=LOG_TABLES,
         post=None,

@@ -20,6 +20,7 @@ from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.raft.replicated import STATE_FORMAT
+from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.folder import DATA_FILE, remove_tree, sync_folder
 from quorate.core.storage.generations import FIRST_GENERATION, StateGenerations, file_error
 from quorate.core.storage.lmdb_engine import LmdbEngine
@@ -246,7 +247,7 @@ def fresh_session() -> int:
     return secrets.randbits(62) | 1
 
 
-def write_log(log: LmdbEngine, journal: Journal) -> None:
+def write_log(log: LogEngine, journal: Journal) -> None:
     """What was done to the journal is on disk. Raises `StorageFull`, `StorageFailed`."""
     outcome: list[Exception | None] = []
     journal.flush(outcome.append)

@@ -15,6 +15,7 @@ from quorate.core.storage.disk_model import DiskModel
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.memory_engine import MemoryEngine
+from quorate.core.storage.redo_engine import RedoEngine
 
 TABLES = ("log", "meta")
 TIMEOUT_S = 20.0
@@ -98,6 +99,16 @@ def lmdb_bench(path: Path, faults: StorageFaults = NO_FAULTS, **options: Any) ->
     options.setdefault("format_version", 1)
     engine = LmdbEngine(path, post=inbox.post, faults=faults, **options)
     return Bench(engine, inbox.run_until)
+
+
+def redo_bench(path: Path, **options: Any) -> Bench:
+    """Its next commit goes into a redo file."""
+    inbox = ThreadInbox()
+    engine = RedoEngine(path, tables=TABLES, format_version=1, post=inbox.post, **options)
+    bench = Bench(engine, inbox.run_until)
+    engine.writer().delete("log", b"never there")
+    assert bench.commit() is None
+    return bench
 
 
 def memory_bench(disk: DiskModel | None = None) -> Bench:

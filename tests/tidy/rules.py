@@ -149,7 +149,7 @@ SHELLS: dict[str, str] = {
     **{
         f"core/storage/{name}.py": _DISK
         for name in (
-            *("committer", "copier", "faults", "folder", "worker"),
+            *("committer", "copier", "faults", "folder", "job_thread", "redo_files", "worker"),
             *("lmdb_engine", "lmdb_errors", "lmdb_open", "lmdb_reader", "lmdb_writer"),
         )
     },

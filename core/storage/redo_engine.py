@@ -1,0 +1,308 @@
+"""A store whose commit is one synced write: a redo file in front of LMDB, which needs two.
+
+    commit --> redo file, `active` --every FOLLOW_S--> `frozen` --> LMDB, with its mark
+           `-> through LMDB, with all that it lacks: ranges, large commits, little room, the first
+
+The law of this file: a file is written anew only when LMDB has all that is in it. Each commit
+through LMDB draws a new salt, so nothing that a crash or a full disk left in a file counts after
+it; until then a commit that was refused for room may turn up after a crash, which a log, whose
+owner puts it again anyway, can bear. While LMDB has a mark, no reader without this file opens it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from quorate.core.errors import InvariantBroken, Stopped, StorageFull
+from quorate.core.forks import tell_children
+from quorate.core.storage.answers import Answers, Post
+from quorate.core.storage.engine import Done, Record
+from quorate.core.storage.faults import NO_FAULTS, StorageFaults
+from quorate.core.storage.folder import free_bytes
+from quorate.core.storage.lmdb_engine import CallLater, LmdbEngine
+from quorate.core.storage.lmdb_errors import explain_commit
+from quorate.core.storage.overlay import Layer, scan_layers
+from quorate.core.storage.redo_files import RedoFiles, read_both
+from quorate.core.storage.redo_records import SALT_BYTES, Mark, record_of, writes_behind
+from quorate.core.storage.redo_writer import RedoWriter, triples
+from quorate.core.storage.state_store import need, put_all
+
+FOLLOW_S: Final = 0.25
+FILE_BYTES_MAX: Final = 4 << 20
+"""LMDB follows at half of it, and a commit of more than a quarter gains nothing here."""
+ROOM_FILES: Final = 16
+"""With less room than so many files' in the map or on the disk, LMDB might not follow."""
+HAND_OVER_S: Final = 0.0005
+LOOK_S: Final = 0.00005
+WATCH_S: Final = 0.002
+
+
+class RedoEngine:
+    """A `LogEngine`; the arguments are those of `LmdbEngine`. Without `post` it writes no redo
+    file, and reads those that are there."""
+
+    def __init__(
+        self,
+        path: Path,
+        *,
+        tables: Iterable[str],
+        post: Post | None,
+        call_later: CallLater | None = None,
+        faults: StorageFaults = NO_FAULTS,
+        **more: Any,
+    ) -> None:
+        self.path, self._tables, self._call_later = path, tuple(tables), call_later
+        lmdb = self._lmdb = LmdbEngine(
+            path,
+            tables=self._tables,
+            post=post,
+            call_later=call_later,
+            faults=faults,
+            behind_redo=True,
+            **more,
+        )
+        self.identity = lmdb.identity
+        self._answers = Answers(post)
+        self._active = Layer(self._tables)
+        self._frozen: Layer | None = None
+        self._marked = lmdb.store.redo_mark is not None
+        self._mark: Mark | None = None
+        """Of the last record; None: the next commit goes through LMDB."""
+        self._file = self._at = 0
+        self._writer: RedoWriter | None = RedoWriter(self._tables)
+        self._flight: tuple[RedoWriter, Done] | None = None
+        self._in_file = self._following = self._planned = self._due = self._watched = False
+        self._waiting: list[Callable[[], object]] = []
+        self._refusal: Exception | None = None
+        self._redone = 0
+        self._files: RedoFiles | None = None
+        try:
+            if lmdb.store.redo_mark is not None:
+                for writes in writes_behind(lmdb.store.redo_mark, read_both(path), path):
+                    self._take(writes)
+            if post is not None:
+                self._files = RedoFiles(
+                    path, faults, lambda error: self._answers.leave(partial(self._written, error))
+                )
+        except BaseException:
+            lmdb.close()
+            raise
+        tell_children(self)
+
+    # --- committing -------------------------------------------------------------------------------
+
+    def writer(self) -> RedoWriter | None:
+        return self._writer
+
+    def when_writable(self, callback: Callable[[], object]) -> None:
+        if self._writer is not None:
+            self._answers.soon(callback)
+        elif self._refusal is None:
+            self._waiting.append(callback)
+
+    def commit(self, done: Done) -> None:
+        if self._refusal is not None or (self._writer is not None and not self._writer.writes):
+            self._answers.soon(partial(done, self._refusal))
+            return
+        writer, mark = self._begin(done), self._mark
+        if mark and self._files and not writer.has_ranges and writer.bytes <= FILE_BYTES_MAX // 4:
+            mark = Mark(mark.salt, mark.number + 1)
+            record = record_of(mark, writer.writes)
+            if self._at + len(record) <= FILE_BYTES_MAX:
+                self._files.thread.give((self._file, self._at, record))
+                self._mark, self._at, self._in_file = mark, self._at + len(record), True
+                if not self._watched:
+                    self._watch(None)
+                return
+        self._go_through()
+
+    def commit_blocking(self) -> None:
+        """It leaves all in LMDB, and no mark there."""
+        while self._refusal is None and (self._flight is not None or self._following):
+            if self._in_file:
+                self._answers.wait()
+            else:
+                self._lmdb.commit_blocking()
+        if self._refusal is not None:
+            raise self._refusal
+        if self._marked or (self._writer is not None and self._writer.writes):
+            outcome: list[Exception | None] = []
+            self._begin(outcome.append)
+            self._go_through(go_on=False)
+            self._lmdb.commit_blocking()
+            if outcome[0] is not None:
+                raise outcome[0]
+
+    def _begin(self, done: Done) -> RedoWriter:
+        writer, self._writer = self._writer, None
+        if writer is None:
+            raise InvariantBroken("commit() while a commit is in flight: wait for its done()")
+        writer.closed, self._flight = True, (writer, done)
+        return writer
+
+    def _written(self, error: Exception | None) -> None:
+        self._in_file = False
+        if self._flight is None:  # in a forked child
+            return
+        if error is not None:
+            error = explain_commit(error, self.path, 0)
+            if isinstance(error, StorageFull):  # LMDB may have free pages
+                self._go_through()
+                return
+        else:
+            self._redone += 1
+            self._take(self._flight[0].writes)
+            if self._due or 2 * self._at >= FILE_BYTES_MAX:
+                self._follow()
+            elif not self._planned and self._call_later is not None:
+                self._planned = True
+                self._call_later(FOLLOW_S, self._on_time)
+        self._finish(error)
+
+    def _take(self, writes: list[Any]) -> None:
+        for table, key, value in triples(writes):
+            self._active.put(table, key, value)
+
+    def _go_through(self, *, go_on: bool = True) -> None:
+        """`go_on`: with the files afterwards."""
+        self._mark = None
+        if self._refusal is not None:
+            self._finish(self._refusal)
+        elif not self._following and self._flight is not None:
+            writer = self._flight[0]
+            go_on = go_on and self._files is not None and self._has_room(writer.bytes)
+            mark = Mark(os.urandom(SALT_BYTES), 0) if go_on else None
+            self._fill(self._frozen, self._active)
+            writer.repeat_on(need(self._lmdb.writer()))
+            if mark or self._marked:
+                self._lmdb.store.put_redo_mark(need(self._lmdb.writer()), mark)
+            self._lmdb.commit(partial(self._went_through, mark))
+
+    def _went_through(self, mark: Mark | None, error: Exception | None) -> None:
+        if error is None:
+            self._active, self._frozen = Layer(self._tables), None
+            self._mark, self._marked, self._at, self._due = mark, mark is not None, 0, False
+        self._refusal = self._refusal or self._lmdb.refusal
+        self._finish(error)
+
+    def _finish(self, error: Exception | None) -> None:
+        """The one place where a commit ends."""
+        assert self._flight is not None
+        done, self._flight = self._flight[1], None
+        if error is not None and not isinstance(error, StorageFull):
+            self._refusal = self._refusal or error
+        elif not isinstance(self._refusal, Stopped):  # of LMDB's failure the next commit hears
+            self._writer = RedoWriter(self._tables)
+        done(error)
+        while self._writer is not None and self._waiting:
+            self._answers.soon(self._waiting.pop(0))
+
+    # --- LMDB follows -----------------------------------------------------------------------------
+
+    def _on_time(self) -> None:
+        self._planned, self._due = False, True
+        if self._flight is None:
+            self._follow()
+
+    def _follow(self) -> None:
+        """Between two records: those so far go to LMDB, the next ones into the other file."""
+        self._due = self._following
+        if self._following or self._mark is None or self._refusal or not self._active.records:
+            return
+        self._frozen, self._active = self._active, Layer(self._tables)
+        self._file, self._at, self._following = 1 - self._file, 0, True
+        self._fill(self._frozen)
+        self._lmdb.store.put_redo_mark(need(self._lmdb.writer()), self._mark)
+        self._lmdb.commit(self._followed)
+
+    def _fill(self, *layers: Layer | None) -> None:
+        writer = need(self._lmdb.writer())
+        for layer in layers:
+            for part in layer.slices(layer.records) if layer else ():
+                put_all(writer, part)
+
+    def _followed(self, error: Exception | None) -> None:
+        self._following = False
+        if error is None:
+            self._frozen = None
+        self._refusal = self._refusal or self._lmdb.refusal
+        if error or self._refusal or not self._has_room(0):
+            self._mark = None
+        if self._flight is not None and not self._in_file:
+            self._go_through()
+        elif self._flight is None and self._due:
+            self._follow()
+
+    def _has_room(self, more_bytes: int) -> bool:
+        room_bytes = min(self._lmdb.map.room_bytes(), free_bytes(self.path))
+        return room_bytes > ROOM_FILES * FILE_BYTES_MAX + 2 * more_bytes
+
+    # --- a busy loop ------------------------------------------------------------------------------
+
+    def poll(self) -> None:
+        if not self._in_file:
+            self._lmdb.poll()
+        elif self._files is not None:
+            self._files.thread.let_start(HAND_OVER_S)
+            self._answers.take()
+
+    def _watch(self, seen: Mark | None) -> None:
+        """A write that takes long may have ended, with a thread that waits for the interpreter."""
+        if self._in_file and seen is not None and seen is self._mark:
+            self._answers.wait(LOOK_S)
+        self._watched = self._in_file
+        if self._watched and self._call_later is not None:
+            self._call_later(WATCH_S, partial(self._watch, self._mark))
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    def get(self, table: str, key: bytes) -> bytes | None:
+        value = self._lmdb.get(table, key)
+        for layer in (self._frozen, self._active):
+            value = layer.tables[table].records.get(key, value) if layer else value
+        return value
+
+    def scan(
+        self,
+        table: str,
+        start: bytes = b"",
+        stop: bytes | None = None,
+        *,
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> list[Record]:
+        layers = [one for one in (self._frozen, self._active) if one and one.records]
+        if not layers or table not in self._tables:
+            return self._lmdb.scan(table, start, stop, reverse=reverse, limit=limit)
+        return scan_layers(self._lmdb, layers, table, (start, stop), reverse=reverse, limit=limit)
+
+    def last(self, table: str) -> Record | None:
+        return next(iter(self.scan(table, reverse=True, limit=1)), None)
+
+    def size_bytes(self, table: str) -> int:
+        return self._lmdb.size_bytes(table) + self._ahead_bytes()
+
+    def _ahead_bytes(self) -> int:
+        return self._active.bytes + (self._frozen.bytes if self._frozen else 0)
+
+    def statistics(self) -> dict[str, object]:
+        own = {"redo_commits": self._redone, "redo_bytes": self._ahead_bytes()}
+        return self._lmdb.statistics() | own
+
+    # --- the end ----------------------------------------------------------------------------------
+
+    def on_forked(self) -> None:
+        """The thread and its files are the parent's."""
+        self._files = self._flight = self._writer = None
+        self._refusal = Stopped(f"the store in {self.path} belongs to the process that forked this")
+
+    def close(self) -> None:
+        self._refusal, self._writer = Stopped(f"the store in {self.path} is closed"), None
+        files, self._files = self._files, None
+        if files is not None:
+            files.close()
+        self._lmdb.close()

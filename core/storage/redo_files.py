@@ -1,0 +1,85 @@
+"""The two redo files of a store, and the thread that writes them. IO only.
+
+The law of this file: a write has ended when it is on the disk (`O_DSYNC`). The files grow in steps
+of written zeros and never shrink, so nearly every write changes no metadata, and costs one sync.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from quorate.core.storage.faults import StorageFaults
+from quorate.core.storage.file_errors import damaged, file_error
+from quorate.core.storage.folder import sync_folder
+from quorate.core.storage.job_thread import JobThread
+from quorate.core.storage.private import FILE_MODE
+
+NAMES: Final = ("redo.0", "redo.1")
+GROWTH_BYTES: Final = 256 << 10
+
+
+def read_both(folder: Path) -> list[bytes]:
+    """Of a store that counts on them. Raises `CorruptStorage`, `StorageFailed`."""
+    found: list[bytes] = []
+    for path in (folder / name for name in NAMES):
+        try:
+            with path.open("rb") as file:
+                os.fsync(file.fileno())  # what a killed process left in memory counts from now on
+                found.append(file.read())
+        except FileNotFoundError:
+            raise damaged(
+                folder, f"{path.name} is gone, which may have its newest writes"
+            ) from None
+        except OSError as error:
+            raise file_error(error, path, "reading") from error
+    return found
+
+
+class RedoFiles:
+    """`written(error)` is called on the thread, and must only hand over. Raises `StorageFull`,
+    `StorageFailed`."""
+
+    def __init__(
+        self, folder: Path, faults: StorageFaults, written: Callable[[Exception | None], object]
+    ) -> None:
+        self._faults, self._written = faults, written
+        self._files: list[int] = []
+        try:
+            for name in NAMES:
+                flags = os.O_WRONLY | os.O_CREAT | os.O_DSYNC
+                self._files.append(os.open(folder / name, flags, FILE_MODE))
+            sync_folder(folder)
+        except OSError as error:
+            self._close_files()
+            raise file_error(error, folder, "opening") from error
+        self._sizes = [os.fstat(file).st_size for file in self._files]
+        self.thread = JobThread(f"redo {folder.name}", self._write)
+        """Takes (which file, where in it, the record)."""
+
+    def _write(self, job: tuple[int, int, bytes]) -> None:
+        which, at, data = job
+        if at + len(data) > self._sizes[which]:
+            data += bytes(GROWTH_BYTES)
+        try:
+            self._faults.before_commit()
+            while data:
+                count = os.pwrite(self._files[which], data, at)
+                at, data = at + count, data[count:]
+            self._sizes[which] = max(self._sizes[which], at)
+            self._faults.after_commit()
+        except Exception as error:
+            self._written(error)
+        else:
+            self._written(None)
+
+    def close(self) -> None:
+        """Waits for the write that is on its way."""
+        self.thread.stop()
+        self._close_files()
+
+    def _close_files(self) -> None:
+        while self._files:
+            os.close(self._files.pop())

@@ -1,0 +1,59 @@
+"""The records of a redo file, and what a pair of such files still holds after a crash. Pure.
+
+A record is one commit: salt (8 bytes), number (u64), length (u32), CRC32 of these and the body
+(u32), little endian; the body; zeros up to a whole block. The body is CBOR: table, key, value of
+each write in one flat list, null for a delete.
+
+The law of this file: records are written one after the other, each synced before the next and none
+sharing a block, so only the last can be torn; a gap before another is damage. The salt is drawn at
+random and kept in the store: it tells them from older records, and from what values contain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from struct import Struct
+from typing import Any, Final, NamedTuple
+from zlib import crc32
+
+from quorate.core import codec
+from quorate.core.storage.file_errors import damaged
+
+BLOCK_BYTES: Final = 4096
+SALT_BYTES: Final = 8
+_HEAD: Final = Struct("<8sQI")
+_BODY_AT: Final = _HEAD.size + 4
+
+
+class Mark(NamedTuple):
+    """What a store says of its redo files: it has the records of this salt up to this number."""
+
+    salt: bytes
+    number: int
+
+
+def record_of(mark: Mark, writes: list[Any]) -> bytes:
+    """In whole blocks."""
+    body = codec.dumps(writes)
+    head = _HEAD.pack(*mark, len(body))
+    check = crc32(body, crc32(head)).to_bytes(4, "little")
+    return b"".join((head, check, body, bytes(-(_BODY_AT + len(body)) % BLOCK_BYTES)))
+
+
+def writes_behind(mark: Mark, files: Iterable[bytes], folder: Path) -> list[list[Any]]:
+    """The commits that the store lacks, in order. Raises `CorruptStorage`."""
+    found = dict(record for data in files for record in _whole(data, mark))
+    numbers = range(mark.number + 1, mark.number + 1 + len(found))
+    if missing := [number for number in numbers if number not in found]:
+        raise damaged(folder, f"its redo files have commit {max(found)}, and not {missing[0]}")
+    return [codec.loads(found[number]) for number in numbers]
+
+
+def _whole(data: bytes, mark: Mark) -> Iterator[tuple[int, bytes]]:
+    for at in range(0, len(data) - _BODY_AT, BLOCK_BYTES):
+        salt, number, size = _HEAD.unpack_from(data, at)
+        if salt == mark.salt and number > mark.number:
+            head, body = data[at : at + _BODY_AT], data[at + _BODY_AT : at + _BODY_AT + size]
+            if crc32(body, crc32(head[:-4])).to_bytes(4, "little") == head[-4:]:
+                yield number, body
