@@ -25,7 +25,8 @@ LOOK_TIMEOUT_S = 10.0
 OURS = "quorate"
 ETCD_HOW = (
     "apt-get install etcd-server (3.4 from Debian); a current one: "
-    "go install go.etcd.io/etcd/server/v3@latest, and its binary on PATH as etcd"
+    "a main.go that calls etcdmain.Main(os.Args) of go.etcd.io/etcd/server/v3/etcdmain, then "
+    "`go mod init etcd && go mod tidy && go build`, and the binary on PATH"
 )
 
 

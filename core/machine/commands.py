@@ -261,6 +261,7 @@ Batch = tuple[int, int, list[list[Any]]]
 """(session, ack_low, commands); each command begins with two ints and has a known operation."""
 
 _KNOWN = frozenset(CHECKS)
+_IDS_MAX = limits.IDS_MAX
 
 
 def decode_batch(data: bytes) -> Batch | None:
@@ -286,35 +287,19 @@ def decode_batch(data: bytes) -> Batch | None:
         or len(commands) > limits.BATCH_COMMANDS_MAX  # pyright: ignore[reportUnknownArgumentType]
     ):
         return None
-    try:
-        good: list[list[Any]] = [
-            command
-            for command in commands  # pyright: ignore[reportUnknownVariableType]
-            if type(command) is list and type(command[0]) is int and type(command[1]) is int  # pyright: ignore[reportUnknownArgumentType]
-        ]
-        sequences = [command[0] for command in good]
-        known = _KNOWN.issuperset({command[1] for command in good})
-        if known and sequences and min(sequences) > 0 and max(sequences) <= limits.IDS_MAX:
-            return session, ack_low, good
-    except (TypeError, LookupError):
-        pass
     return session, ack_low, _picked(commands)  # pyright: ignore[reportUnknownArgumentType]
 
 
 def _picked(commands: list[Any]) -> list[list[Any]]:
-    """The slow way: look at each."""
     good: list[list[Any]] = []
     for command in commands:
-        if (
-            type(command) is list
-            and len(command) >= 2  # pyright: ignore[reportUnknownArgumentType]
-            and type(command[0]) is int  # pyright: ignore[reportUnknownArgumentType]
-            and type(command[1]) is int  # pyright: ignore[reportUnknownArgumentType]
-            and 0 < command[0] <= limits.IDS_MAX
-        ):
-            if command[1] not in _KNOWN:
-                raise _unsupported(f"operation {command[1]}")
-            good.append(command)  # pyright: ignore[reportUnknownArgumentType]
+        if type(command) is list and len(command) >= 2:  # pyright: ignore[reportUnknownArgumentType]
+            sequence: Any = command[0]  # pyright: ignore[reportUnknownVariableType]
+            op: Any = command[1]  # pyright: ignore[reportUnknownVariableType]
+            if type(sequence) is int and type(op) is int and 0 < sequence <= _IDS_MAX:  # pyright: ignore[reportUnknownArgumentType]
+                if op not in _KNOWN:
+                    raise _unsupported(f"operation {op}")
+                good.append(command)  # pyright: ignore[reportUnknownArgumentType]
     return good
 
 

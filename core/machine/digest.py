@@ -8,15 +8,21 @@ wrote and answered, nothing that hosts may do differently.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
+from functools import lru_cache
 from hashlib import blake2b
-from struct import Struct, pack
+from struct import Struct
 from typing import Final
 
 from quorate.core.machine.limits import DIGESTS_KEPT_ENTRIES
 
 DIGEST_BYTES: Final = 16
-_HEAD: Final = Struct("<16sQQI")
 NOTHING: Final = bytes(DIGEST_BYTES)
+
+
+@lru_cache(maxsize=256)
+def _head_of(parts: int) -> Callable[..., bytes]:
+    return Struct(f"<16sQQI{parts}I").pack
 
 
 class RollingDigest:
@@ -32,9 +38,8 @@ class RollingDigest:
 
     def update(self, index: int, term: int, parts: list[bytes]) -> None:
         count = len(parts)
-        head = _HEAD.pack(self.value, index, term, count)
-        lengths = pack(f"<{count}I", *map(len, parts))
-        data = b"".join((head, lengths, *parts))
+        head = _head_of(count)(self.value, index, term, count, *map(len, parts))
+        data = head + b"".join(parts)
         self.value = blake2b(data, digest_size=DIGEST_BYTES).digest()
         self._kept.append(self.value)
 

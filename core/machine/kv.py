@@ -58,7 +58,9 @@ class KvSpace:
             if refused is not None:
                 return refused
         fx.revision = revision = fx.revision + 1
-        return [revision, self.write(revision, ns, key, value, lease)]
+        stored = f"{ns}\0{key}".encode()
+        present = self._get(KV, stored)
+        return [revision, self.write_over(present, stored, revision, ns, key, value, lease)]
 
     def delete(self, command: list[Any]) -> Result:
         """[revision, previous version]; nothing to delete is a success with version 0 and no new

@@ -187,7 +187,7 @@ class Machine(MachineReads):
             )
         if self._applying:
             raise InvariantBroken(f"the machine failed inside entry {self.applied_index + 1}")
-        decoded = [decode_batch(batch) for batch in batches]
+        decoded = [*map(decode_batch, batches)]
         self._applying = True
         fx = self._fx
         fx.begin(index, term)
@@ -267,7 +267,10 @@ class Machine(MachineReads):
         parts = fx.parts
         if fx.events:
             parts.append(self._events.append(fx.events, fx.revision))
-        if applied:
+        if len(applied) == 1:
+            result = applied[0][2]
+            parts += (bytes((len(result),)), codec.dumps(result))
+        elif applied:
             results = [result for _, _, result in applied]  # flat: nested lists encode half as fast
             parts.append(bytes(map(len, results)))
             parts.append(codec.dumps(list(chain.from_iterable(results))))

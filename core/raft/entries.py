@@ -17,6 +17,8 @@ NO_OP = 1
 MEMBERSHIP = 2
 
 NO_OP_COMMAND = bytes([NO_OP])
+_ONE_BATCH = {b"\x00\x81\x58": 1, b"\x00\x81\x59": 2, b"\x00\x81\x5a": 4}
+"""How most entries begin, and how many bytes then tell the length: they need no decoder."""
 
 
 def pack_batches(batches: list[bytes]) -> bytes:
@@ -34,6 +36,9 @@ def batches_of(command: bytes) -> list[bytes]:
     Raises `InvariantBroken` for an entry that no honest leader wrote: a host that cannot read the
     log must not go on.
     """
+    count = _ONE_BATCH.get(command[:3])
+    if count and int.from_bytes(command[3 : 3 + count]) == len(command) - 3 - count:
+        return [command[3 + count :]]
     kind = command[0] if command else -1
     if kind == REGULAR:
         batches: Any = codec.loads(command[1:])
