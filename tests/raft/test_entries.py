@@ -1,0 +1,16 @@
+"""The short way to an entry's batch reads what the decoder reads."""
+
+import pytest
+
+from quorate.core.codec import Malformed
+from quorate.core.raft.entries import batches_of, pack_batches
+
+
+@pytest.mark.parametrize("size", [0, 23, 24, 255, 256, 65_535, 65_536])
+def test_batches_come_back_and_a_wrong_length_is_refused(size):
+    for batches in ([b"x" * size], [b"x" * size] * 2):
+        entry = pack_batches(batches)
+        assert batches_of(entry) == batches
+        for wrong in (entry[:-1], entry + b"x"):
+            with pytest.raises(Malformed):
+                batches_of(wrong)
