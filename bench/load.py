@@ -105,8 +105,9 @@ async def closed_loop(
 
     async def one() -> None:
         nonlocal last
-        started = clock_ns()
-        while started < end:
+        started, tried = clock_ns(), False
+        while started < end or not tried:  # also who got no processor within the window
+            tried = True
             try:
                 await operation(next(numbers))
             except Exception as error:
