@@ -112,6 +112,9 @@ class Seat(Hooks):
 
     # --- network ----------------------------------------------------------------------------------
 
+    def flush(self) -> None:
+        """Nothing waits here."""
+
     def send(self, peer: str, message: dict[str, Any], *, bulk: bool = False) -> bool:
         data = frame(Kind.MESSAGE, codec.dumps(message))
         self._group.frames += 1

@@ -41,6 +41,9 @@ class RaftNet:
     def __init__(self, mesh: Links) -> None:
         self._mesh = mesh
 
+    def flush(self) -> None:
+        self._mesh.flush()
+
     def send(self, peer: str, message: dict[str, Any], *, bulk: bool = False) -> bool:
         lane = Lane.BULK if bulk else Lane.URGENT if message["type"] in SMALL else Lane.NORMAL
         try:

@@ -163,6 +163,9 @@ class VirtualLinks:
 
     # --- messages ---------------------------------------------------------------------------------
 
+    def flush(self) -> None:
+        """Nothing waits here."""
+
     def send(self, peer: str, message: dict[str, Any], lane: Lane = Lane.NORMAL) -> bool:
         if peer in self._up and self._is_open:
             link = self._network.links[self.host_id, peer]

@@ -198,8 +198,7 @@ class RaftDriver:
         self.wake()
 
     def found(self, configuration: Configuration, *, stand: bool) -> None:
-        """Begin an empty log with the first configuration of a new group; `stand`: for election, at
-        once."""
+        """Begin an empty log with the first configuration of a group; `stand`: for election now."""
         self.engine.found(configuration, stand=stand)
         self.wake()
 
@@ -241,6 +240,7 @@ class RaftDriver:
         self._persist(now)
         self.engine.replicate(now)
         self._send(now)
+        self.journal.poll()  # the storage thread starts now, not after the rest of the turn
         self._apply()
         if now >= self._housekeep_at:
             self._housekeep(now)
@@ -252,7 +252,6 @@ class RaftDriver:
             return
         if self.journal.flush(self._persisted):
             self._flush_began = now
-            self.journal.poll()  # the storage thread starts now, not after the rest of the turn
 
     def _persisted(self, error: Exception | None) -> None:
         if self._flush_began is not None:
@@ -288,12 +287,13 @@ class RaftDriver:
             self.engine.on_notice(why or "the disk takes writes again")
 
     def _send(self, now: float) -> None:
-        for peer, message in self.engine.outbox.take(self.journal.durable_seq):
-            self._net.send(peer, message)
+        if messages := self.engine.outbox.take(self.journal.durable_seq):
+            for peer, message in messages:
+                self._net.send(peer, message)
+            self._net.flush()
         if self.engine.snapshot_due:
             self.sender.pump(now)
-        leader = (self.engine.leader, self.engine.term)
-        if leader != self._known_leader:
+        if (leader := (self.engine.leader, self.engine.term)) != self._known_leader:
             self._known_leader = leader
             self.forwarding.leader_changed()
             self._hooks.on_leader(*leader)

@@ -13,6 +13,9 @@ from quorate.core.raft.state import Results
 class Net(Protocol):
     """How messages leave. Losing one is allowed; changing or misdelivering it is not."""
 
+    def flush(self) -> None:
+        """Write what was sent at once: the followers' disks then work beside this one."""
+
     def send(self, peer: str, message: Message, *, bulk: bool = False) -> bool:
         """Queue `message` for `peer`; False when there is no link or no room."""
         ...

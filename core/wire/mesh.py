@@ -275,6 +275,11 @@ class Mesh:
         self._count_unsent()
         return False
 
+    def flush(self) -> None:
+        """Write what `send` has queued now, and not with the next turn of the loop."""
+        if self._shared is not None:
+            self._shared.flush()
+
     def _count_unsent(self) -> None:
         if self._shared is not None:
             self._shared.counters.unsent_messages += 1

@@ -70,6 +70,7 @@ class Shared:
         """Grows with every connection this process dials, so that a late one is told by age."""
         self._lasting = Lasting()
         self.reading = False
+        self._planned = False
         self._flushes: list[Callable[[], None]] = []
 
     def once(self, level: int, *what: object) -> int:
@@ -89,14 +90,22 @@ class Shared:
     def plan_flush(self, flush: Callable[[], None]) -> None:
         """Run `flush` when the bytes being read are used up, or in the next turn of the loop: one
         write for everything that was sent until then."""
-        if self.reading:
-            self._flushes.append(flush)
-        else:
-            self.loop.call_soon(flush)
+        self._flushes.append(flush)
+        if not self.reading and not self._planned:
+            self._planned = True
+            self.loop.call_soon(self._on_turn)
+
+    def _on_turn(self) -> None:
+        self._planned = False
+        self.flush()
 
     def end_reading(self) -> None:
         """The bytes at hand are used up: write what they gave rise to."""
         self.reading = False
+        self.flush()
+
+    def flush(self) -> None:
+        """Write now what is planned."""
         if self._flushes:
             flushes, self._flushes = self._flushes, []
             for flush in flushes:

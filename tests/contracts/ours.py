@@ -97,6 +97,9 @@ class OurHost(Hooks):
 
     # --- the driver's net and hooks -------------------------------------------------------------
 
+    def flush(self) -> None:
+        """Nothing waits here."""
+
     def send(self, peer: str, message: dict[str, Any], *, bulk: bool = False) -> bool:
         return self.world.send(self.id, peer, message)
 
