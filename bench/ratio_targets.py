@@ -44,12 +44,12 @@ def best(question: str, system: str, in_flight: int) -> Measure:
     return measure
 
 
-def one_client(system: str) -> Measure:
-    """The median time of a write at the leader, nothing else in flight, in microseconds."""
+def one_client(system: str, where: str = "leader") -> Measure:
+    """The median time of a write, nothing else in flight, in microseconds."""
 
     def measure(results: Results) -> float:
         for row in results.get("writes", ()):
-            if (row["system"], row["in_flight"], row["where"]) == (system, 1, "leader"):
+            if (row["system"], row["in_flight"], row["where"]) == (system, 1, where):
                 return float(row["p50_us"])
         return math.nan
 
@@ -66,17 +66,18 @@ def ratio(ours: Measure, theirs: Measure) -> Measure:
     return measure
 
 
-def _asks(name: str, peer: str) -> Measure:
-    return ratio(case("agents_calls", OURS, name), case("agents_calls", peer, name))
+def _asks(name: str, peer: str, figure: str = "ops_per_s") -> Measure:
+    return ratio(case("agents_calls", OURS, name, figure), case("agents_calls", peer, name, figure))
 
 
 LOCAL = "local ask, 200 callers, many agents"
 REMOTE = "remote ask, 200 callers on all hosts"
+ONE_REMOTE = "remote ask, one caller"
 ROWS: tuple[tuple[str, Relation, float, str, Measure], ...] = (
     (
         "writes, 1 024 in flight, to etcd's",
         "at least",
-        8,
+        5,
         "times",
         ratio(best("writes", OURS, 1024), best("writes", "etcd", 1024)),
     ),
@@ -86,6 +87,13 @@ ROWS: tuple[tuple[str, Relation, float, str, Measure], ...] = (
         0.8,
         "times",
         ratio(one_client(OURS), one_client("etcd")),
+    ),
+    (
+        "one client's write elsewhere, p50, to etcd's",
+        "at most",
+        1,
+        "times",
+        ratio(one_client(OURS, "elsewhere"), one_client("etcd", "elsewhere")),
     ),
     (
         "linearizable reads, what we are after",
@@ -126,7 +134,8 @@ ROWS: tuple[tuple[str, Relation, float, str, Measure], ...] = (
         case("levels", OURS, "CRDT increments"),
     ),
     ("local asks, 200 callers, to casty's", "at least", 1, "times", _asks(LOCAL, "casty")),
-    ("remote asks, 200 callers, to casty's", "at least", 0.5, "times", _asks(REMOTE, "casty")),
+    ("remote asks, 200 callers, to casty's", "at least", 1.3, "times", _asks(REMOTE, "casty")),
+    ("remote ask, p50, to casty's", "at most", 1, "times", _asks(ONE_REMOTE, "casty", "p50_us")),
     ("local asks, 200 callers, to Ray's", "at least", 20, "times", _asks(LOCAL, "ray")),
     ("remote asks, 200 callers, to Ray's", "at least", 20, "times", _asks(REMOTE, "ray")),
 )

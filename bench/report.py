@@ -164,7 +164,8 @@ def _singles(found: dict[str, Any]) -> list[str]:
         row = found["restart"]
         lines += [
             f"Restart with {row['entries']:,} entries: {row['replay_s']:.2f} s applying all, "
-            f"{row.get('restart_s', math.nan):.2f} s after a kill -9 later"
+            f"{row.get('restart_s', math.nan):.2f} s after a kill -9 later, "
+            f"{row.get('loaded_s', math.nan):.2f} s after one in full load with as many keys"
         ]
     if "catch_up" in found:
         row = found["catch_up"]

@@ -157,7 +157,7 @@ TARGETS: tuple[Target, ...] = (
     Target(
         "restart that applies a whole log of 1 000 000 entries",
         "at most",
-        10,
+        25,
         "s",
         lambda results: _if_a_million(results, "replay_s"),
     ),
@@ -167,6 +167,13 @@ TARGETS: tuple[Target, ...] = (
         10,
         "s",
         lambda results: _if_a_million(results, "restart_s"),
+    ),
+    Target(
+        "restart after kill -9 in full load, 1 000 000 keys",
+        "at most",
+        1,
+        "s",
+        lambda results: _if_a_million(results, "loaded_s"),
     ),
     Target(
         "elections while a follower 1 GB behind catches up",

@@ -1,7 +1,7 @@
 """One quorate host in a process of its own, with the load inside: what a service that embeds
 quorate does.
 
-The law of this file: it runs `quorate.Host` with its defaults and obeys the orders of the harness
+The law of this file: it runs a host as `quorate host` does, and obeys the orders of the harness
 (see `lines`). A latency is that of the public API's own call, in the host's own event loop.
 
 Run by the harness: `python -m quorate.bench.worker '{"id", "data", "listen", "peers"}'`.
@@ -23,6 +23,7 @@ from quorate.bench.lines import Order, obey
 from quorate.bench.load import closed_loop
 from quorate.hosts.cli.loop import run as run_loop
 
+FLOOD_MAX_S = 600.0
 CALL_TIMEOUT_S = 10.0
 PROBE_INTERVAL_S = 0.005
 FILL_IN_FLIGHT = 16
@@ -35,7 +36,7 @@ class Worker:
         self.host = host
 
     def handlers(self) -> dict[str, Callable[[Order], Awaitable[Any]]]:
-        names = ("load", "status", "ready", "first_write", "transfer", "fill", "profile")
+        names = ("load", "status", "ready", "first_write", "transfer", "fill", "flood", "profile")
         return {name: getattr(self, name) for name in names}
 
     async def ready(self, order: Order) -> Any:
@@ -79,6 +80,20 @@ class Worker:
             seconds=order["seconds"],
         )
         return load.to_json()
+
+    async def flood(self, order: Order) -> dict[str, Any]:
+        """Write until the process ends; answers when each of so many keys was written."""
+        keys, value, all_there = order["keys"], os.urandom(100), asyncio.Event()
+
+        def put(n: int) -> Awaitable[object]:
+            if n == keys:
+                all_there.set()
+            return self.host.kv.put(f"bench/{n % keys:06d}", value, timeout=CALL_TIMEOUT_S)
+
+        load = closed_loop(put, in_flight=1024, warmup_s=0, seconds=FLOOD_MAX_S)
+        self._flooding = asyncio.ensure_future(load)
+        await all_there.wait()
+        return {}
 
     async def first_write(self, order: Order) -> dict[str, Any]:
         """Begin a write every few milliseconds; answers when the first of them is acknowledged.

@@ -29,6 +29,8 @@ from quorate.hosts.reconciliation import (
 
 SETTLE_S = 0.5
 TICK_S = 0.1
+CALM_TICK_S = 0.5
+"""While all are reached. A link of this host that breaks is looked at sooner."""
 UNNOTICED_S = 6.0
 """A silent cut is noticed by the links within this."""
 EVENTS_KEPT = 256
@@ -94,7 +96,7 @@ class Partition:
         self._met: deque[Diverged] = deque(maxlen=CHANGED_KEYS_MAX)
         self._news = Advance(make_future)
         self._timer: Timer | None = None
-        self._stopped = False
+        self._stopped = self._calm = False
         self._reports_total = 0
         self._counts = dict.fromkeys(("partitioned", "healed"), 0)
         self.listeners: list[Callable[[PartitionEvent], None]] = []
@@ -176,15 +178,24 @@ class Partition:
     def start(self) -> None:
         self.look()
 
-    def look(self) -> None:
-        """Look now, and again after a while."""
+    def on_links(self) -> None:
+        """A link went up or down, or the members changed."""
+        if self._calm and not self._stopped:
+            self._plan(calm=False)
+
+    def _plan(self, *, calm: bool) -> None:
         if self._timer is not None:
             self._timer.cancel()
+        self._calm = calm
+        self._timer = self._scheduler.call_later(CALM_TICK_S if calm else TICK_S, self.look)
+
+    def look(self) -> None:
+        """Look now, and again after a while."""
         if self._stopped:
             return
-        self._timer = self._scheduler.call_later(TICK_S, self.look)
         now, wall = self._clock.monotonic(), self._clock.wall()
         told = self._view.observe(self._look(), now, wall)
+        self._plan(calm=self._view.is_calm and not told and not self.open_reports)
         for event in told:
             self._counts[event.kind] += 1
             self._events.append(event)

@@ -87,6 +87,11 @@ class PartitionView:
         """The peers that are settled as unreachable."""
         return set(self._away)
 
+    @property
+    def is_calm(self) -> bool:
+        """Whether all were reached at the last look, and before."""
+        return not self._away and not self._changing
+
     def observe(self, links: Links, now: float, wall: float) -> list[PartitionEvent]:
         """Look; at most one event of each kind."""
         self._links = links

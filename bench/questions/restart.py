@@ -3,7 +3,8 @@
 The law of this file: the log is written straight into the journal, one 100-byte put per entry, in a
 group of one. The first start finds an empty state and applies every entry, the worst there is; the
 second comes after kill -9 and finds what the first left: a state a few milliseconds old and the
-trailing entries. The clock runs from starting the process to a linearizable read point.
+trailing entries. The second is given as many keys as the log had entries, and is killed in full
+load: that is what the third finds. The clock runs from starting the process to a read point.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ SETTLE_S = 2.0
 
 
 async def ask(context: Context) -> None:
-    """Write the log, start twice."""
+    """Write the log, start three times."""
     async with context.fresh_folder("restart") as folder:
         address = free_addresses(1)[0]
         await _write_log(folder, address, context.plan.log_entries)
@@ -36,9 +37,12 @@ async def ask(context: Context) -> None:
         context.say(f"restart, applying all entries: {replay_s:.2f} s")
         found = {"entries": context.plan.log_entries, "revision": revision}
         context.found["restart"] = {**found, "replay_s": replay_s}
-        again_s, _ = await _start(folder, address)
+        again_s, _ = await _start(folder, address, keys=context.plan.log_entries)
         context.say(f"restart after kill -9: {again_s:.2f} s")
         context.found["restart"] = {**found, "replay_s": replay_s, "restart_s": again_s}
+        loaded_s, _ = await _start(folder, address)
+        context.say(f"restart after kill -9 in full load: {loaded_s:.2f} s")
+        context.found["restart"]["loaded_s"] = loaded_s
 
 
 async def _write_log(folder: Path, address: str, entries: int) -> None:
@@ -52,7 +56,7 @@ async def _write_log(folder: Path, address: str, entries: int) -> None:
     await child.end(gently_s=10.0)
 
 
-async def _start(folder: Path, address: str) -> tuple[float, int]:
+async def _start(folder: Path, address: str, keys: int = 0) -> tuple[float, int]:
     """Seconds from the process's start until it serves, and its revision; then kill it."""
     group = RaftGroup(("a",))
     group.folder, group.peers = folder, {"a": address}
@@ -61,6 +65,8 @@ async def _start(folder: Path, address: str) -> tuple[float, int]:
         child = await group.start_host("a")
         answer = await child.order("ready", within_s=START_WITHIN_S, timeout_s=START_WITHIN_S + 5)
         status = await group.status("a")
+        if keys:
+            await child.order("flood", keys=keys, timeout_s=WRITE_WITHIN_S)
         await asyncio.sleep(SETTLE_S)
     finally:
         await group.stop()

@@ -44,7 +44,7 @@ class RaftGroup(System):
     def configuration(cls) -> dict[str, Any]:
         return {
             "version": VERSION,
-            "hosts": "three processes on 127.0.0.1, quorate.Host with its defaults",
+            "hosts": "three processes on 127.0.0.1, quorate.Host(tune_interpreter=True)",
             "load": "inside the host processes (embedding), host.kv.put / host.kv.get",
         }
 

@@ -36,6 +36,8 @@ from quorate.core.storage.overlay import ABSENT, Layer, Value, scan_layers
 
 FLUSH_SLICE_RECORDS = 200
 """Puts per turn of the loop while flushing: about 0.3 ms, so that no commit waits longer for it."""
+OVERTAKE = 2
+"""And so many for each record that came meanwhile: what a restart applies again stays little."""
 
 FLUSH_RECORDS = 30_000
 FLUSH_BYTES = 16 << 20
@@ -248,18 +250,22 @@ class StateStore:
         if self._engine.writer() is None:
             self._engine.when_writable(partial(self._start_filling, epoch, slices))
             return
-        self._fill(epoch, slices)
+        self._fill(epoch, slices, self._active.records)
 
-    def _fill(self, epoch: int, slices: Iterator[list[tuple[str, bytes, Value]]]) -> None:
-        """One slice per turn of the loop, then the commit."""
+    def _fill(
+        self, epoch: int, slices: Iterator[list[tuple[str, bytes, Value]]], seen: int
+    ) -> None:
+        """Slices in each turn of the loop, then the commit. `seen`: active records a turn ago."""
         if epoch != self._epoch:
             return
-        part = next(slices, None)
-        if part is None:
-            self._engine.commit(partial(self._on_committed, epoch))
-            return
-        put_all(need(self._engine.writer()), part)
-        self._scheduler.call_soon(partial(self._fill, epoch, slices))
+        active = self._active.records
+        for _ in range(1 + OVERTAKE * (active - seen) // self._slice_records):
+            part = next(slices, None)
+            if part is None:
+                self._engine.commit(partial(self._on_committed, epoch))
+                return
+            put_all(need(self._engine.writer()), part)
+        self._scheduler.call_soon(partial(self._fill, epoch, slices, active))
 
     def _on_committed(self, epoch: int, error: Exception | None) -> None:
         if epoch != self._epoch:

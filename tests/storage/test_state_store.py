@@ -368,3 +368,20 @@ def test_an_installed_snapshot_replaces_everything_and_waiters_hear_of_it() -> N
     time.run()
     assert heard[2:] == [None]
     assert other.get("kv", b"newer") == b"3"
+
+
+def test_a_flush_overtakes_a_writer_that_fills_every_turn() -> None:
+    time = VirtualTime()
+    engine = MemoryEngine(("log",), time, DiskModel(random.Random(7)))
+    store, keys = StateStore(engine, time, tables=("log",)), iter(range(1, 10**6))
+
+    def write(count: int) -> None:
+        for _ in range(count):
+            store.put("log", next(keys).to_bytes(4), b"")
+
+    write(10_000)
+    store.flush()
+    while engine.writer() is not None:
+        write(1000)
+        time.step()
+    assert store.dirty_records <= 15_000
