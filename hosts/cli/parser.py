@@ -43,10 +43,17 @@ CHECK_EPILOG = "\n".join(
 
 Subparsers = Any
 """What `add_subparsers` gives; argparse keeps its class private."""
+ALSO_SPELT: dict[tuple[str, ...], tuple[str, ...]] = {
+    ("kv", "delete"): ("kv", "del"),
+    ("store", "delete"): ("store", "del"),
+    ("lock", "list"): ("locks",),
+}
+"""As the methods are called."""
 
 
 def parse(words: Sequence[str]) -> argparse.Namespace:
     """What the words say. Raises `SystemExit`, as argparse does."""
+    words = [*ALSO_SPELT.get(tuple(words[:2]), words[:2]), *words[2:]]
     return build(only=words[0] if words else None).parse_args(words)
 
 
