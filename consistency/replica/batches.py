@@ -63,17 +63,17 @@ def encode_advance(vector: dict[int, int]) -> bytes:
 def decode_record(body: bytes) -> Batch | States | Advance:
     """What `body` says. Raises `Malformed`."""
     found = codec.loads(body, depth_max=40)
-    parts = cast(list[Any], found) if isinstance(found, list) else []
+    parts = cast("list[Any]", found) if isinstance(found, list) else []
     if not parts or type(parts[0]) is not int:
         raise Malformed("a record must be a list that begins with a number")
     if parts[0] > 0:
         return _batch_of(parts)
     if parts[0] == 0 and len(parts) == 2 and isinstance(parts[1], list):
-        return States(cast(list[list[Any]], parts[1]))
+        return States(cast("list[list[Any]]", parts[1]))
     if parts[0] == -1 and len(parts) == 2 and isinstance(parts[1], dict):
-        vector = cast(dict[Any, Any], parts[1])
+        vector = cast("dict[Any, Any]", parts[1])
         if all(type(a) is int and type(s) is int and s >= 0 for a, s in vector.items()):
-            return Advance(cast(dict[int, int], vector))
+            return Advance(cast("dict[int, int]", vector))
     raise Malformed("a record is neither a batch, nor states, nor a vector")
 
 
@@ -83,14 +83,14 @@ def _batch_of(parts: list[Any]) -> Batch:
     actor, prev, upto, stamp_max, updates = parts
     if not (type(prev) is type(upto) is type(stamp_max) is int and 0 <= prev <= upto < 1 << 63):
         raise Malformed("a batch's positions must be growing numbers")
-    rows = cast(list[Any], updates)
+    rows = cast("list[Any]", updates)
     if len(rows) > BATCH_UPDATES_MAX:
         raise Malformed(f"a batch of {len(rows)} updates; at most {BATCH_UPDATES_MAX} are allowed")
     last = prev
     for row in rows:
-        if not isinstance(row, list) or len(cast(list[Any], row)) != UPDATE_PARTS:
+        if not isinstance(row, list) or len(cast("list[Any]", row)) != UPDATE_PARTS:
             raise Malformed(f"an update must have {UPDATE_PARTS} parts")
-        store, key, kind, seq, stamp, first, second, deps, _ = cast(list[Any], row)
+        store, key, kind, seq, stamp, first, second, deps, _ = cast("list[Any]", row)
         if not (
             type(seq) is int
             and last < seq <= upto
@@ -105,12 +105,12 @@ def _batch_of(parts: list[Any]) -> Batch:
         if kind == 0:
             if not isinstance(first, dict) or not (second is None or isinstance(second, bytes)):
                 raise Malformed("a register's update must hold a context and a value")
-            if cast(dict[int, int], first).get(actor, 0) < seq:
+            if cast("dict[int, int]", first).get(actor, 0) < seq:
                 raise Malformed("a register's context must cover its own update")
         elif not isinstance(kind, str):
             raise Malformed("an update's kind must be 0 or a CRDT's name")
         last = seq
-    return Batch(actor, prev, upto, stamp_max, cast(list[Update], rows))
+    return Batch(actor, prev, upto, stamp_max, cast("list[Update]", rows))
 
 
 def restricted(batch: Batch, prev: int, updates: list[Update]) -> bytes:

@@ -39,7 +39,7 @@ from quorate.consistency.ring.placement import Ring
 from quorate.consistency.versions.hlc import HybridClock
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.errors import QuorateError, Stopped
-from quorate.core.storage.engine import Engine
+from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.state_store import StateStore
 
 
@@ -50,7 +50,7 @@ class ReplicaParts:
         self,
         *,
         host_id: str,
-        log: Engine,
+        log: LogEngine,
         state: StateStore,
         send: Send,
         clock: Clock,

@@ -80,7 +80,11 @@ class RegisterState:
     def merge(self, entries: list[RegisterEntry], context: Vector) -> bool:
         """Join with another state; True if anything changed."""
         mine, own = self.entries, self.context
-        if len(entries) == 1 and all(e.seq <= context.get(e.actor, 0) for e in mine):
+        if len(entries) == 1 and (
+            mine[0].seq <= context.get(mine[0].actor, 0)
+            if len(mine) == 1
+            else all(e.seq <= context.get(e.actor, 0) for e in mine)
+        ):
             new = entries[0]  # the common case: it overwrites all that is here
             if own.get(new.actor, 0) < new.seq:
                 self.entries = entries
@@ -230,9 +234,9 @@ def flat(vector: Mapping[int, int]) -> list[int]:
 
 def vector_of(value: Any) -> Vector:
     """A vector from its flat list. Raises `Malformed`."""
-    if not isinstance(value, list) or len(cast(list[Any], value)) % 2:
+    if not isinstance(value, list) or len(cast("list[Any]", value)) % 2:
         raise Malformed("a vector must be a list of actor, seq pairs")
-    numbers = cast(list[Any], value)
+    numbers = cast("list[Any]", value)
     for number in numbers:
         if type(number) is not int or not 0 < number < 1 << 63:
             raise Malformed(f"a vector holds {number!r} where an actor or a sequence must be")
@@ -242,8 +246,8 @@ def vector_of(value: Any) -> Vector:
 def deps_of(value: Any) -> Vector:
     """What an update depends on, from its flat list: a vector, also of the group. Raises
     `Malformed`."""
-    if isinstance(value, list) and cast(list[Any], value)[:1] == [GROUP]:
-        strong, rest = cast(list[Any], value)[1:2], cast(list[Any], value)[2:]
+    if isinstance(value, list) and cast("list[Any]", value)[:1] == [GROUP]:
+        strong, rest = cast("list[Any]", value)[1:2], cast("list[Any]", value)[2:]
         return {GROUP: vector_of([1, *strong])[1], **vector_of(rest)}
     return vector_of(value)
 
@@ -254,17 +258,17 @@ def vector_from(value: Any) -> Vector:
         return vector_of(value)
     if not isinstance(value, dict):
         raise Malformed("a vector must be a map of actor to sequence")
-    vector = cast(dict[Any, Any], value)
+    vector = cast("dict[Any, Any]", value)
     for actor, seq in vector.items():
         if type(actor) is not int or type(seq) is not int or actor <= 0 or seq < 0:
             raise Malformed("a vector must be a map of actor to sequence")
-    return cast(Vector, vector)
+    return cast("Vector", vector)
 
 
 def entry_of(row: Any) -> RegisterEntry:
     """A register entry from outside. Raises `Malformed`."""
-    if isinstance(row, list) and len(cast(list[Any], row)) == 5:
-        actor, seq, stamp, value, deps = cast(list[Any], row)
+    if isinstance(row, list) and len(cast("list[Any]", row)) == 5:
+        actor, seq, stamp, value, deps = cast("list[Any]", row)
         if (
             type(actor) is type(seq) is type(stamp) is int
             and 0 < actor < 1 << 63
@@ -278,14 +282,14 @@ def entry_of(row: Any) -> RegisterEntry:
 
 def state_of(wire: Any) -> KeyState:
     """A key's state from its wire form. Raises `Malformed`, `UnknownType`."""
-    parts = cast(list[Any], wire) if isinstance(wire, list) else []
+    parts = cast("list[Any]", wire) if isinstance(wire, list) else []
     if len(parts) not in (3, 4) or not isinstance(parts[0], str):
         raise Malformed("a key's state must be [kind, ...] with three or four parts")
     if parts[0] == REGISTER and len(parts) == 3:
         rows = parts[1]
-        if not isinstance(rows, list) or len(cast(list[Any], rows)) > ENTRIES_MAX:
+        if not isinstance(rows, list) or len(cast("list[Any]", rows)) > ENTRIES_MAX:
             raise Malformed("a register's entries must be a list")
-        entries = sorted(entry_of(row) for row in cast(list[Any], rows))
+        entries = sorted(entry_of(row) for row in cast("list[Any]", rows))
         context = vector_of(parts[2])
         if any(e.seq > context.get(e.actor, 0) for e in entries):
             raise Malformed("a register's context does not cover its entries")
