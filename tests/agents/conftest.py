@@ -48,6 +48,8 @@ def world() -> Iterator[World]:
     cluster = VirtualCluster(3, dict(FAST), seed=0)
     loop = cluster.loop
     loop.run_until_complete(asyncio.wait_for(begin(cluster), STORY_S))
+    for host in cluster.hosts.values():  # or what earlier stories left would move a story's agents
+        host.runtime.agents.parts.placement.balancer.stop()
     try:
         yield World(loop, cluster)
     finally:
