@@ -13,8 +13,8 @@ from quorate.core.group import lease_keeper, leases
 from quorate.core.group.guards import guards
 from quorate.core.group.lease_hold import LeaseHold
 from quorate.core.machine.lease_clock import LeaseClock
-from quorate.hosts import host
 from quorate.hosts.agents import parts as agents
+from quorate.hosts.client import face
 
 EARLY_RATIO = 0.5
 
@@ -40,7 +40,7 @@ CHANGES: dict[str, tuple[Change, ...]] = {
     "lease-kept-beyond-its-end": (Change(leases, "LeaseHold", HeldForEver),),
     "lease-ended-early": (Change(lease_keeper, "LeaseClock", EndsEarly),),
     "limit-spent-in-a-cut": (Change(guards, "Purse", HelpsItself),),
-    "barrier-one-short": (Change(host, "Barrier", OneShort),),
+    "barrier-one-short": (Change(face, "Barrier", OneShort),),
     "agents-lease-ignored": (Change(agents, "HostLease", LeaseIgnored),),
     "agent-epoch-not-checked": (Change(agents, "HostLease", LeaseIgnored), UNFENCED),
 }

@@ -49,7 +49,7 @@ def test_every_peer_of_the_catalogue_is_listed_and_looking_installs_nothing(
     assert found["py-lmdb"]["version"]
     assert found["etcd"]["state"] == "missing"
     assert "apt-get install" in found["etcd"]["how"]
-    assert "go install" in found["etcd"]["how"]
+    assert "etcdmain.Main" in found["etcd"]["how"]
     assert "golang-go" in found["etcd's Go load driver"]["how"]
     assert all(row["how"] for row in found.values() if row["state"] != "here")
     assert list(tmp_path.iterdir()) == []

@@ -71,7 +71,7 @@ def test_any_bytes_are_a_frame_or_malformed(seed: int) -> None:
 async def test_every_damaged_call_is_answered(caplog: pytest.LogCaptureFixture) -> None:
     rng, ends = random.Random(0), Counter[int]()
     async with hosts() as cluster:
-        served = desk.Desk(cluster.hosts["a"], lambda *_: None)
+        served = desk.Desk(cluster.hosts["a"], "admin", lambda *_: None)
         for id_ in range(3000):
             name, args = rng.choice(GOOD)
             served.on_frame(call(id_, name, damaged(rng, pack(args, ""))))
@@ -171,7 +171,7 @@ async def test_past_a_limit_a_call_fails_and_the_connection_stays(monkeypatch) -
         assert client.statistics()["connections_total"] == 1
 
         monkeypatch.setattr(desk, "UNSENT_BYTES_MAX", 1_500_000)
-        unread = desk.Desk(host, lambda *_: None)
+        unread = desk.Desk(host, "admin", lambda *_: None)
         for id_ in range(30):
             unread.on_frame(call(id_, "group.read", pack(("local", "kv_get", ("k/1", "")), "")))
         said = [unpack(frames.read_reply(await unread.next_frame()).body) for _ in range(30)]

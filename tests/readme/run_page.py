@@ -56,8 +56,8 @@ async def story(page: Path, parts: list[Block]) -> None:
             if inspect.isawaitable(result):
                 await result
     finally:
-        if "cluster" in names:
-            await names["cluster"].stop()
+        if "cluster" in names and inspect.isawaitable(stopping := names["cluster"].stop()):
+            await stopping
 
 
 def main(page: Path) -> None:

@@ -16,7 +16,7 @@ from quorate.core.group.guards import guards, ledger, purse
 from quorate.core.group.rows import Row
 from quorate.core.machine import owners
 from quorate.core.machine.records import Claimant
-from quorate.hosts import host
+from quorate.hosts.client import face
 
 _waiting_in = barriers.waiting_in
 
@@ -69,7 +69,7 @@ PLANTS: tuple[Plant, ...] = (
     Plant("limit-spent-in-a-cut", "limits", ((guards, "Purse", HelpsItself),), CUTS),
     Plant("slice-not-confirmed", "limits", ((purse, "Ledger", TrustsItsFirstLook),)),
     Plant("slice-forgotten-early", "limits", ((ledger, "life_s", counts_from_its_write),)),
-    Plant("barrier-one-short", "barriers", ((host, "Barrier", OneShort),)),
+    Plant("barrier-one-short", "barriers", ((face, "Barrier", OneShort),)),
     Plant("party-in-two-rounds", "barriers", ((barriers, "waiting_in", with_those_who_passed),)),
     Plant("reader-beside-a-writer", "sharing", ((owners, "holding", by_own_slots),)),
 )
