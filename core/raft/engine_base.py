@@ -111,6 +111,8 @@ class EngineBase(SyncObj):
         self.outbox.stamp_with(lambda: journal.term_seq)
         self._adopt(index, configuration)
         self.election_deadline = clock.monotonic() + self._election_timeout()
+        if configuration.voters == (host_id,):  # there is no leader to wait for
+            self.election_deadline = clock.monotonic()
 
     @staticmethod
     def _base_settings(config: RaftConfig) -> SyncObjConf:
