@@ -29,6 +29,8 @@ from quorate.core.wire.ports import free_addresses
 ROUNDS = 24
 AT_ONCE = 64
 WAVES = 3
+SINGLE_WRITES = 24
+SINGLY = "bare PySyncObj, ours 1 at once"
 LMDB_COMMITS = 12
 LMDB_PUTS = 200
 READY_WITHIN_S = 20.0
@@ -115,22 +117,23 @@ async def _ratios(
     try:
         leader = await group.start()
 
-        async def ours() -> float:
+        async def ours(waves: int = WAVES, at_once: int = AT_ONCE) -> float:
             began = time.process_time()
-            for _ in range(WAVES):
-                await group.wave(leader, AT_ONCE, VALUE)
-            return (time.process_time() - began) / (WAVES * AT_ONCE)
+            for _ in range(waves):
+                await group.wave(leader, at_once, VALUE)
+            return (time.process_time() - began) / (waves * at_once)
 
         plain_s = median([await ours() for _ in range(CALIBRATION_ROUNDS)])
         bare.wave(AT_ONCE)
         if extra_percent:
             group.extra = work_in_c(plain_s * extra_percent / 100)
-        beside: dict[str, list[float]] = {"bare PySyncObj": [], "py-lmdb": []}
+        beside: dict[str, list[float]] = {"bare PySyncObj": [], "py-lmdb": [], SINGLY: []}
         for _ in range(ROUNDS):
             before, alone, plain = await ours(), _lmdb(env), _bare(bare)
             own = (before + await ours()) / 2
             beside["bare PySyncObj"].append(own / plain)
             beside["py-lmdb"].append(own / alone)
+            beside[SINGLY].append(await ours(SINGLE_WRITES, 1) / plain)
         return {f"processor time beside {name}": round(median(v), 3) for name, v in beside.items()}
     finally:
         group.stop()
