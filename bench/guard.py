@@ -21,6 +21,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import median
 from typing import Any, Literal, cast
 
 from quorate.bench.guard_count import count, python_version
@@ -37,6 +38,8 @@ COUNTS_LIMIT_PERCENT = 1.0
 RATIO_LIMIT_PERCENT = 15.0
 RATIO_TRIES = 3
 """A ratio that is over its limit is measured again: noise only ever adds."""
+RENEW_RUNS = 5
+"""One lucky measurement as the expectation would give false alarms."""
 PLANT_PERCENT = 20.0
 STEPS_PER_SPIN = 3
 PLANTED_ON = "steps of the interpreter, 64 at once"
@@ -171,7 +174,8 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         before = read(options.expected) if options.expected.exists() or not options.renew else None
         if options.renew:
-            measured = least(ratios, {})
+            runs = [ratios() for _ in range(RENEW_RUNS)]
+            measured = {name: median(run[name] for run in runs) for name in runs[0]}
             put_in_place(options.expected, renewed(before, version, count(), measured))
             print(f"{options.expected} is renewed for {version}")
             return 0

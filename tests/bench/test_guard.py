@@ -89,7 +89,7 @@ def test_the_file_in_the_repository_names_every_figure() -> None:
     for counts in expected["counts"].values():
         assert STEPS in counts
         assert counts["tasks, 64 at once"] == 1.0
-    assert len(expected["ratios"]) == 2
+    assert len(expected["ratios"]) == 3
 
 
 def test_steps_are_counted_alike_each_time_and_a_plant_adds_what_it_says() -> None:
