@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from quorate.core.errors import InvariantBroken, Stopped, StorageFull
+from quorate.core.errors import InvariantBroken, Stopped, StorageFailed, StorageFull
 from quorate.core.forks import tell_children
 from quorate.core.storage.answers import Answers, Post
 from quorate.core.storage.engine import Done, Record
@@ -133,7 +133,8 @@ class RedoEngine:
             outcome: list[Exception | None] = []
             self._begin(outcome.append)
             self._go_through(go_on=False)
-            self._lmdb.commit_blocking()
+            if not outcome:
+                self._lmdb.commit_blocking()
             if outcome[0] is not None:
                 raise outcome[0]
 
@@ -145,10 +146,10 @@ class RedoEngine:
         return writer
 
     def _written(self, error: Exception | None) -> None:
-        self._in_file = False
         if self._flight is None:  # in a forked child
             return
         if error is not None:
+            self._in_file = False
             error = explain_commit(error, self.path, 0)
             if isinstance(error, StorageFull):  # LMDB may have free pages
                 self._go_through()
@@ -176,11 +177,7 @@ class RedoEngine:
             writer = self._flight[0]
             go_on = go_on and self._files is not None and self._has_room(writer.bytes)
             mark = Mark(os.urandom(SALT_BYTES), 0) if go_on else None
-            self._fill(self._frozen, self._active)
-            writer.repeat_on(need(self._lmdb.writer()))
-            if mark or self._marked:
-                self._lmdb.store.put_redo_mark(need(self._lmdb.writer()), mark)
-            self._lmdb.commit(partial(self._went_through, mark))
+            self._hand_over(writer, mark, partial(self._went_through, mark))
 
     def _went_through(self, mark: Mark | None, error: Exception | None) -> None:
         if error is None:
@@ -192,7 +189,7 @@ class RedoEngine:
     def _finish(self, error: Exception | None) -> None:
         """The one place where a commit ends."""
         assert self._flight is not None
-        done, self._flight = self._flight[1], None
+        done, self._flight, self._in_file = self._flight[1], None, False
         if error is not None and not isinstance(error, StorageFull):
             self._refusal = self._refusal or error
         elif not isinstance(self._refusal, Stopped):  # of LMDB's failure the next commit hears
@@ -215,15 +212,23 @@ class RedoEngine:
             return
         self._frozen, self._active = self._active, Layer(self._tables)
         self._file, self._at, self._following = 1 - self._file, 0, True
-        self._fill(self._frozen)
-        self._lmdb.store.put_redo_mark(need(self._lmdb.writer()), self._mark)
-        self._lmdb.commit(self._followed)
+        self._hand_over(RedoWriter(()), self._mark, self._followed)
 
-    def _fill(self, *layers: Layer | None) -> None:
-        writer = need(self._lmdb.writer())
-        for layer in layers:
-            for part in layer.slices(layer.records) if layer else ():
-                put_all(writer, part)
+    def _hand_over(self, more: RedoWriter, mark: Mark | None, done: Done) -> None:
+        """One commit of LMDB with all that it lacks, `more`, and its new mark."""
+        try:
+            writer = need(self._lmdb.writer())
+            for layer in (self._frozen, self._active):
+                for part in layer.slices(layer.records) if layer else ():
+                    put_all(writer, part)
+            more.repeat_on(writer)
+            if mark or self._marked:
+                self._lmdb.store.put_redo_mark(writer, mark)
+        except Exception as error:  # in a timer or an answer, where nobody would hear of it
+            self._refusal = StorageFailed(f"the store in {self.path} takes no write: {error}")
+            done(self._refusal)
+        else:
+            self._lmdb.commit(done)
 
     def _followed(self, error: Exception | None) -> None:
         self._following = False
@@ -238,7 +243,10 @@ class RedoEngine:
             self._follow()
 
     def _has_room(self, more_bytes: int) -> bool:
-        room_bytes = min(self._lmdb.map.room_bytes(), free_bytes(self.path))
+        try:
+            room_bytes = min(self._lmdb.map.room_bytes(), free_bytes(self.path))
+        except OSError:  # the folder has another name by now
+            return False
         return room_bytes > ROOM_FILES * FILE_BYTES_MAX + 2 * more_bytes
 
     # --- a busy loop ------------------------------------------------------------------------------

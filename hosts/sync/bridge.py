@@ -32,7 +32,7 @@ class Bridge:
         self._loop = asyncio.new_event_loop()
         self.threads = ThreadPoolExecutor(THREADS_MAX, "quorate work")
         self.closed = self.forked = False
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a signal's handler may call while its thread has it
         self._waiting: set[Future[Any]] = set()
         self._thread = threading.Thread(target=self._serve, name="quorate", daemon=True)
         self._thread.start()

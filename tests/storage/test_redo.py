@@ -8,6 +8,7 @@ import shutil
 import threading
 from contextlib import closing
 
+import lmdb
 import pytest
 
 from quorate.core.errors import CorruptStorage, StorageFailed, StorageFull, WrongDataFolder
@@ -222,3 +223,24 @@ def test_a_sync_that_failed_ends_all_writing(tmp_path, kind):
         disk.fsync_fails = False
         assert isinstance(error, StorageFailed) and bench.commit() is error
     assert len(contents(tmp_path)) >= count
+
+
+def test_a_store_that_cannot_follow_is_told_of_and_loses_nothing(tmp_path, monkeypatch):
+    def damaged(*_):
+        raise lmdb.CorruptedError("a page is of the wrong type")
+
+    bench = redo_bench(tmp_path)
+    monkeypatch.setattr(redo_engine, "put_all", damaged)
+    with closing(bench.engine):
+        count, error = write_until_refused(bench)
+    assert isinstance(error, StorageFailed) and len(contents(tmp_path)) == count > 0
+
+
+def test_a_single_write_reaches_lmdb_by_itself(tmp_path):
+    timers = {}
+    bench = redo_bench(tmp_path, call_later=timers.__setitem__)
+    with closing(bench.engine) as engine:
+        assert bench.write(k=b"v") is None and engine.statistics()["redo_bytes"]
+        timers[redo_engine.FOLLOW_S]()
+        bench.run_until(lambda: not engine.statistics()["redo_bytes"])
+        assert engine.get("log", b"k") == b"v"
