@@ -17,7 +17,7 @@ LAYERS := core hosts consistency chaos bench
 MEASURED := tests/live/test_agents.py
 CLOCK := $(addprefix tests/,admin hosts wire)
 WHOLE := $(addprefix tests/,live/test_chaos_runs.py live/test_kill.py live/test_store_kill.py live/test_command.py \
-	report/test_browser.py bench live cli client demo lab readme sync toxiproxy)
+	report/test_browser.py bench live cli client demo lab operate readme sync toxiproxy)
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests README.md $(wildcard quorate/*.py quorate/*.pyi)
 
