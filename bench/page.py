@@ -20,6 +20,7 @@ from quorate.bench.group_page import group_figures
 from quorate.bench.report import LOAD_QUIET_RATIO
 from quorate.bench.step_report import step_figures
 from quorate.bench.tables import number, small
+from quorate.bench.targets import verdicts
 from quorate.bench.topic_report import topic_figures
 
 SHOWN = (
@@ -30,6 +31,18 @@ SHOWN = (
     "session writes",
     "CRDT increments",
     "strong writes",
+)
+HEADLINE_TARGETS = (
+    "one client's write on the leader, p50, to etcd's",
+    "one client's write elsewhere, p50, to etcd's",
+    "writes, 1 024 in flight, to etcd's",
+    "durable eventual writes, what we are after",
+    "CRDT increments, what we are after",
+    "remote ask, p50, to casty's",
+    "remote asks, 200 callers, to casty's",
+    "restart after kill -9 in full load, 1 000 000 keys",
+    "restart that applies a whole log of 1 000 000 entries",
+    "idle host, processor",
 )
 CLIENTS = ("eventual write", "session write", "CRDT increment", "strong write", "session read")
 
@@ -91,6 +104,17 @@ def figures_of_topics(result: dict[str, Any], path: str) -> str:
     return "\n".join([*head, *topic_figures(result["results"]["topics"])])
 
 
+def figures_of_targets(result: dict[str, Any], path: str) -> str:
+    """The part TARGETS of the page, in Markdown."""
+    judged = {row.name: row for row in verdicts(result["results"])}
+    rows = [
+        f"| {row.name} | {row.target} | {small(row.measured)} {row.unit} | {row.verdict} |"
+        for row in map(judged.__getitem__, HEADLINE_TARGETS)
+    ]
+    head = ["| | wanted | measured | |", "|---|---:|---:|---|"]
+    return "\n".join([*_head("Targets", result, path), *head, *rows])
+
+
 PARTS: dict[str, tuple[str, Callable[[dict[str, Any], str], str]]] = {
     "GROUP": ("writes", figures_of_group),
     "STORES": ("levels", figures),
@@ -98,6 +122,7 @@ PARTS: dict[str, tuple[str, Callable[[dict[str, Any], str], str]]] = {
     "DELIVERY": ("agents_delivery", figures_of_delivery),
     "STEPS": ("agents_runs", figures_of_steps),
     "TOPICS": ("topics", figures_of_topics),
+    "TARGETS": ("restart", figures_of_targets),
 }
 """Name of the part -> the question that a result must have for it, and what writes it."""
 

@@ -84,7 +84,9 @@ class Context:
         except ChildFailed as error:
             if issubclass(kind, RaftGroup):
                 raise
-            self.lost[kind.name] = str(error)
+            # Results are published: a traceback, with this machine's paths, is for the terminal.
+            text = str(error).rstrip()
+            self.lost[kind.name] = text.splitlines()[-1] if '  File "' in text else text
             self.say(f"{kind.name} is left out: {error}")
             if isinstance(error, DidNotStart):
                 self.systems = [each for each in self.systems if each is not kind]

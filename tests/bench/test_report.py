@@ -188,8 +188,6 @@ def test_a_comparison_gives_ratios_and_names_another_machine() -> None:
 
 def test_every_question_with_rows_is_compared_and_what_may_be_chance_is_marked() -> None:
     before = results_file.read(ROOT / "bench" / "results" / "full.json")
-    for more in ("delivery.json", "steps.json", "topics.json"):
-        before["results"] |= results_file.read(ROOT / "bench" / "results" / more)["results"]
     after = copy.deepcopy(before)
     for level in after["results"]["levels"]["rows"]:
         level["ops_per_s"] *= 3
