@@ -104,8 +104,7 @@ class Jobs:
         """`how`: priority, delay, what is carried. Raises `Overloaded`."""
         left, delay_s = self._deadline(left_s), checks.seconds("delay", how[1], 0)
         self._last_us = max(self._last_us + 1, int(self._group.clock.wall() * 1e6))
-        due_ms = self.now_ms() + int(delay_s * 1000) if delay_s else 0
-        new = JobRow(checks.priority(how[0]), self._last_us, how[2], due_ms=due_ms)
+        new = JobRow(checks.priority(how[0]), self._last_us, how[2]).delayed(delay_s, self.now_ms())
         none = Seen(checks.name(queue), checks.job_id(id_))
         if self._group.machine.kv_get(queue, QUEUES) is None:
             await self.set_rules(left(), queue, {})

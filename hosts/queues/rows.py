@@ -4,7 +4,7 @@
                  ^                            |-> failed: set aside after its last try
                  '-- next try, next stage ----'
 
-The law of this file: a job is one row, its value a second, and a third says where it stands in
+The law of this file: a job is one row, its value a second, and others say where it stands in
 line. They change together, under the revision of the first: of all who want a change one gets it.
 Counters are keys whose version counts, so that no two writers contend for them.
 """
@@ -26,6 +26,8 @@ VALUES: Final = "quorate.jobs.values"
 READY: Final = "quorate.jobs.ready"
 TAKEN: Final = "quorate.jobs.taken"
 LATER: Final = "quorate.jobs.later"
+DELAYED: Final = "quorate.jobs.delayed"
+"""Those of `LATER` that wait, by when their delay began: see `upkeep.py`."""
 COUNTS: Final = "quorate.jobs.counts"
 PRIORITIES: Final = ("high", "normal", "low")
 STATUSES: Final = ("waiting", "running", "done", "failed")
@@ -67,6 +69,13 @@ class JobRow(NamedTuple):
     """The token whose result counts, for each stage."""
     retried: str = ""
     """The request id under which it was last tried again."""
+    since_ms: int = 0
+    """When its delay began, by the clock that said `due_ms`."""
+
+    def delayed(self, delay_s: float, now_ms: int) -> JobRow:
+        if not delay_s:
+            return self
+        return self._replace(due_ms=now_ms + int(delay_s * 1000), since_ms=now_ms)
 
     def failed(self, why: str, rules: Rules, now_ms: int) -> JobRow:
         errors = [*self.errors, why[:ERROR_CHARS_MAX]][-ERRORS_KEPT:]
@@ -75,7 +84,7 @@ class JobRow(NamedTuple):
             return row._replace(status="failed")
         pause_s = min(rules.delay_max_s, rules.delay_s * 2.0 ** min(self.failures, 60))
         jitter = 1 - self.taker % 1000 / 2000
-        return row._replace(due_ms=now_ms + int(pause_s * jitter * 1000) if pause_s else 0)
+        return row.delayed(pause_s * jitter, now_ms)
 
     def finished(self, rules: Rules, now_ms: int) -> JobRow:
         row = self._replace(accepted=[*self.accepted, self.token])
@@ -125,15 +134,19 @@ def lane(queue: str, stage: int, priority: int | str = "") -> str:
     return f"{queue}*{stage:02x}{priority}"
 
 
-def _place(seen: Seen, row: JobRow | None) -> tuple[str, str] | None:
-    """(key, namespace) of its third row."""
+def _places(seen: Seen, row: JobRow | None) -> dict[tuple[str, str], int]:
+    """Where it stands: (key, namespace) -> for how many milliseconds, where that is counted."""
     if row is None or row.status == "failed":
-        return None
+        return {}
     if row.status == "running":
-        return seen.key, TAKEN
-    if row.due_ms:
-        return f"{row.due_ms:014x}*{seen.key}", LATER
-    return f"{lane(seen.queue, row.stage, row.priority)}*{row.at_us:016x}*{seen.id}", READY
+        return {(seen.key, TAKEN): row.ttl_ms}
+    if not row.due_ms:
+        line = lane(seen.queue, row.stage, row.priority)
+        return {(f"{line}*{row.at_us:016x}*{seen.id}", READY): 0}
+    places = {(f"{row.due_ms:014x}*{seen.key}", LATER): 0}
+    if row.status == "waiting" and row.since_ms:
+        places[f"{row.since_ms:014x}*{seen.key}", DELAYED] = row.due_ms - row.since_ms
+    return places
 
 
 def _counts(old: JobRow | None, new: JobRow | None) -> list[str]:
@@ -152,14 +165,13 @@ def change(
     seen: Seen, new: JobRow | None, value: bytes | None = None, also: Sequence[Command] = ()
 ) -> Command:
     """Make the job `new` (None: forget it), if it is as it was seen and `also` holds."""
-    key, left, entered = seen.key, _place(seen, seen.row), _place(seen, new)
-    then = [] if left is None or left == entered else [commands.delete(*left)]
+    key, left, entered = seen.key, _places(seen, seen.row), _places(seen, new)
+    then = [commands.delete(*place) for place in left if place not in entered]
     if new is None:
         then += [commands.delete(key, JOBS), commands.delete(key, VALUES)]
     else:
         then.append(commands.put(key, codec.dumps(list(new)), ns=JOBS))
-        if entered is not None:
-            then.append(commands.put(entered[0], codec.dumps(new.ttl_ms), ns=entered[1]))
+        then += [commands.put(at, codec.dumps(ms), ns=ns) for (at, ns), ms in entered.items()]
     if value is not None:
         then.append(commands.put(key, value, ns=VALUES))
     then += [commands.put(f"{seen.queue}*{n}", NOTHING, ns=COUNTS) for n in _counts(seen.row, new)]

@@ -1,7 +1,8 @@
 """What time does to jobs: takes run out, delays end, and what is done is forgotten.
 
 The law of this file: done on the leader's host. A take is counted as a lease is, on the leader's
-own clock from when it first sees it: late perhaps, never early, whatever other clocks say.
+own clock from when it first sees it: late perhaps, never early, whatever other clocks say. So is a
+delay that began in the leader's future: one of two clocks is wrong, and no job waits for that.
 """
 
 from __future__ import annotations
@@ -13,9 +14,10 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import codec
 from quorate.hosts.agents.model.duty import Duty
 from quorate.hosts.queues.jobs import CALL_S, Jobs
-from quorate.hosts.queues.rows import LATER, TAKEN, JobRow, Seen, look, rules_of
+from quorate.hosts.queues.rows import DELAYED, LATER, TAKEN, JobRow, Seen, look, rules_of
 
 if TYPE_CHECKING:
+    from quorate.core.group.group import Group
     from quorate.hosts.agents.model.environment import AgentWorld
 
 PAGE_ROWS: Final = 500
@@ -28,14 +30,13 @@ class Upkeep(Duty):
     def __init__(self, world: AgentWorld, jobs: Jobs) -> None:
         super().__init__(world, "upkeep of queues")
         self._jobs = jobs
-        self._start = ""
-        self._ends: dict[int, float] = {}
-        """The revision of a take -> when it runs out; of the last round over all of them."""
-        self._ends_now: dict[int, float] = {}
+        self._takes = Countdown(self._group, TAKEN)
+        self._delays = Countdown(self._group, DELAYED)
 
     def _on_not_leading(self) -> None:
         super()._on_not_leading()
-        self._ends, self._ends_now = {}, {}
+        self._takes.forget()
+        self._delays.forget()
 
     def _round(self) -> Coroutine[Any, Any, None] | None:
         return self._make(changes) if (changes := self._changes()) else None
@@ -50,11 +51,13 @@ class Upkeep(Duty):
 
     def _changes(self) -> Changes:
         machine, now_ms, found = self._group.machine, self._jobs.now_ms(), Changes()
-        for record in machine.kv_range(stop=f"{now_ms + 1:014x}", ns=LATER, limit=PAGE_ROWS):
-            seen = look(machine, *record.key.split("*")[1:])
+        future = f"{now_ms + 1:014x}"
+        due = [record.key for record in machine.kv_range(stop=future, ns=LATER, limit=PAGE_ROWS)]
+        for key in due + self._delays.run_out(future):
+            seen = look(machine, *key.split("*")[1:])
             assert seen.row is not None
             found.append((seen, None if seen.row.status == "done" else seen.row._replace(due_ms=0)))
-        for key in self._run_out():
+        for key in self._takes.run_out():
             seen = look(machine, *key.split("*"))
             assert seen.row is not None
             why = f"its taker was not heard of for {seen.row.ttl_ms / 1000:g} s"
@@ -62,9 +65,26 @@ class Upkeep(Duty):
             found.append((seen, seen.row.failed(why, rules, now_ms)))
         return found
 
-    def _run_out(self) -> list[str]:
+
+class Countdown:
+    """Over the rows of a namespace whose values are milliseconds, a page at a time."""
+
+    def __init__(self, group: Group, namespace: str) -> None:
+        self._group = group
+        self._namespace = namespace
+        self._start = ""
+        self._ends: dict[int, float] = {}
+        """The revision of a row -> when it runs out; of the last round over all of them."""
+        self._ends_now: dict[int, float] = {}
+
+    def forget(self) -> None:
+        self._ends, self._ends_now = {}, {}
+
+    def run_out(self, first: str = "") -> list[str]:
+        """Keys from `first` on whose time is over."""
+        start = max(first, self._start)
         now, over = self._group.clock.monotonic(), list[str]()
-        page = self._group.machine.kv_range(start=self._start, ns=TAKEN, limit=PAGE_ROWS)
+        page = self._group.machine.kv_range(start=start, ns=self._namespace, limit=PAGE_ROWS)
         for record in page:
             end = self._ends.get(record.mod_revision) or now + codec.loads(record.value) / 1000
             self._ends_now[record.mod_revision] = end

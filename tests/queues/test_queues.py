@@ -186,3 +186,17 @@ async def test_mistakes_are_told(cluster, _):
     await longest.put("x" * 999_000, request_id="i" * 256, delay=0.1)
     await (await anext(longest.take())).done()
     assert (await queue.describe())["put_total"] == 1
+
+
+@on_three_hosts
+async def test_a_delay_lasts_as_said_though_a_clock_is_an_hour_ahead(cluster, _):
+    host = next(one for one in cluster.hosts.values() if not one.runtime.group.leads)
+    cluster.world.machines[host.id].hardware.jump(3600)
+    queue, now = host.queue("q"), asyncio.get_running_loop().time
+    began = now()
+    await queue.put("soon", delay=3)
+    job = await asyncio.wait_for(anext(queue.take()), 5)
+    assert now() - began >= 3
+    await job.fail("once")
+    await asyncio.wait_for(anext(queue.take()), 2)
+    assert not host.machine.kv_range(ns=rows.DELAYED, limit=1)

@@ -11,9 +11,9 @@ from typing import Any
 from quorate.chaos.virtual.plant import Plant
 from quorate.core.errors import Unavailable
 from quorate.hosts.agents import parts
+from quorate.hosts.queues import upkeep
 from quorate.hosts.queues.jobs import Jobs
 from quorate.hosts.queues.rows import JobRow, Seen
-from quorate.hosts.queues.upkeep import Upkeep
 
 
 class AnyToken(Jobs):
@@ -40,10 +40,10 @@ class PutsHopefully(Jobs):
             await super().put(left_s, queue, id_, data, how)
 
 
-class NeverRunsOut(Upkeep):
+class NeverRunsOut(upkeep.Countdown):
     """A job stays with a taker that died."""
 
-    def _run_out(self) -> list[str]:
+    def run_out(self, first: str = "") -> list[str]:
         return []
 
 
@@ -51,5 +51,5 @@ PLANTS: tuple[Plant, ...] = (
     Plant("job-unfenced", "jobs", ((parts, "Jobs", AnyToken),)),
     Plant("job-id-forgotten", "jobs", ((parts, "Jobs", PutsAgain),)),
     Plant("job-acknowledged-unsure", "jobs", ((parts, "Jobs", PutsHopefully),)),
-    Plant("take-never-runs-out", "jobs", ((parts, "Upkeep", NeverRunsOut),)),
+    Plant("take-never-runs-out", "jobs", ((upkeep, "Countdown", NeverRunsOut),)),
 )
