@@ -55,6 +55,7 @@ class Deliveries:
         self._changed: dict[str, None] = {}
         """Agents to be looked up again, in order."""
         self._running = 0
+        self._seen_ms = 0
         self._timer: Timer | None = None
         self._soon = False
         self._stopped = False
@@ -115,7 +116,11 @@ class Deliveries:
     # --- looking ----------------------------------------------------------------------------------
 
     def now_ms(self) -> int:
-        return int(self._group.clock.wall() * 1000)
+        now_ms = int(self._group.clock.wall() * 1000)
+        if now_ms < self._seen_ms:
+            self.schedule.set_back(self._seen_ms - now_ms)
+        self._seen_ms = now_ms
+        return now_ms
 
     def _look_soon(self) -> None:
         if not self._soon and not self._stopped:
