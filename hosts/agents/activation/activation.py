@@ -742,6 +742,20 @@ class Activation:
             if not still.done():
                 still.set_result(None)
 
+    def give_away(self) -> None:
+        """Its binding to another host is proposed, and that host may hear of it first: it `holds`
+        no more, whatever the lease says."""
+        self._may_act = _never
+
+    def take_back(self) -> None:
+        """That binding certainly does not happen, or the lease is lost."""
+        self._may_act = self.host.may_act
+
+    @property
+    def collects(self) -> bool:
+        """Whether it is given away, and takes messages only to hand them on."""
+        return self._may_act is _never and self.alive and self.host.may_act()
+
     def resume(self) -> None:
         """Go on."""
         self.paused = False
@@ -809,6 +823,10 @@ async def _on_start(agent: AgentHooks) -> None:
 
 async def _on_activate(agent: AgentHooks) -> None:
     await agent.on_activate()
+
+
+def _never() -> bool:
+    return False
 
 
 def _give_up(still: asyncio.Future[None]) -> None:

@@ -170,7 +170,7 @@ class Incoming:
         try:
             if activation is None:
                 activation = self._activation_for(target, epoch)
-            elif not activation.holds:
+            elif not activation.holds and not activation.collects:
                 raise Fenced(f"host {self._host_id!r} cannot be sure that it runs {target!r}")
             elif epoch > activation.epoch:
                 raise Moved(f"agent {target!r} is bound elsewhere by now")

@@ -254,6 +254,8 @@ class MigrationSource:
             await self._ask(to, PREPARE, [name, record.life, record.kind, checkpoint], until)
             await self._carry(name, record.life, to, until)
             self.on_step(name, "prepared")
+            if activation is not None:
+                activation.give_away()
             bound = await self._bind(record, row, until)
         except BaseException as error:
             await self._stay(record, activation, to)
@@ -339,6 +341,7 @@ class MigrationSource:
         if activation is not None and self._activations.here.get(name) is activation:
             if activation.status is Status.MIGRATING:
                 activation.become(Happening.STAYS)
+            activation.take_back()
             activation.resume()
         self._inbox.stays(name)
         self._answer_forget(to, name, record.life)

@@ -163,6 +163,8 @@ class StepWork:
         activation = self._activation
         while not activation.holds:
             self._check_here()
+            if activation.collects:  # the lease is good, so nothing else would wait
+                await asyncio.sleep(AGAIN_S)
             await activation.host.wait_valid(self._now() + LOOK_S, lambda: activation.alive)
 
     def _check_here(self) -> None:
