@@ -39,14 +39,17 @@ def test_a_pause_between_two_tries_does_not_grow_when_the_clock_is_set_back():
     tries = []
 
     class Shy(quorate.Agent):
+        async def speak(self):
+            retry = quorate.Retry(3, delay=2, delay_max=2)
+            self.agents.get("one").options(delivery="exactly_once", retry=retry).tell.hear()
+
         async def hear(self):
             tries.append(1)
             assert len(tries) > 1
 
     async def story():
         async with one_on_b(Shy) as (cluster, shy):
-            how = {"delivery": "exactly_once", "retry": quorate.Retry(3, delay=2, delay_max=2)}
-            shy.options(**how).tell.hear()
+            await shy.speak()
             await pause(1)
             assert len(tries) == 1
             cluster.world.machines["b"].hardware.jump(-600)
