@@ -21,7 +21,7 @@ WHOLE := $(addprefix tests/,live/test_chaos_runs.py live/test_kill.py live/test_
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo test test-live test-computed check check-types check-rules soak bench bench-guard stub lock clean
+.PHONY: help setup demo test test-live test-computed check check-types check-rules soak bench bench-guard native stub lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -79,6 +79,11 @@ bench: $(READY) ## measure quorate beside its peers, in one run
 bench-guard: $(READY) ## has a strong write become dearer? (counts, and ratios to peers)
 	$(PY) -m quorate.bench.guard
 
+native: $(READY) ## build quorate-native into .venv (needs Rust), and prove it equal to Python
+	$(PY) -m pip install --disable-pip-version-check -q --force-reinstall ./core/native
+	$(PY) -c 'import quorate_native'
+	QUORATE_SOAK=1 $(PY) -m pytest tests/machine/test_short_ways.py tests/hosts/test_native.py
+
 stub: $(READY) ## write quorate/sync.pyi anew, after a change of what hosts and clients offer
 	$(PY) -m tests.sync.stub
 
@@ -88,5 +93,5 @@ lock: ## resolve the dependencies anew into requirements.lock
 	sed -i '1i # Every dependency of every extra, exact and hashed, for all supported Pythons. Made by `make lock`.' requirements.lock
 
 clean: ## remove .venv, caches and build output
-	rm -rf $(VENV) dist build .pytest_cache .ruff_cache .hypothesis runs
+	rm -rf $(VENV) dist build .pytest_cache .ruff_cache .hypothesis runs core/native/target
 	find $(LAYERS) tests quorate -name __pycache__ -type d -prune -exec rm -rf {} +

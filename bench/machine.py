@@ -19,7 +19,16 @@ import lmdb
 
 from quorate.bench.histogram import Histogram
 
-LIBRARIES = ("pysyncobj", "lmdb", "cbor2", "uvloop", "aiohttp", "cryptography", "psutil")
+LIBRARIES = (
+    "pysyncobj",
+    "lmdb",
+    "cbor2",
+    "uvloop",
+    "aiohttp",
+    "cryptography",
+    "psutil",
+    "quorate-native",
+)
 SYNCS_MAX = 400
 COMMITS_MAX = 400
 PROBE_S = 1.0

@@ -89,6 +89,13 @@ def list_of(encoded: Collection[bytes]) -> bytes:
     return b"".join((bytes((count[0] | 0x80,)), count[1:], *encoded))
 
 
+def joined_lists(encoded: Collection[bytes], count: int) -> bytes:
+    """One list of the `count` items of lists that `dumps` made."""
+    head = _cbor_dumps(count)
+    items = [one[1 if one[0] < 0x98 else 1 + (1 << one[0] - 0x98) :] for one in encoded]
+    return b"".join((bytes((head[0] | 0x80,)), head[1:], *items))
+
+
 def loads(
     data: bytes | bytearray | memoryview, *, depth_max: int = 32, semantic: Any = _SEMANTIC
 ) -> Any:

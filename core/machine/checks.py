@@ -43,6 +43,18 @@ def _put(command: Sequence[Any]) -> None:
         _int("lease", lease)
 
 
+def plain_puts(commands: list[list[Any]]) -> bool:
+    """Whether all are valid puts without a lease, numbered without a gap."""
+    try:
+        for sequence, command in enumerate(commands, commands[0][0]):
+            if command[1] != ops.PUT or command[0] != sequence or command[-1]:
+                return False
+            _put(command)
+    except (ValueError, TypeError):
+        return False
+    return True
+
+
 def _put_stamped(command: Sequence[Any]) -> None:
     _, _, ns, key, value, stamp, version = command
     _put((0, 0, ns, key, b"" if value is None else value, 0))

@@ -31,6 +31,13 @@ class DictStore:
             self._sorted[table] = None
         rows[key] = value
 
+    def get_many(self, table: str, keys: list[bytes]) -> list[bytes | None]:
+        return [self.get(table, key) for key in keys]
+
+    def put_many(self, table: str, records: dict[bytes, bytes]) -> None:
+        for key, value in records.items():
+            self.put(table, key, value)
+
     def delete(self, table: str, key: bytes) -> None:
         if self.tables[table].pop(key, None) is not None:
             self._sorted[table] = None

@@ -39,6 +39,7 @@ class Effects:
     __slots__ = (
         "_delete",
         "_put",
+        "_put_many",
         "agent_changes",
         "agent_downs",
         "agent_runs",
@@ -46,6 +47,7 @@ class Effects:
         "carried_bytes",
         "events",
         "get",
+        "get_many",
         "index",
         "lease_changes",
         "parts",
@@ -57,7 +59,9 @@ class Effects:
 
     def __init__(self, store: Store, revision: int) -> None:
         self.get = store.get
+        self.get_many = store.get_many
         self.scan = store.scan
+        self._put_many = store.put_many
         self._put = store.put
         self._delete = store.delete
         self.revision = revision
@@ -95,6 +99,13 @@ class Effects:
     def put(self, table: str, key: bytes, value: bytes) -> None:
         self._put(table, key, value)
         self.parts += (_PUT_TAGS[table], key, value)
+
+    def put_many(self, table: str, keys: list[bytes], values: list[bytes]) -> None:
+        """As `put` for each, in order."""
+        self._put_many(table, dict(zip(keys, values, strict=True)))
+        parts = [_PUT_TAGS[table]] * (3 * len(keys))
+        parts[1::3], parts[2::3] = keys, values
+        self.parts += parts
 
     def delete(self, table: str, key: bytes) -> None:
         self._delete(table, key)

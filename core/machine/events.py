@@ -1,14 +1,15 @@
-"""The history that watches read: one record per entry, the newest also in memory.
+"""The history that watches read: rows of whole entries, the newest also in memory.
 
 The law of this file: a reader gets every event from the revision it asked for, in order, or
 `Compacted`; never a gap. Events of one revision are never torn apart. What is forgotten follows
 from the revision alone, in lumps; it is this host's own affair (`keep_revisions` may differ between
-hosts) and so not part of the digest.
+hosts) and so not part of the digest. Where a row ends follows from the entries alone: the last one
+grows in memory, is written by `save`, and is taken up again after a restart.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -20,6 +21,7 @@ from quorate.core.machine.limits import (
     EVENTS_PAGE_BYTES,
     EVENTS_RING_BYTES,
     EVENTS_RING_EVENTS,
+    EVENTS_ROW_BYTES,
     SCAN_PAGE_RECORDS,
 )
 from quorate.core.machine.records import Event
@@ -37,6 +39,8 @@ class EventLog:
 
     __slots__ = (
         "_keep_revisions",
+        "_open",
+        "_open_records",
         "_ring",
         "_ring_bytes",
         "_ring_events",
@@ -45,11 +49,18 @@ class EventLog:
         "_store",
         "floor",
         "oldest_revision",
+        "open_bytes",
         "revision",
     )
 
     def __init__(
-        self, store: Store, revision: int, keep_revisions: int, oldest_revision: int, floor: int
+        self,
+        store: Store,
+        revision: int,
+        keep_revisions: int,
+        oldest_revision: int,
+        floor: int,
+        open_bytes: int = 0,
     ) -> None:
         self._store = store
         self._keep_revisions = keep_revisions
@@ -61,26 +72,44 @@ class EventLog:
         self._ring_sizes: list[int] = []
         self._ring_events = 0
         self._ring_bytes = 0
+        self._open: list[Any] = []
+        """The events of the row that still grows, their records, and the bytes of those."""
+        self._open_records: list[bytes] = []
+        self.open_bytes = open_bytes
+        if open_bytes:
+            self._open_records = [store.scan(EVENTS, reverse=True, limit=1)[0][1]]
+            self._open = codec.loads(self._open_records[0])
 
-    def append(self, events: list[Any], revision: int) -> bytes:
-        """Take the (flat) events of one entry, which brought the machine to `revision`; returns
-        their record.
-        """
-        first = events[0]
-        record = codec.dumps(events)
-        self._store.put(EVENTS, _key(first), record)
-        self._ring.append(events)
-        self._ring_firsts.append(first)
-        self._ring_sizes.append(len(record))
-        self._ring_events += len(events) // EVENT_FIELDS
-        self._ring_bytes += len(record)
-        if self._ring_events > 2 * EVENTS_RING_EVENTS or self._ring_bytes > 2 * EVENTS_RING_BYTES:
-            self._trim_ring()
+    def append(self, events: list[Any], record: bytes, revision: int) -> None:
+        """Take the (flat) events of one entry, which brought the machine to `revision`, and
+        their record."""
+        self._open += events
+        self._open_records.append(record)
+        self.open_bytes += len(record)
+        if self.open_bytes >= EVENTS_ROW_BYTES:
+            self._close_row()
         lump_before = self.revision // EVENTS_LUMP_REVISIONS
         self.revision = revision
         if revision // EVENTS_LUMP_REVISIONS != lump_before:
             self._forget_old()
-        return record
+
+    def save(self) -> None:
+        """Write the row that still grows. Called before each flush of the store."""
+        if len(self._open_records) > 1:
+            self._open_records = [codec.joined_lists(self._open_records, len(self._open))]
+        if self._open:
+            self._store.put(EVENTS, _key(self._open[0]), self._open_records[0])
+
+    def _close_row(self) -> None:
+        self.save()
+        self._ring.append(self._open)
+        self._ring_firsts.append(self._open[0])
+        self._ring_sizes.append(self.open_bytes)
+        self._ring_events += len(self._open) // EVENT_FIELDS
+        self._ring_bytes += self.open_bytes
+        self._open, self._open_records, self.open_bytes = [], [], 0
+        if self._ring_events > 2 * EVENTS_RING_EVENTS or self._ring_bytes > 2 * EVENTS_RING_BYTES:
+            self._trim_ring()
 
     def _trim_ring(self) -> None:
         drop = 0
@@ -99,6 +128,7 @@ class EventLog:
         if oldest <= self.oldest_revision:
             return
         self.oldest_revision = oldest
+        self.save()
         stop = _key(oldest + 1)
         while True:
             rows = self._store.scan(EVENTS, _key(self.floor), stop, limit=SCAN_PAGE_RECORDS)
@@ -129,9 +159,7 @@ class EventLog:
             return [], from_revision
         found: list[Event] = []
         size_bytes = 0
-        for event in _events(self._records_from(from_revision)):
-            if event.revision < from_revision:
-                continue
+        for event in _events(self._records_from(from_revision), from_revision):
             full = len(found) >= limit or size_bytes >= EVENTS_PAGE_BYTES
             if full and event.revision != found[-1].revision:
                 return found, found[-1].revision + 1
@@ -141,14 +169,20 @@ class EventLog:
 
     def _records_from(self, revision: int) -> Iterator[list[Any]]:
         """The flat records that hold `revision` and what follows."""
+        if not self._open or revision < self._open[0]:
+            yield from self._closed_from(revision)
+        yield self._open
+
+    def _closed_from(self, revision: int) -> Iterator[list[Any]]:
         firsts = self._ring_firsts
         if firsts and revision >= firsts[0]:
             yield from self._ring[bisect_right(firsts, revision) - 1 :]
             return
         before = self._store.scan(EVENTS, b"", _key(revision + 1), reverse=True, limit=1)
         start = before[0][0] if before else _key(revision)
+        stop = _key(self._open[0]) if self._open else None
         while True:
-            rows = self._store.scan(EVENTS, start, None, limit=SCAN_PAGE_RECORDS)
+            rows = self._store.scan(EVENTS, start, stop, limit=SCAN_PAGE_RECORDS)
             for _, data in rows:
                 yield codec.loads(data)
             if len(rows) < SCAN_PAGE_RECORDS:
@@ -158,12 +192,13 @@ class EventLog:
     def statistics(self) -> dict[str, object]:
         return {
             "events_oldest_revision": self.oldest_revision,
-            "events_in_memory": self._ring_events,
-            "events_in_memory_bytes": self._ring_bytes,
+            "events_in_memory": self._ring_events + len(self._open) // EVENT_FIELDS,
+            "events_in_memory_bytes": self._ring_bytes + self.open_bytes,
         }
 
 
-def _events(records: Iterable[list[Any]]) -> Iterator[Event]:
+def _events(records: Iterable[list[Any]], first: int) -> Iterator[Event]:
     for flat in records:
-        for at in range(0, len(flat), EVENT_FIELDS):
+        places = range(0, len(flat), EVENT_FIELDS)
+        for at in places[bisect_left(places, first, key=flat.__getitem__) :]:
             yield Event(*flat[at : at + EVENT_FIELDS])

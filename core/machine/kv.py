@@ -62,6 +62,32 @@ class KvSpace:
         present = self._get(KV, stored)
         return [revision, self.write_over(present, stored, revision, ns, key, value, lease)]
 
+    def put_many(self, commands: list[list[Any]]) -> list[Result] | None:
+        """As `put` for each, with one look at the store and one write. They are `plain_puts`. None,
+        with nothing changed, if a key hangs on a lease."""
+        fx = self._fx
+        keys = [f"{command[2]}\0{command[3]}".encode() for command in commands]
+        present = dict(zip(keys, fx.get_many(KV, keys), strict=True))
+        revision, count = fx.revision, self.count
+        records, events, answers = list[bytes](), list[Any](), list[Result]()
+        for stored, (_, _, ns, key, value, _) in zip(keys, commands, strict=True):
+            revision += 1
+            if (data := present[stored]) is None:
+                create, version, count = revision, 1, count + 1
+            else:
+                create, _, version, lease = _unpack_from(data)
+                if lease:
+                    return None
+                version += 1
+            present[stored] = data = _pack(create, revision, version, 0) + value
+            records.append(data)
+            events += (revision, "kv.put", ns, key, value, version, 0, b"")
+            answers.append([revision, version])
+        fx.put_many(KV, keys, records)
+        fx.events += events
+        fx.revision, self.count = revision, count
+        return answers
+
     def delete(self, command: list[Any]) -> Result:
         """[revision, previous version]; nothing to delete is a success with version 0 and no new
         revision.

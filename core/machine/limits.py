@@ -82,6 +82,8 @@ LINES_KEPT_WAITERS_MIN: Final = 8
 """Of locks and elections: how many lines are kept in memory, and from what length on."""
 EVENTS_KEEP_REVISIONS: Final = 100_000
 EVENTS_LUMP_REVISIONS: Final = 1024
+EVENTS_ROW_BYTES: Final = 15 * 1024
+"""The events of entries are stored together until there are so many bytes of them."""
 EVENTS_RING_EVENTS: Final = 8192
 EVENTS_RING_BYTES: Final = 16 * 1024 * 1024
 """The newest events kept in memory: as many and as much; up to twice that before it is trimmed."""

@@ -12,7 +12,7 @@ stored state is exactly the state at the stored applied index.
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import chain
+from itertools import chain, repeat
 from typing import Any, Final
 
 from quorate.core import codec
@@ -26,7 +26,7 @@ from quorate.core.machine.agent_owners import AgentOwners
 from quorate.core.machine.agent_rows import AgentRows
 from quorate.core.machine.agents import Agents
 from quorate.core.machine.attachments import Attachments
-from quorate.core.machine.checks import CHECKS
+from quorate.core.machine.checks import CHECKS, plain_puts
 from quorate.core.machine.commands import COMMAND_VERSION, decode_batch
 from quorate.core.machine.digest import NOTHING, RollingDigest
 from quorate.core.machine.effects import CLOSED, Effects, LeaseChange
@@ -53,6 +53,8 @@ from quorate.core.machine.txn import Transactions
 META_KEY: Final = b"machine"
 DIGESTS_KEY: Final = b"digests"
 STATE_FORMAT: Final = 1
+TOGETHER_COMMANDS_MIN: Final = 8
+"""Fewer puts are applied sooner one by one."""
 
 Applied = list[tuple[int, int, Any]]
 """[(session, sequence, result), ...] in the order of application"""
@@ -118,6 +120,7 @@ class Machine(MachineReads):
             self._events_keep_revisions,
             meta.get("events_oldest", 1),
             meta.get("events_floor", 0),
+            meta.get("events_open_bytes", 0),
         )
         self._digest = RollingDigest(
             meta.get("digest", NOTHING), store.get(META, DIGESTS_KEY) or b""
@@ -213,6 +216,10 @@ class Machine(MachineReads):
             applied += [(session_id, sequence, result) for sequence, result in refused]
             if session is None:
                 return
+        if len(commands) >= TOGETHER_COMMANDS_MIN and self._put_together(
+            session, commands, applied
+        ):
+            return
         results = session.results
         low = session.ack_low
         roomy = len(results) + len(commands) < SESSION_RESULTS_MAX and not session.carried
@@ -241,6 +248,20 @@ class Machine(MachineReads):
                     result, results = self._refuse_for_room(session, sequence)
             applied.append((session_id, sequence, result))
 
+    def _put_together(self, session: Session, commands: list[list[Any]], applied: Applied) -> bool:
+        """The short way of a batch of plain puts; False, with nothing changed, for any other."""
+        first, count = commands[0][0], len(commands)
+        if not plain_puts(commands) or not self._sessions.are_new(
+            session.id, first, first + count, count
+        ):
+            return False
+        answers, sequences = self._kv.put_many(commands), range(first, first + count)
+        if answers is None:
+            return False
+        session.results.update(zip(sequences, answers, strict=True))
+        applied += zip(repeat(session.id), sequences, answers, strict=False)
+        return True
+
     def _after_unusual(self, session: Session, sequence: int) -> dict[int, Result]:
         """The command's answer carries much, or it closed the session. Returns where answers are
         kept from here on.
@@ -266,7 +287,8 @@ class Machine(MachineReads):
         fx = self._fx
         parts = fx.parts
         if fx.events:
-            parts.append(self._events.append(fx.events, fx.revision))
+            parts.append(codec.dumps(fx.events))
+            self._events.append(fx.events, parts[-1], fx.revision)
         if len(applied) == 1:
             result = applied[0][2]
             parts += (bytes((len(result),)), codec.dumps(result))
@@ -314,6 +336,7 @@ class Machine(MachineReads):
         if self._saved_index == self.applied_index:
             return
         self._sessions.save()
+        self._events.save()
         meta = {
             "format": STATE_FORMAT,
             "command_version": COMMAND_VERSION,
@@ -334,6 +357,7 @@ class Machine(MachineReads):
             "horizon": self._sessions.horizon,
             "events_oldest": self._events.oldest_revision,
             "events_floor": self._events.floor,
+            "events_open_bytes": self._events.open_bytes,
         }
         self._store.put(META, META_KEY, codec.dumps(meta))
         self._store.put(META, DIGESTS_KEY, self._digest.encode())

@@ -138,6 +138,18 @@ class Sessions:
             session.acknowledge(ack_low)
         return session
 
+    def are_new(self, id_: int, first: int, stop: int, room: int) -> bool:
+        """Whether these sequences would certainly be applied, among `room` commands."""
+        session = self._all.get(id_)
+        return (
+            session is not None
+            and id_ not in self._stored
+            and first >= session.ack_low
+            and not session.carried
+            and len(session.results) + room < SESSION_RESULTS_MAX
+            and session.results.keys().isdisjoint(range(first, stop))
+        )
+
     def open(self, id_: int, base_index: int, index: int) -> Session | None:
         """A new session, or None if `base_index` is from before one that is gone was opened."""
         if base_index < self.horizon:

@@ -47,6 +47,11 @@ class Writer(Protocol):
 
     def put(self, table: str, key: bytes, value: bytes) -> None: ...
 
+    def put_many(self, table: str, records: list[Record]) -> None:
+        """As `put` for each."""
+        for key, value in records:
+            self.put(table, key, value)
+
     def delete(self, table: str, key: bytes) -> None:
         """Removes the record; no error where there is none."""
         ...

@@ -7,6 +7,7 @@ commit, no abort, no thread here.
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Any
 from zlib import crc32
 
@@ -14,7 +15,14 @@ import lmdb
 
 from quorate.core.errors import InvariantBroken, LimitExceeded
 from quorate.core.storage.committer import Transaction
-from quorate.core.storage.engine import KEY_BYTES_MAX, VALUE_BYTES_MAX, check_record, no_table
+from quorate.core.storage.engine import (
+    KEY_BYTES_MAX,
+    VALUE_BYTES_MAX,
+    Record,
+    Writer,
+    check_record,
+    no_table,
+)
 
 Table = tuple[int, Any]
 """(the CRC seed of the table's name, its lmdb database handle)"""
@@ -27,7 +35,7 @@ Op = tuple[Any, bytes, bytes | None, bool]
 _NEXT_TO_NOTHING_BYTES = 1024
 
 
-class LmdbWriter:
+class LmdbWriter(Writer):
     """One transaction, from `Engine.writer()` to `Engine.commit`."""
 
     def __init__(self, tables: dict[str, Table], transaction: Transaction) -> None:
@@ -59,6 +67,25 @@ class LmdbWriter:
         self.ops.append((database, key, record, True))
         try:
             transaction.put(key, record, db=database)
+        except lmdb.Error as error:
+            self._overflow(error)
+
+    def put_many(self, table: str, records: list[Record]) -> None:
+        """Through one cursor, which finds the neighbour of a key without a search from the root."""
+        database, seed = self._database(table), self._tables[table][0]
+        sealed = [
+            (key, crc32(value, crc32(key, seed)).to_bytes(4, "little") + value)
+            for key, value in records
+            if 0 < len(key) <= KEY_BYTES_MAX and len(value) <= VALUE_BYTES_MAX
+        ]
+        if self._transaction is None or len(sealed) < len(records):
+            super().put_many(table, records)
+            return
+        self.bytes += sum(map(len, chain.from_iterable(sealed)))
+        self.ops += [(database, key, record, True) for key, record in sealed]
+        try:
+            with self._transaction.cursor(db=database) as cursor:
+                cursor.putmulti(sealed)
         except lmdb.Error as error:
             self._overflow(error)
 

@@ -32,11 +32,11 @@ from quorate.core.storage.disk_model import (
     apply_op_to_dicts,
     no_table,
 )
-from quorate.core.storage.engine import Done, Record, check_record
+from quorate.core.storage.engine import Done, Record, Writer, check_record
 from quorate.core.storage.sorted_table import SortedTable
 
 
-class MemoryWriter:
+class MemoryWriter(Writer):
     """Gathers operations; nothing is visible before the commit."""
 
     def __init__(self, tables: dict[str, SortedTable[bytes]]) -> None:

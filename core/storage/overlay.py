@@ -16,6 +16,8 @@ Value = bytes | None
 """None is a tombstone."""
 
 Entry = tuple[bytes, Value]
+Slice = tuple[str, list[Entry]]
+"""A table, and entries of it in the order of their keys."""
 
 RECORD_OVERHEAD_BYTES = 120
 """About what Python keeps for one record beside its key and value."""
@@ -46,11 +48,25 @@ class Layer:
         if key in records:
             old = records[key]
             self.bytes += size - (0 if old is None else len(old))
-            records[key] = value
         else:
             self.records += 1
             self.bytes += size + len(key) + RECORD_OVERHEAD_BYTES
-            into.put(key, value)
+            into.fresh.append(key)
+        records[key] = value
+
+    def put_many(self, table: str, written: dict[bytes, bytes]) -> None:
+        into, grown = self.tables[table], 0
+        records, fresh = into.records, into.fresh
+        before = len(records)
+        for key, value in written.items():
+            if key in records:
+                grown += len(value) - len(records[key] or b"")
+            else:
+                grown += len(value) + len(key) + RECORD_OVERHEAD_BYTES
+                fresh.append(key)
+            records[key] = value
+        self.records += len(records) - before
+        self.bytes += grown
 
     def take(self, upper: Layer) -> None:
         """Lays the writes of `upper` over its own."""
@@ -58,12 +74,12 @@ class Layer:
             for key, value in table.records.items():
                 self.put(name, key, value)
 
-    def slices(self, records_max: int) -> Iterator[list[tuple[str, bytes, Value]]]:
+    def slices(self, records_max: int) -> Iterator[Slice]:
         """Everything, in slices sorted by key; sorting it all at once would stall a loop."""
         for name, table in self.tables.items():
             entries = iter(table.records.items())
             while part := sorted(islice(entries, records_max)):
-                yield [(name, key, value) for key, value in part]
+                yield name, part
 
 
 def laid_over(upper: Iterator[Entry], lower: Iterator[Entry], *, reverse: bool) -> Iterator[Entry]:

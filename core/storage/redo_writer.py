@@ -9,7 +9,7 @@ from quorate.core.errors import InvariantBroken, LimitExceeded
 from quorate.core.storage.engine import KEY_BYTES_MAX, Writer, check_record, no_table
 
 
-class RedoWriter:
+class RedoWriter(Writer):
     """See `engine.Writer`."""
 
     def __init__(self, tables: Collection[str]) -> None:

@@ -17,23 +17,23 @@ _INSERTED_KEYS_MAX = 16
 
 
 class SortedTable(Generic[V]):
-    """`records` may be read freely and values replaced; new and removed keys go through `put` and
-    `remove`.
+    """`records` may be read freely and values replaced; a new key is also appended to `fresh`, as
+    `put` does it, and a removed one goes through `remove`.
     """
 
-    __slots__ = ("_fresh", "_keys", "records")
+    __slots__ = ("_keys", "fresh", "records")
 
     def __init__(self, records: dict[bytes, V] | None = None) -> None:
         self.records: dict[bytes, V] = {} if records is None else records
         self._keys: list[bytes] = []
-        self._fresh: list[bytes] = list(self.records)
+        self.fresh: list[bytes] = list(self.records)
 
     def __len__(self) -> int:
         return len(self.records)
 
     def put(self, key: bytes, value: V) -> None:
         if key not in self.records:
-            self._fresh.append(key)
+            self.fresh.append(key)
         self.records[key] = value
 
     def remove(self, key: bytes) -> None:
@@ -53,9 +53,9 @@ class SortedTable(Generic[V]):
 
     def keys(self) -> list[bytes]:
         """All keys in order. The list is the table's own: do not change it."""
-        fresh = self._fresh
+        fresh = self.fresh
         if fresh:
-            self._fresh = []
+            self.fresh = []
             self._merge(fresh)
         return self._keys
 

@@ -12,9 +12,9 @@ thread.
 
 active   --flush-->   frozen   --committed-->   engine          reads look in this order
 
-Small records that were read lately are kept beside the engine (`clean`) until it holds another
-value: a layer hides what is stale beneath it, so a put pays nothing for them, and a linearizable
-read of a quiet key opens no transaction.
+Small records that were read lately are kept beside the engine (`clean`) and follow what is
+flushed: a layer hides what is stale beneath it, so a put pays nothing for them, and a key that is
+often read or written opens no transaction.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.storage.engine import KEY_BYTES_MAX, Done, Engine, Record, Writer, check_record
-from quorate.core.storage.overlay import ABSENT, Layer, Value, scan_layers
+from quorate.core.storage.overlay import ABSENT, Layer, Slice, scan_layers
 
 FLUSH_SLICE_RECORDS = 200
 """Puts per turn of the loop while flushing: about 0.3 ms, so that no commit waits longer for it."""
@@ -105,6 +105,23 @@ class StateStore:
                     self._keep_clean(self._clean[table], key, value)
         return value  # pyright: ignore[reportReturnType]  (ABSENT is handled above)
 
+    def get_many(self, table: str, keys: list[bytes]) -> list[bytes | None]:
+        """As `get` for each."""
+        if len(keys) == 1:
+            return [self.get(table, keys[0])]
+        if table not in self._clean:
+            raise self._no_table(table)
+        active, clean = self._active.tables[table].records, self._clean[table]
+        frozen = {} if self._frozen is None else self._frozen.tables[table].records
+        return [
+            active[key]
+            if key in active
+            else frozen[key]
+            if key in frozen
+            else clean.get(key) or self.get(table, key)
+            for key in keys
+        ]
+
     def _keep_clean(self, clean: dict[bytes, bytes], key: bytes, value: bytes) -> None:
         if self._clean_records_max:
             if len(clean) >= self._clean_records_max:
@@ -119,6 +136,12 @@ class StateStore:
             self._active.put(table, key, value)
         except KeyError:
             raise self._no_table(table) from None
+
+    def put_many(self, table: str, records: dict[bytes, bytes]) -> None:
+        """As `put` for each, of keys that the caller has checked."""
+        if table not in self._clean:
+            raise self._no_table(table)
+        self._active.put_many(table, records)
 
     def delete(self, table: str, key: bytes) -> None:
         """No error where there is none."""
@@ -244,7 +267,7 @@ class StateStore:
             self._frozen.take(self._active)
         self._active = Layer(self._names)
 
-    def _start_filling(self, epoch: int, slices: Iterator[list[tuple[str, bytes, Value]]]) -> None:
+    def _start_filling(self, epoch: int, slices: Iterator[Slice]) -> None:
         if epoch != self._epoch:
             return
         if self._engine.writer() is None:
@@ -252,9 +275,7 @@ class StateStore:
             return
         self._fill(epoch, slices, self._active.records)
 
-    def _fill(
-        self, epoch: int, slices: Iterator[list[tuple[str, bytes, Value]]], seen: int
-    ) -> None:
+    def _fill(self, epoch: int, slices: Iterator[Slice], seen: int) -> None:
         """Slices in each turn of the loop, then the commit. `seen`: active records a turn ago."""
         if epoch != self._epoch:
             return
@@ -273,15 +294,19 @@ class StateStore:
         if error is None and self._frozen is not None:
             self._counts["flushes"] += 1
             self._counts["flushed_records"] += self._frozen.records
-            self._drop_clean(self._frozen)
+            self._renew_clean(self._frozen)
             self._frozen = None
         self._finish(epoch, error)
 
-    def _drop_clean(self, written: Layer) -> None:
+    def _renew_clean(self, written: Layer) -> None:
         """What the engine holds now is newer than what was read; until now the layer hid it."""
         for name, clean in self._clean.items():
-            for key in clean.keys() & written.tables[name].records.keys():
-                del clean[key]
+            records = written.tables[name].records
+            for key in clean.keys() & records.keys():
+                if (value := records[key]) is None or len(value) > CLEAN_VALUE_BYTES_MAX:
+                    del clean[key]
+                else:
+                    clean[key] = value
 
     def _finish(self, epoch: int, error: Exception | None) -> None:
         """The one place where a flush ends."""
@@ -318,12 +343,14 @@ class StateStore:
         return UsageError(f"no table {table!r}; the tables are {', '.join(self._names)}")
 
 
-def put_all(writer: Writer, part: list[tuple[str, bytes, Value]]) -> None:
-    for table, key, value in part:
-        if value is None:
-            writer.delete(table, key)
-        else:
-            writer.put(table, key, value)
+def put_all(writer: Writer, part: Slice) -> None:
+    table, entries = part
+    puts = [(key, value) for key, value in entries if value is not None]
+    writer.put_many(table, puts)
+    if len(puts) < len(entries):
+        for key, value in entries:
+            if value is None:
+                writer.delete(table, key)
 
 
 def need(writer: Writer | None) -> Writer:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from quorate.core import codec
 from quorate.core.machine import attachments, effects
 from quorate.core.machine.events import EventLog
 from quorate.core.machine.line import Line
@@ -167,7 +168,7 @@ class DigestsNothing(Machine):
         events, self._fx.events = self._fx.events, []
         super()._close_entry(index, term, [])
         if events:
-            self._events.append(events, self._fx.revision)
+            self._events.append(events, codec.dumps(events), self._fx.revision)
 
 
 def model_holds(machine_class: type[Machine], seed: int) -> None:

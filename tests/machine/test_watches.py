@@ -55,6 +55,7 @@ def test_live_watchers_do_not_touch_the_store() -> None:
 
 def test_memory_and_store_tell_the_same_story(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "EVENTS_RING_EVENTS", 10)
+    monkeypatch.setattr(events, "EVENTS_ROW_BYTES", 60)
     world = World()
     for at in range(30):
         world.run(c.put(f"k{at}", b"v"), c.txn([], [c.put("x", b""), c.put("y", b"")]))

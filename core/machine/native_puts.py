@@ -1,0 +1,101 @@
+"""The machine with `quorate-native` (`core/native`), and whether a copy of that may be used.
+
+The law of this file: the machine in Python says what is right. The native part only works out what
+an entry of plain puts comes to, and changes nothing; any other entry goes the usual way. It is used
+if it was made for these rules and has just given the same bytes, digests and answers on a trial,
+so hosts with and without it are the same replica.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from quorate.core.machine import commands, limits, ops
+from quorate.core.machine.dict_store import DictStore
+from quorate.core.machine.machine import Applied, Machine
+from quorate.core.machine.results import Result
+from quorate.core.machine.store import KV, Store
+
+CONTRACT: Final = 1
+RULES: Final = (
+    *(CONTRACT, commands.COMMAND_VERSION, ops.PUT, limits.BATCH_COMMANDS_MAX),
+    *(limits.NAMESPACE_BYTES_MAX, limits.KEY_BYTES_MAX, limits.VALUE_BYTES_MAX),
+)
+
+Kept = list[tuple[int, int, dict[int, Result]]]
+"""Of each batch: (session, ack_low, answers by sequence)."""
+Worked = tuple[Kept, Applied, dict[bytes, bytes], int, list[Any], bytes, bytes]
+"""Then: records by stored key, how many keys are new, the events, their record, the digest."""
+WorkOut = Callable[..., Worked | None]
+
+
+class NativeMachine(Machine):
+    """See the law above."""
+
+    def __init__(self, store: Store, work_out: WorkOut, **options: int) -> None:
+        super().__init__(store, **options)
+        self._work_out = work_out
+        self.native_entries = 0
+
+    def apply(self, index: int, term: int, batches: list[bytes]) -> Applied:
+        fx, sessions, store, worked = self._fx, self._sessions, self._store, None
+        if index == self.applied_index + 1 and not self._applying:
+            before = self._digest.value
+            worked = self._work_out(
+                batches, sessions.are_new, store.get_many, fx.revision, before, index, term
+            )
+        if worked is None:
+            return super().apply(index, term, batches)
+        self._applying = True
+        fx.begin(index, term)
+        kept, applied, records, new_keys, fx.events, record, digest = worked
+        for id_, ack_low, answers in kept:
+            session = sessions.use(id_, ack_low)
+            assert session is not None
+            session.results.update(answers)
+        store.put_many(KV, records)
+        self._kv.count += new_keys
+        fx.revision += len(applied)
+        self._events.append(fx.events, record, fx.revision)
+        self._digest.take(digest)
+        self.applied_index, self.applied_term = index, term
+        self.native_entries += 1
+        self._applying = False
+        return applied
+
+    def statistics(self) -> dict[str, object]:
+        return {**super().statistics(), "native_entries_total": self.native_entries}
+
+
+def refusal(module: Any) -> str:
+    """Why this copy of the native part must not be used; "" if it may."""
+    if getattr(module, "RULES", None) != RULES:
+        return "it was made for another version of quorate"
+    stores = DictStore(), DictStore()
+    both = Machine(stores[0]), NativeMachine(stores[1], module.work_out)
+    for index, batches in enumerate(_trial(), 1):
+        seen: list[object] = []
+        for machine, store in zip(both, stores, strict=True):
+            seen.append((machine.apply(index, 1, batches), machine.entry_events, store.tables))
+            machine.before_flush()
+        if seen[0] != seen[1]:
+            return f"it applies entry {index} of the trial otherwise than Python does"
+    return ""
+
+
+def _trial() -> Iterator[list[bytes]]:
+    """New and present keys, heads of each width, a lease, a copy, and what is refused."""
+    put, sequence = commands.put, 1
+    for some in (
+        [commands.open_session(0), commands.lease_grant(1000, 7), put("leased", b"", 7)],
+        [put("a", b"")],
+        [put(f"\u00e4{size % 3}", bytes(size), ns="n") for size in (*range(30), 256, 1 << 16)],
+        [put("a", b"again"), put("leased", b"free")],
+        [put("k" * (limits.KEY_BYTES_MAX + 1), b"")],
+        [put("a", b"", ns="\0")],
+    ):
+        numbered = [(at, *command) for at, command in enumerate(some, sequence)]
+        batch = commands.encode_batch(limits.IDS_MAX, sequence, numbered)
+        yield from ([batch], [batch])
+        sequence += len(some)

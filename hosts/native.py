@@ -1,0 +1,39 @@
+"""Which machine the hosts of this process run: with `quorate-native`, or in Python alone.
+
+The law of this file: the native part is never needed. One that is broken or not proven equal is
+refused with a line in the log, and the host goes on without it.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from functools import partial
+from importlib import import_module
+from typing import Final
+
+from quorate.core.machine.machine import Machine
+from quorate.core.machine.native_puts import NativeMachine, refusal
+from quorate.core.machine.store import Store
+
+MODULE: Final = "quorate_native"
+SWITCH: Final = "QUORATE_NATIVE"
+
+log = logging.getLogger("quorate.native")
+
+
+def machine_maker() -> Callable[[Store], Machine]:
+    """The trial takes some milliseconds."""
+    if os.environ.get(SWITCH) == "0":
+        return Machine
+    try:
+        module = import_module(MODULE)
+        if not (why := refusal(module)):
+            return partial(NativeMachine, work_out=module.work_out)
+    except Exception as error:
+        if isinstance(error, ModuleNotFoundError) and error.name == MODULE:
+            return Machine
+        why = f"{type(error).__name__}: {error}"
+    log.warning("quorate-native is not used (%s): install it anew from this version's source", why)
+    return Machine
