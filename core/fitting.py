@@ -44,10 +44,9 @@ _MINUTE: Final = timedelta(minutes=1)
 
 def is_simple(value: object) -> bool:
     """Whether it is seen at a glance that a value fits and cannot be changed by who holds it."""
-    kind = type(value)
-    if kind is str:
-        return cast("str", value).isascii()  # others may be no valid Unicode
-    return kind in SCALARS or (kind is int and cast("int", value).bit_length() <= _PLAIN_INT_BITS)
+    if type(value) is str:
+        return value.isascii()  # others may be no valid Unicode
+    return value.bit_length() <= _PLAIN_INT_BITS if type(value) is int else type(value) in SCALARS
 
 
 def check_text(text: object, what: str = "a key") -> str:

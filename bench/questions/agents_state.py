@@ -51,7 +51,7 @@ async def ask_cases(context: Context, question: str, cases: tuple[Case, ...]) ->
     for _ in range(plan.repetitions):
         for kind in context.patient_with(context.agent_systems):
             here = [case for case in cases if case.op in kind.ops]
-            if not here:
+            if all(case.op == "ask" for case in here):  # `agents_calls` has those
                 continue
             async with context.unless_lost(kind), context.running_agents(kind) as system:
                 made = await system.make("echo", AGENTS_PER_HOST)

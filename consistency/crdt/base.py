@@ -41,6 +41,8 @@ class Crdt(ABC):
     code: ClassVar[int]
     ops: ClassVar[Mapping[str, tuple[int, int]]]
     """The name of each operation, and how many arguments it takes at least and at most."""
+    delta_bytes: ClassVar[int] = 0
+    """About the size of any operation's delta; 0 where that has to be counted."""
     whole_ops: ClassVar[frozenset[str]] = frozenset({"reset"})
     """Operations that remove everything seen: their delta carries the whole context."""
 

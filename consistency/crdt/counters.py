@@ -32,6 +32,7 @@ class _Counter(Dotted[Entry]):
     """What both counters share. dots[actor][seq of the first increment] = Entry."""
 
     __slots__ = ()
+    delta_bytes = 40
 
     def operate(self, op: str, args: list[Any], actor: int, seq: int, stamp: int) -> Self:
         entries = self.dots.get(actor)

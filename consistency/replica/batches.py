@@ -83,14 +83,14 @@ def _batch_of(parts: list[Any]) -> Batch:
     actor, prev, upto, stamp_max, updates = parts
     if not (type(prev) is type(upto) is type(stamp_max) is int and 0 <= prev <= upto < 1 << 63):
         raise Malformed("a batch's positions must be growing numbers")
-    rows = cast("list[Any]", updates)
+    rows = cast("list[Update]", updates)
     if len(rows) > BATCH_UPDATES_MAX:
         raise Malformed(f"a batch of {len(rows)} updates; at most {BATCH_UPDATES_MAX} are allowed")
     last = prev
     for row in rows:
-        if not isinstance(row, list) or len(cast("list[Any]", row)) != UPDATE_PARTS:
+        if type(row) is not list or len(row) != UPDATE_PARTS:
             raise Malformed(f"an update must have {UPDATE_PARTS} parts")
-        store, key, kind, seq, stamp, first, second, deps, _ = cast("list[Any]", row)
+        store, key, kind, seq, stamp, first, second, deps, _ = row
         if not (
             type(seq) is int
             and last < seq <= upto
@@ -103,14 +103,15 @@ def _batch_of(parts: list[Any]) -> Batch:
         ):
             raise Malformed("an update's store, key, sequence or stamp is wrong")
         if kind == 0:
-            if not isinstance(first, dict) or not (second is None or isinstance(second, bytes)):
+            context: dict[int, int] = first
+            if type(context) is not dict or not (second is None or isinstance(second, bytes)):
                 raise Malformed("a register's update must hold a context and a value")
-            if cast("dict[int, int]", first).get(actor, 0) < seq:
+            if context.get(actor, 0) < seq:
                 raise Malformed("a register's context must cover its own update")
         elif not isinstance(kind, str):
             raise Malformed("an update's kind must be 0 or a CRDT's name")
         last = seq
-    return Batch(actor, prev, upto, stamp_max, cast("list[Update]", rows))
+    return Batch(actor, prev, upto, stamp_max, rows)
 
 
 def restricted(batch: Batch, prev: int, updates: list[Update]) -> bytes:

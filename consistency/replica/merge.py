@@ -24,6 +24,7 @@ from quorate.consistency.replica.states import (
     RegisterState,
     Vector,
     has_dot,
+    new_entry,
     stronger_kind,
 )
 from quorate.consistency.replica.unread import Unread
@@ -130,7 +131,7 @@ class StateMerger:
         name, key, kind, seq, stamp, first, second, deps, _ = update
         held = self._key_states.stores.get(name) or self._key_states.store(name)
         if kind == 0:
-            entry = RegisterEntry(actor, seq, stamp, second, deps)
+            entry = new_entry((actor, seq, stamp, second, deps))
             if not self._join_register(held, key, [entry], first, group):
                 self._tell_overwritten(held, key, [entry])
             return

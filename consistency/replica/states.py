@@ -11,8 +11,9 @@ A register's context dictionaries are shared and never changed in place.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Literal, NamedTuple, cast
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, Literal, NamedTuple, cast
 
 from quorate.consistency.crdt import Crdt, decode
 from quorate.core import codec
@@ -39,6 +40,10 @@ class RegisterEntry(NamedTuple):
     value: bytes | None
     deps: Vector | None = None
     """What the writing session had written and seen, also of the group (`GROUP`)."""
+
+
+new_entry: Final[Callable[[tuple[Any, ...]], RegisterEntry]] = partial(tuple.__new__, RegisterEntry)
+"""Of all five fields, in half the time of the class."""
 
 
 class RegisterState:

@@ -23,10 +23,10 @@ from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.splitting import update_parts
 from quorate.consistency.replica.states import (
     CrdtState,
-    RegisterEntry,
     RegisterState,
     Vector,
     joined,
+    new_entry,
 )
 from quorate.consistency.versions.hlc import HybridClock
 from quorate.core.errors import (
@@ -147,7 +147,7 @@ class Writer:
         actor, seq = self.actor, self.head + 1
         self.head = seq
         context = {**state.context, actor: seq}
-        state.entries = [RegisterEntry(actor, seq, stamp, value, deps)]
+        state.entries = [new_entry((actor, seq, stamp, value, deps))]
         state.context = context
         group = self._log.group
         self._merger.changed(held, key, state, group)
@@ -181,7 +181,7 @@ class Writer:
         stamp = self._hlc.now(max(floor, state.stamp))
         seq = self.head + crdt.dots_needed(op, args)
         delta = crdt.operate(op, args, self.actor, seq, stamp)
-        size_bytes = alive_bytes(delta, self._config.unsynced_bytes_max)
+        size_bytes = crdt.delta_bytes or alive_bytes(delta, self._config.unsynced_bytes_max)
         is_long = size_bytes >= self._config.batch_bytes_max and not self._together
         if is_long:
             self.close_batch()  # it is logged in parts, and needs its numbers for itself
@@ -289,7 +289,8 @@ class Writer:
         config = self._config
         if len(rows) == 1:
             self._log.plan()
-        self._together = max(0, self._together - 1)
+        if self._together:
+            self._together -= 1
         if not self._together and (
             len(rows) >= config.batch_updates_max or self._batch_bytes >= config.batch_bytes_max
         ):

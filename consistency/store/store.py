@@ -15,6 +15,7 @@ from quorate.consistency.events.port import LogPort
 from quorate.consistency.layers.local import LocalLayer
 from quorate.consistency.layers.views import Layer, persistent, shared
 from quorate.consistency.replica.states import RegisterState
+from quorate.consistency.replica.writing import Update
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.keyspace import Among, Keyspace, check_key
@@ -109,16 +110,16 @@ class Store(TypedKeys, Generic[V]):
         check_key(key)
         data = codec.encode_value(value)
         if not options and self._plain and self._parts.agreed and self._core.whole:
-            return await self._put_here(key, data)
+            update = self._put_here(key, data)
+            return await self._receipt(update.seq, update.stamp, self._level)
         return await self._writes.put(key, data, self._wanted(key, await self._ready(options)))
 
-    async def _put_here(self, key: str, data: bytes) -> Receipt:
+    def _put_here(self, key: str, data: bytes) -> Update:
         """The short way: everything as usual, and this host owns every key."""
         plane, replica = self._plane, self._replica
         if plane.group.broken is not None:
             raise plane.group.broken
-        update = replica.put(self.name, key, data, floor=self._core.floor(key))
-        return await self._receipt(update.seq, update.stamp, self._level)
+        return replica.put(self.name, key, data, floor=self._core.floor(key))
 
     async def _receipt(self, seq: int, stamp: int, level: UpdateLevel) -> Receipt:
         """Once this host's disk has it."""

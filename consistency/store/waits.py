@@ -20,10 +20,8 @@ MakeFuture = Callable[[], "asyncio.Future[Any]"]
 NEVER = float("inf")
 
 
-class _Waiting(NamedTuple):
-    seq: int
-    future: asyncio.Future[None]
-    until: float
+_Waiting = tuple[int, "asyncio.Future[None]", float]
+"""(sequence, who waits, until when)"""
 
 
 class DurableQueue:
@@ -48,15 +46,15 @@ class DurableQueue:
             return future
         if not self._queue:
             self._deadlines.wake()
-        self._queue.append(_Waiting(seq, future, until))
+        self._queue.append((seq, future, until))
         if until < self._earliest:
             self._earliest = until
         return future
 
     def on_durable(self, seq: int) -> None:
         queue = self._queue
-        while queue and queue[0].seq <= seq:
-            future = queue.popleft().future
+        while queue and queue[0][0] <= seq:
+            future = queue.popleft()[1]
             if not future.done():
                 future.set_result(None)
         if not queue:
@@ -69,26 +67,26 @@ class DurableQueue:
 
     def _end_late(self, now: float) -> None:
         keep: deque[_Waiting] = deque()
-        for waiting in self._queue:
-            if waiting.until > now and not waiting.future.done():
-                keep.append(waiting)
-            elif not waiting.future.done():
+        for seq, future, until in self._queue:
+            if until > now and not future.done():
+                keep.append((seq, future, until))
+            elif not future.done():
                 self._late += 1
-                waiting.future.set_exception(
+                future.set_exception(
                     OutcomeUnknown(
                         "the deadline passed while the update waited for this host's disk: it is "
                         "in memory and may become durable"
                     )
                 )
         self._queue = keep
-        self._earliest = min((waiting.until for waiting in keep), default=NEVER)
+        self._earliest = min((until for _, _, until in keep), default=NEVER)
 
     def end(self, error: QuorateError) -> None:
         """The host stops: whoever waits does not know whether the disk has it."""
         self._ended = error
-        for waiting in self._queue:
-            if not waiting.future.done():
-                waiting.future.set_exception(OutcomeUnknown(f"the update may be durable: {error}"))
+        for _, future, _ in self._queue:
+            if not future.done():
+                future.set_exception(OutcomeUnknown(f"the update may be durable: {error}"))
         self._queue.clear()
 
     def statistics(self) -> dict[str, object]:

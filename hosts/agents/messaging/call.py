@@ -11,9 +11,11 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from quorate.core.errors import OutcomeUnknown
+from quorate.core.fitting import is_simple
 from quorate.core.histogram import Histogram
 from quorate.hosts.agents.messaging.known import Known
 from quorate.hosts.agents.messaging.routes import Route
+from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.agents.model.message import Message
 from quorate.hosts.agents.model.turn import Turn
 
@@ -64,8 +66,10 @@ class Sent(Message):
         "turn",
     )
 
-    def __init__(self, caller: Caller, target: str, kind: str, method: str, **more: Any) -> None:
-        super().__init__(kind, method, **more)
+    def __init__(
+        self, caller: Caller, target: str, kind: str, method: str, options: dict[str, Any] | None
+    ) -> None:
+        Message.__init__(self, kind, method, options=options)
         self.caller = caller
         self.target = target
         self.asked_at: float | None = None
@@ -80,6 +84,14 @@ class Sent(Message):
         self.stopping = False
         """Nobody wants its answer; it is being found out how it ends."""
         self.known: Known | None = None
+
+    def take_arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        """Its turn shares nothing mutable with the caller, here or elsewhere. Raises
+        `UsageError`."""
+        if kwargs or not all(map(is_simple, args)):
+            self.body = encode_call(args, kwargs, self.method)
+        else:
+            self.args = args
 
     def on_deadline(self, now: float) -> None:
         self.bucket = None
@@ -137,4 +149,4 @@ class Sent(Message):
             value.request_id = self.options.get("request_id", "")
         if ok and self.known is not None and self.known.signature is not None:
             value = self.known.signature.made(value)
-        super().end(ok, value)
+        Message.end(self, ok, value)

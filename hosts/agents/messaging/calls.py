@@ -212,9 +212,9 @@ class Calls:
         known = None
         if options is not None and KNOWN in options:
             options, known = taken_out(options, args, kwargs)
-        args, kwargs = wire.isolated_call(args, kwargs, method)
         options = (along(options) if in_use() else options) or None
-        message = make(self, target, kind, method, args=args, kwargs=kwargs, options=options)
+        message = make(self, target, kind, method, options)
+        message.take_arguments(args, kwargs)
         message.known = known
         turn = current_turn.get()
         if turn is None:
@@ -356,11 +356,8 @@ class Calls:
             )
             return
         activation = self._here.get(message.target)
-        running = activation is not None and (
-            (activation.turn is not None and activation.turn.message is message)
-            or any(t.message is message and t.started_at for t in activation.shared_turns)
-        )
-        if running:
+        turn = None if activation is None else activation.turn_of(message)
+        if turn is not None and (turn.started_at or not turn.shared):
             message.fail(OutcomeUnknown(f"{what}: it was still running at the deadline"))
         elif self._world.cut_off():
             message.fail(Partitioned(f"{what}: this host reaches no majority; it was not handled"))

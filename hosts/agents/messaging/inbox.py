@@ -35,11 +35,12 @@ FORWARD_S: Final = 60.0
 class Peer:
     """Answers go to it."""
 
-    __slots__ = ("_host", "_incoming")
+    __slots__ = ("_host", "_incoming", "program")
 
     def __init__(self, incoming: Incoming, host: str) -> None:
         self._incoming = incoming
         self._host = host
+        self.program = Sender(host)
 
     @property
     def host(self) -> str:
@@ -195,24 +196,14 @@ class Incoming:
         return record is not None and record.epoch > epoch
 
     def _message(self, origin: str, parts: wire.Envelope, hops: int) -> Message:
-        deadline = self._clock() + parts[9] / 1000
-        message = Message(
-            "ask" if parts[0] == wire.ASK else "tell",
-            parts[4],
-            sender=Sender(origin, parts[6], parts[7]),
-            chain=tuple(parts[8]),
-            deadline=deadline,
-            options=parts[10],
-        )
-        message.id, message.body, message.hops = parts[1], parts[5], hops
-        message.origin = self._peer(origin)
+        peer = self._peers.get(origin)
+        if peer is None:
+            peer = self._peers[origin] = Peer(self, origin)
+        message = Message("ask" if parts[0] == wire.ASK else "tell", parts[4], options=parts[10])
+        message.sender = Sender(origin, parts[6], parts[7]) if parts[6] else peer.program
+        message.chain, message.deadline = tuple(parts[8]), self._clock() + parts[9] / 1000
+        message.id, message.body, message.hops, message.origin = parts[1], parts[5], hops, peer
         return message
-
-    def _peer(self, host: str) -> Peer:
-        found = self._peers.get(host)
-        if found is None:
-            found = self._peers[host] = Peer(self, host)
-        return found
 
     def _refuse_sender(self, origin: str, parts: wire.Envelope) -> None:
         """It was sent by an activation that is over, as far as is known here. Whether it left its

@@ -158,10 +158,8 @@ class Outbox:
 
 def _cuts(rows: list[Row]) -> list[tuple[int, int]]:
     """Where to cut into batches within the limits."""
-    if len(rows) <= 16:
-        sizes = sum(_size(envelope) for envelope, _ in rows)
-        if sizes <= wire.BATCH_BYTES_MAX:
-            return [(0, len(rows))]
+    if len(rows) == 1:
+        return [(0, 1)]
     cuts: list[tuple[int, int]] = []
     start = size_bytes = 0
     for at, (envelope, _) in enumerate(rows):

@@ -41,8 +41,10 @@ class StreamAsk(Sent):
         "wait_s",
     )
 
-    def __init__(self, caller: Caller, target: str, kind: str, method: str, **more: Any) -> None:
-        super().__init__(caller, target, kind, method, **more)
+    def __init__(
+        self, caller: Caller, target: str, kind: str, method: str, options: dict[str, Any] | None
+    ) -> None:
+        super().__init__(caller, target, kind, method, options)
         self.stops = True
         after: int = (self.options or {})["stream"]
         self.cursor = self._came = self._told = after

@@ -66,6 +66,8 @@ TEXT_CHARS_MAX: Final = 2000
 TRACEBACK_CHARS_MAX: Final = 20_000
 
 Envelope = list[Any]
+_ONE_ARGUMENT: Final = b"\x81\x81"
+"""CBOR: a list in a list, each of one item."""
 
 _SHAPES: Final[dict[int, tuple[type | tuple[type, ...], ...]]] = {
     ASK: (int, int, str, int, str, bytes, str, int, list, int, (dict, type(None))),
@@ -86,20 +88,18 @@ _SHAPES: Final[dict[int, tuple[type | tuple[type, ...], ...]]] = {
 _SHAPES[TELL] = _SHAPES[ASK]
 
 
-def check(envelope: object) -> Envelope:
+def check(envelope: Any) -> Envelope:
     """The envelope itself if it has the shape of its kind. Raises `ValueError`."""
-    if type(envelope) is not list or not envelope:
+    parts: Envelope = envelope
+    if type(parts) is not list or not parts:
         raise ValueError("an envelope that is no list")
-    parts = cast("list[Any]", envelope)
     shape = _SHAPES.get(parts[0]) if type(parts[0]) is int else None
     if shape is None or len(parts) != len(shape):
         raise ValueError("an envelope of an unknown kind or length")
-    for part, wanted in zip(parts, shape, strict=True):
-        if not isinstance(part, wanted):
-            raise ValueError("an envelope with a part of the wrong type")
-    if parts[0] in (ASK, TELL) and (
-        len(parts[8]) > CHAIN_NAMES_MAX or not all(type(name) is str for name in parts[8])
-    ):
+    if not all(map(isinstance, parts, shape)):
+        raise ValueError("an envelope with a part of the wrong type")
+    chain = parts[8] if parts[0] <= TELL else None
+    if chain and (len(chain) > CHAIN_NAMES_MAX or not all(type(name) is str for name in chain)):
         raise ValueError("an envelope with a malformed chain")
     return parts
 
@@ -123,7 +123,10 @@ def too_new(target: str, method: str, host: str) -> errors.NotCommitted:
 def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> bytes:
     """The arguments as bytes. Raises `UsageError`, which names the one that cannot be encoded."""
     try:
-        body = codec.encode_value([list(args), kwargs] if kwargs else [list(args)])
+        if not kwargs and len(args) == 1 and is_simple(args[0]):
+            body = _ONE_ARGUMENT + codec.dumps(args[0])
+        else:
+            body = codec.encode_value([list(args), kwargs] if kwargs else [list(args)])
     except UsageError as error:
         raise UsageError(f"{what}: the arguments cannot be encoded: {error}") from error
     if len(body) > BODY_BYTES_MAX:
@@ -135,26 +138,22 @@ def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> byt
 
 def decode_call(body: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """(args, kwargs). Raises `UsageError` for bytes that are none."""
-    value: Any = codec.decode_value(body)
-    if type(value) is not list or not 0 < len(cast("list[Any]", value)) < 3:
+    parts: list[Any] = codec.decode_value(body)
+    if type(parts) is not list or not 0 < len(parts) < 3:
         raise UsageError("malformed arguments")
-    parts = cast("list[Any]", value)
-    kwargs = cast("dict[str, Any]", parts[1]) if len(parts) == 2 else {}
-    if type(parts[0]) is not list or type(kwargs) is not dict:
+    args: list[Any] = parts[0]
+    kwargs: dict[str, Any] = parts[1] if len(parts) == 2 else {}
+    if type(args) is not list or type(kwargs) is not dict:
         raise UsageError("malformed arguments")
-    return tuple(cast("list[Any]", parts[0])), kwargs
+    return tuple(args), kwargs
 
 
 def isolated_call(
     args: tuple[Any, ...], kwargs: dict[str, Any], what: str
 ) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """The arguments as they would come out on another host: nothing mutable is shared."""
-    if not kwargs:
-        for one in args:
-            if not is_simple(one):
-                break
-        else:
-            return args, kwargs
+    if not kwargs and all(map(is_simple, args)):
+        return args, kwargs
     return decode_call(encode_call(args, kwargs, what))
 
 

@@ -84,7 +84,7 @@ class Message:
         self.args = args
         self.kwargs = kwargs
         self.body: bytes | None = None
-        """The encoded arguments of a message that came from elsewhere, until its turn begins."""
+        """The encoded arguments until its turn begins, unless they are simple and stay here."""
         self.sender = sender
         self.chain = chain
         self.deadline = deadline

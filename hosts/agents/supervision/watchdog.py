@@ -10,18 +10,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import selectors
 import sys
 import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any, Final, NamedTuple
 
 from quorate.hosts.agents.activation.activation import Activation
 
 LIMIT_S: Final = 0.1
 ASK_S: Final = 0.05
+ASLEEP_S: Final = 0.5
+"""A loop that is seen to run no Python code is woken only so often."""
 SHOUT_S: Final = 1.0
 """A loop that is held up for so long is told to the log at once: it may never come back."""
 FRAMES_SHOWN: Final = 4
@@ -30,6 +33,7 @@ STARVED_RATIO: Final = 0.5
 REPORTS_KEPT: Final = 100
 AGAIN_S: Final = 10.0
 """The same method is told again after so long; it is counted each time."""
+_SELECT: Final = selectors.DefaultSelector.select.__code__
 _TURN: Final = Activation._run.__code__  # pyright: ignore[reportPrivateUsage]
 
 log = logging.getLogger("quorate.watchdog")
@@ -84,7 +88,9 @@ class Watchdog:
         self._thread: threading.Thread | None = None
         self._loop_thread = 0
         self._stop = threading.Event()
-        self._asked_at = 0.0
+        self._asked_at = self._answered_at = 0.0
+        self._asleep_in: tuple[CodeType, ...] = ()
+        """The innermost code of the loop's thread between callbacks."""
         self._seen: tuple[str, str, str] | None = None
         """(agent, method, where) of the present standstill."""
         self._starved = False
@@ -129,7 +135,9 @@ class Watchdog:
 
     def _on_asked(self) -> None:
         """The sign of life."""
-        took_s = self._now() - self._asked_at
+        self._answered_at = self._now()
+        self._asleep_in = (_SELECT, sys._getframe(1).f_code)  # pyright: ignore[reportPrivateUsage]
+        took_s = self._answered_at - self._asked_at
         seen, self._seen = self._seen, None
         starved, self._starved = self._starved, False
         self._asked_at = 0.0
@@ -163,6 +171,12 @@ class Watchdog:
                 self._starved = True
             asked_at = self._asked_at
             if not asked_at:
+                if (
+                    woke_at - self._answered_at < ASLEEP_S
+                    and not self._starved
+                    and self._is_asleep()
+                ):
+                    continue
                 shouted = False
                 self._asked_at = woke_at
                 try:
@@ -181,9 +195,16 @@ class Watchdog:
                 seen = self._seen or ("", "", "")
                 log.warning("%s, and goes on", Blocked(woke_at - asked_at, *seen))
 
+    def _frame(self) -> FrameType | None:
+        return sys._current_frames().get(self._loop_thread)  # pyright: ignore[reportPrivateUsage]
+
+    def _is_asleep(self) -> bool:
+        frame = self._frame()
+        return frame is not None and frame.f_code in self._asleep_in
+
     def _look(self) -> tuple[str, str, str] | None:
         """What the loop's thread runs now."""
-        frame = sys._current_frames().get(self._loop_thread)  # pyright: ignore[reportPrivateUsage]
+        frame = self._frame()
         if frame is None:
             return None
         agent, method = _turn_of(frame)

@@ -1,0 +1,37 @@
+"""The watchdog lets an idle loop sleep, and still sees what holds it up."""
+
+import asyncio
+import time
+
+import pytest
+import uvloop
+
+from quorate.hosts.agents.supervision import watchdog
+
+WITHIN_S = 60
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_loop_that_sleeps_is_not_woken_and_one_that_stands_is_named(run, monkeypatch):
+    monkeypatch.setattr(watchdog, "ASLEEP_S", WITHIN_S)
+    monkeypatch.setattr(watchdog, "STARVED_RATIO", 0)
+
+    async def hog():
+        dog, told = watchdog.Watchdog(asyncio.get_running_loop(), time.monotonic), []
+        dog.listen(told.append)
+        until, woken_at = time.monotonic() + WITHIN_S / 2, 0
+        try:
+            while not woken_at or woken_at != dog._answered_at:
+                assert time.monotonic() < until
+                woken_at = dog._answered_at
+                await asyncio.sleep(0.3)
+            while dog._seen is None:
+                assert time.monotonic() < until
+            while dog._seen is not None:
+                assert time.monotonic() < until
+                await asyncio.sleep(0.01)
+        finally:
+            dog.unlisten(told.append)
+        assert any("hog" in blocked.where for blocked in dog.last)
+
+    run(hog())
