@@ -104,8 +104,10 @@ def _many(task: Task, args: argparse.Namespace) -> int:
             for done in runs:
                 reports.append(done.report)
                 progress.on_done(done)
-                if done.report.verdict != "held" and not args.all:
-                    break
+                if done.report.verdict != "held":
+                    if not args.all:
+                        break
+                    progress.say(f"{done.report.verdict}: {replay_command(task, done.report.seed)}")
                 if args.soak and progress.real_s > args.soak and len(reports) >= args.seeds:
                     break
         except KeyboardInterrupt:
@@ -170,6 +172,10 @@ class _Progress:
         elif time.monotonic() - self._said > LINE_EVERY_S:
             self._said = time.monotonic()
             self._write(self.line() + "\n")
+
+    def say(self, text: str) -> None:
+        """A line that stays, also when the run is killed."""
+        self._write(f"\r{text}\x1b[K\n" if self._live else f"{text}\n")
 
     def line(self) -> str:
         done = self._verdicts.total()

@@ -57,6 +57,7 @@ class StaysUnasked(MigrationSource):
     async def _bind(self, record: AgentRecord, row: HostRow, until: float) -> AgentRecord:
         activation = self._activations.here.get(record.name)
         if activation is not None:
+            activation.take_back()
             activation.resume()
         return await super()._bind(record, row, until)
 
