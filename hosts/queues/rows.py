@@ -27,7 +27,8 @@ READY: Final = "quorate.jobs.ready"
 TAKEN: Final = "quorate.jobs.taken"
 LATER: Final = "quorate.jobs.later"
 DELAYED: Final = "quorate.jobs.delayed"
-"""Those of `LATER` that wait, by when their delay began: see `upkeep.py`."""
+"""Those of `LATER` once more, by when their delay began: see `upkeep.py`."""
+DONE: Final = "quorate.jobs.done"
 COUNTS: Final = "quorate.jobs.counts"
 PRIORITIES: Final = ("high", "normal", "low")
 STATUSES: Final = ("waiting", "running", "done", "failed")
@@ -70,7 +71,7 @@ class JobRow(NamedTuple):
     retried: str = ""
     """The request id under which it was last tried again."""
     since_ms: int = 0
-    """When its delay began, by the clock that said `due_ms`."""
+    """When `due_ms` was said, by the same clock. A row without it stands in `LATER` alone."""
 
     def delayed(self, delay_s: float, now_ms: int) -> JobRow:
         if not delay_s:
@@ -90,7 +91,7 @@ class JobRow(NamedTuple):
         row = self._replace(accepted=[*self.accepted, self.token])
         if self.stage + 1 < len(rules.stages):
             return row._replace(status="waiting", stage=self.stage + 1, failures=0)
-        return row._replace(status="done", due_ms=now_ms + int(rules.ttl_s * 1000))
+        return row._replace(status="done", due_ms=now_ms + int(rules.ttl_s * 1000), since_ms=now_ms)
 
 
 class Seen(NamedTuple):
@@ -143,10 +144,12 @@ def _places(seen: Seen, row: JobRow | None) -> dict[tuple[str, str], int]:
     if not row.due_ms:
         line = lane(seen.queue, row.stage, row.priority)
         return {(f"{line}*{row.at_us:016x}*{seen.id}", READY): 0}
-    places = {(f"{row.due_ms:014x}*{seen.key}", LATER): 0}
-    if row.status == "waiting" and row.since_ms:
-        places[f"{row.since_ms:014x}*{seen.key}", DELAYED] = row.due_ms - row.since_ms
-    return places
+    due, lasts_ms = f"{row.due_ms:014x}*{seen.key}", row.due_ms - row.since_ms
+    if not row.since_ms:
+        return {(due, LATER): 0}
+    if row.status == "done":
+        return {(due, DONE): lasts_ms}
+    return {(due, LATER): 0, (f"{row.since_ms:014x}*{seen.key}", DELAYED): lasts_ms}
 
 
 def _counts(old: JobRow | None, new: JobRow | None) -> list[str]:

@@ -3,6 +3,7 @@
 The law of this file: done on the leader's host. A take is counted as a lease is, on the leader's
 own clock from when it first sees it: late perhaps, never early, whatever other clocks say. So is a
 delay that began in the leader's future: one of two clocks is wrong, and no job waits for that.
+What is done is forgotten when both the wall clock and `Ages` say so.
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.hosts.agents.model.duty import Duty
+from quorate.hosts.queues.ages import Ages
 from quorate.hosts.queues.jobs import CALL_S, Jobs
-from quorate.hosts.queues.rows import DELAYED, LATER, TAKEN, JobRow, Seen, look, rules_of
+from quorate.hosts.queues.rows import DELAYED, DONE, LATER, TAKEN, JobRow, Seen, look, rules_of
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -32,6 +34,11 @@ class Upkeep(Duty):
         self._jobs = jobs
         self._takes = Countdown(self._group, TAKEN)
         self._delays = Countdown(self._group, DELAYED)
+        self._ages = Ages()
+
+    def on_beat(self) -> None:
+        self._ages.note(self._group.machine.revision, self._group.clock.monotonic())
+        super().on_beat()
 
     def _on_not_leading(self) -> None:
         super()._on_not_leading()
@@ -53,7 +60,7 @@ class Upkeep(Duty):
         machine, now_ms, found = self._group.machine, self._jobs.now_ms(), Changes()
         future = f"{now_ms + 1:014x}"
         due = [record.key for record in machine.kv_range(stop=future, ns=LATER, limit=PAGE_ROWS)]
-        for key in due + self._delays.run_out(future):
+        for key in due + self._delays.run_out(future) + self._kept_enough(future):
             seen = look(machine, *key.split("*")[1:])
             assert seen.row is not None
             found.append((seen, None if seen.row.status == "done" else seen.row._replace(due_ms=0)))
@@ -64,6 +71,14 @@ class Upkeep(Duty):
             rules = rules_of(machine, seen.queue, seen.row.stage)
             found.append((seen, seen.row.failed(why, rules, now_ms)))
         return found
+
+    def _kept_enough(self, future: str) -> list[str]:
+        now = self._group.clock.monotonic()
+        return [
+            record.key
+            for record in self._group.machine.kv_range(stop=future, ns=DONE, limit=PAGE_ROWS)
+            if self._ages.is_older(record.mod_revision, codec.loads(record.value) / 1000, now)
+        ]
 
 
 class Countdown:

@@ -200,3 +200,17 @@ async def test_a_delay_lasts_as_said_though_a_clock_is_an_hour_ahead(cluster, _)
     await job.fail("once")
     await asyncio.wait_for(anext(queue.take()), 2)
     assert not host.machine.kv_range(ns=rows.DELAYED, limit=1)
+
+
+@on_three_hosts
+async def test_what_is_done_is_kept_though_all_clocks_jump(cluster, _):
+    queue = cluster.hosts["a"].queue("q", ttl=10)
+    await queue.put("once", request_id="one")
+    await (await anext(queue.take())).done("first")
+    for machine in cluster.world.machines.values():
+        machine.hardware.jump(3600)
+    await pause(9)
+    assert await asyncio.wait_for(await queue.put("once", request_id="one"), 0.5) == "first"
+    await pause(3)
+    with pytest.raises(quorate.NotFound):
+        await queue.get("one")

@@ -44,8 +44,8 @@ class RunCollector(Duty):
     def __init__(self, world: AgentWorld) -> None:
         super().__init__(world, "collect runs")
         self._runs_from = self._open_from = ""
-        self._gone: dict[str, int] = {}
-        """Open runs whose agent does not live -> when that was seen first (ms)."""
+        self._gone: dict[str, float] = {}
+        """Open runs whose agent does not live -> when that was seen first (monotonic)."""
 
     async def _round(self) -> None:
         machine, now_ms = self._group.machine, int(self._group.clock.wall() * 1000)
@@ -62,14 +62,14 @@ class RunCollector(Duty):
 
     async def _look_at_open(self, row: KvRecord, now_ms: int) -> None:
         agent, id_ = agent_and_id(row.key)
-        machine = self._group.machine
+        machine, now = self._group.machine, self._group.clock.monotonic()
         record = machine.kv_get(id_, RUNS)
         run = None if record is None else read_run(record.value)
         if record is None or run is None or run.status in OVER:
             await self._propose(commands.delete(row.key, OPEN_RUNS, version=row.version))
         elif machine.agent(agent) is not None:
             self._gone.pop(id_, None)
-        elif now_ms - self._gone.setdefault(id_, now_ms) > NOBODY_S * 1000:
+        elif now - self._gone.setdefault(id_, now) > NOBODY_S:
             del self._gone[id_]
             why = error_parts(AgentNotFound(f"agent {agent!r} does not live any more"))
             failed = run._replace(status="failed", error=why, changed_ms=now_ms)

@@ -163,13 +163,18 @@ def _row(data: bytes) -> tuple[int, str, bytes] | None:
     return end_ms, method, answer
 
 
-async def forget_old(group: Group, now_s: float) -> int:
+async def forget_old(group: Group, now_s: float, upto: int) -> int:
     """Delete the answers that were kept long enough; how many. For the leader's host, now and
-    then. `now_s`: seconds since the epoch."""
+    then. `now_s`: seconds since the epoch; what came after the revision `upto` stays, whatever that
+    clock says."""
     start, forgotten = "", 0
     while page := group.machine.kv_range(start=start, ns=NAMESPACE, limit=PAGE_ROWS):
         now_ms = now_s * 1000
-        old = [one.key for one in page if (row := _row(one.value)) is None or row[0] < now_ms]
+        old = [
+            one.key
+            for one in page
+            if one.mod_revision <= upto and ((row := _row(one.value)) is None or row[0] < now_ms)
+        ]
         if old:
             deletes = [commands.delete(key, NAMESPACE) for key in old]
             await group.propose(commands.txn([], deletes), 64 * len(old), CALL_S)
