@@ -24,6 +24,7 @@ from quorate.core.wire.links import Links
 from quorate.hosts.config import Settings
 from quorate.hosts.diverged import has_set_aside
 from quorate.hosts.folder import DataFolder
+from quorate.hosts.reporter import listed
 from quorate.hosts.waiting import About, waits_for
 
 FOUND = "found"
@@ -84,7 +85,7 @@ def _is_empty(about: About) -> bool:
 
 
 def _and(hosts: list[str]) -> str:
-    return " and ".join((", ".join(sorted(hosts)[:-1]), sorted(hosts)[-1])).removeprefix(" and ")
+    return listed(sorted(hosts))
 
 
 def _have(hosts: list[str]) -> str:

@@ -98,7 +98,7 @@ class Reporter:
         if not were:  # who joins reads the changes of long ago first
             if self._host_id in now:
                 self._members = now
-                self._tell("members.known", f"the members are {_listed(now)}", members=list(now))
+                self._tell("members.known", f"the members are {listed(now)}", members=list(now))
             return
         self._members = now
         for id_, member in now.items():
@@ -141,7 +141,7 @@ class Reporter:
         had, self._has_quorum = self._has_quorum, status.reaches_quorum
         if had and not self._has_quorum:
             text = (
-                f"no quorum: without {_listed(status.unreachable)} this host reaches no majority, "
+                f"no quorum: without {listed(status.unreachable)} this host reaches no majority, "
                 "and strong reads and writes fail here"
             )
             self._tell("quorum.lost", text, level, unreachable=list(status.unreachable))
@@ -171,13 +171,14 @@ class Reporter:
             if count == 1
             else f"{count} agents of host {former} go"
         )
-        where = _listed(f"{to[host]} on {host}" for host in sorted(to))
+        where = listed(f"{to[host]} on {host}" for host in sorted(to))
         self._tell("failover", f"{who} on after a failover: {where}", peer=former, to=dict(to))
 
     def _name(self, host_id: str) -> str:
         return "this host" if host_id == self._host_id else f"host {host_id}"
 
 
-def _listed(words: Iterable[str]) -> str:
+def listed(words: Iterable[str]) -> str:
+    """As in "a, b and c"."""
     all_ = list(words)
     return " and ".join(filter(None, (", ".join(all_[:-1]), *all_[-1:])))

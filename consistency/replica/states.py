@@ -42,7 +42,7 @@ class RegisterEntry(NamedTuple):
     """What the writing session had written and seen, also of the group (`GROUP`)."""
 
 
-new_entry: Final[Callable[[tuple[Any, ...]], RegisterEntry]] = partial(tuple.__new__, RegisterEntry)
+new_entry: Final[Callable[[tuple[Any, ...]], RegisterEntry]] = partial(tuple.__new__, RegisterEntry)  # pyright: ignore[reportUnknownMemberType]
 """Of all five fields, in half the time of the class."""
 
 
