@@ -57,3 +57,21 @@ def test_a_pause_between_two_tries_does_not_grow_when_the_clock_is_set_back():
             assert len(tries) == 2
 
     run_story(story())
+
+
+def test_a_sleep_lasts_as_said_when_the_clock_is_set_back():
+    class Sleeper(quorate.Agent):
+        @quorate.durable
+        async def nap(self):
+            await quorate.sleep(5)
+
+    async def story():
+        async with one_on_b(Sleeper) as (cluster, sleeper):
+            nap = asyncio.ensure_future(await cluster.hosts["a"].runs.start(sleeper.nap()))
+            await pause(1)
+            cluster.world.machines["b"].hardware.jump(-600)
+            await pause(3.5)
+            assert not nap.done()
+            await asyncio.wait_for(nap, 3)
+
+    run_story(story())

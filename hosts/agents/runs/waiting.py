@@ -1,7 +1,8 @@
 """Waiting in a run: for a time, or for what is sent to it.
 
 The law of this file: until when something waits is kept from the first time on, so a later host
-waits for the rest only. What was taken of the messages is kept with the step that took it.
+waits for the rest only; in memory it never waits for longer than the whole, whatever clocks say.
+What was taken of the messages is kept with the step that took it.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from bisect import insort
 from collections import Counter
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -62,8 +64,8 @@ class Waits:
     async def receive(self, own: str, before: str, name: str, timeout_s: float | None) -> StepRow:
         """The step that took a message, or took none in time."""
         until_ms = await self._until(own, before, timeout_s)
-        while (mail := self._mail(name)) is None and self._journal.now_ms() < until_ms:
-            await self._park(until_ms)
+        while (mail := self._mail(name)) is None and self._journal.now_ms() < until_ms():
+            await self._park(until_ms())
         if mail is not None:
             kept = self._journal.next(before, value=mail[1], mail=mail[0])
         else:
@@ -75,22 +77,23 @@ class Waits:
     async def sleep(self, own: str, before: str, seconds: float) -> StepRow:
         """The step that is over at that time."""
         until_ms = await self._until(own, before, seconds)
-        while self._journal.now_ms() < until_ms:
-            await self._park(until_ms)
+        while self._journal.now_ms() < until_ms():
+            await self._park(until_ms())
         kept = self._journal.next(before, value=codec.encode_value(None))
         await self._journal.keep_step(own, kept)
         return kept
 
-    async def _until(self, own: str, before: str, seconds: float | None) -> int:
+    async def _until(self, own: str, before: str, seconds: float | None) -> Callable[[], int]:
         """When the wait ends (ms): counted from when it was first asked for, on whatever host."""
-        present = self._journal.steps.get(own)
-        if present is not None:
-            return present.until_ms
-        if seconds is None:
-            return FOREVER_MS
-        until_ms = self._journal.now_ms() + max(1, int(seconds * 1000))
-        await self._journal.keep_step(own, self._journal.next(before, until_ms=until_ms))
-        return until_ms
+        journal = self._journal
+        kept = journal.steps.get(own)
+        if kept is None:
+            if seconds is None:
+                return lambda: FOREVER_MS
+            kept = journal.next(before, until_ms=journal.now_ms() + max(1, int(seconds * 1000)))
+            await journal.keep_step(own, kept)
+        over_at = self._now() + (kept.until_ms - kept.at_ms) / 1000
+        return lambda: 0 if self._now() > over_at else kept.until_ms
 
     def _mail(self, name: str) -> tuple[str, bytes] | None:
         """The first message of that name that nobody has taken; taken now."""

@@ -131,13 +131,14 @@ class Share:
                 continue
             if len(plan.writes) >= ROUND_CLAIMS:
                 break
+            rests = 0 < due_ms - now_ms <= AGAIN_MS << tries  # any longer: a clock was wrong
             if lease and lease == self._lease:
                 tries -= position not in self.failed
                 rest_ms = AGAIN_MS << (tries - 2) if 1 < tries < TRIES_MAX else 0
                 write = rows.put(key, [position, 0, tries, rest_ms and now_ms + rest_ms])
             elif len(plan.taken) >= len(self.asking):
                 continue
-            elif due_ms > now_ms or (lease and machine.lease(lease) is not None):
+            elif rests or (lease and machine.lease(lease) is not None):
                 self.on_claim()
                 continue
             elif position <= log.floor:
