@@ -24,6 +24,11 @@ async def pause(seconds):
     await asyncio.sleep(seconds)  # tidy-ok: virtual time
 
 
+def set_clocks(cluster, by_s):
+    """The hosts of a story share one wall clock."""
+    cluster.life._hardware.jump(by_s)
+
+
 def standing(pieces):
     """What a reader has on its screen."""
     kept = []

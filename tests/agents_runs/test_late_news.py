@@ -3,7 +3,7 @@
 import asyncio
 
 import quorate
-from tests.agents_runs.hosts import one_on_b, pause
+from tests.agents_runs.hosts import one_on_b, pause, set_clocks
 from tests.stories import run_story
 
 
@@ -52,7 +52,7 @@ def test_a_pause_between_two_tries_does_not_grow_when_the_clock_is_set_back():
             await shy.speak()
             await pause(1)
             assert len(tries) == 1
-            cluster.world.machines["b"].hardware.jump(-600)
+            set_clocks(cluster, -600)
             await pause(4)
             assert len(tries) == 2
 
@@ -69,7 +69,7 @@ def test_a_sleep_lasts_as_said_when_the_clock_is_set_back():
         async with one_on_b(Sleeper) as (cluster, sleeper):
             nap = asyncio.ensure_future(await cluster.hosts["a"].runs.start(sleeper.nap()))
             await pause(1)
-            cluster.world.machines["b"].hardware.jump(-600)
+            set_clocks(cluster, -600)
             await pause(3.5)
             assert not nap.done()
             await asyncio.wait_for(nap, 3)

@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.queues import rows
-from tests.agents_runs.hosts import pause
+from tests.agents_runs.hosts import pause, set_clocks
 from tests.stories import FAST, run_story
 
 
@@ -190,14 +190,16 @@ async def test_mistakes_are_told(cluster, _):
 
 @on_three_hosts
 async def test_a_delay_lasts_as_said_though_a_clock_is_an_hour_ahead(cluster, _):
-    host = next(one for one in cluster.hosts.values() if not one.runtime.group.leads)
-    cluster.world.machines[host.id].hardware.jump(3600)
+    host = cluster.hosts["a"]
+    set_clocks(cluster, 3600)
     queue, now = host.queue("q"), asyncio.get_running_loop().time
     began = now()
     await queue.put("soon", delay=3)
+    set_clocks(cluster, -3600)
     job = await asyncio.wait_for(anext(queue.take()), 5)
     assert now() - began >= 3
     await job.fail("once")
+    set_clocks(cluster, -600)
     await asyncio.wait_for(anext(queue.take()), 2)
     assert not host.machine.kv_range(ns=rows.DELAYED, limit=1)
 
@@ -207,8 +209,7 @@ async def test_what_is_done_is_kept_though_all_clocks_jump(cluster, _):
     queue = cluster.hosts["a"].queue("q", ttl=10)
     await queue.put("once", request_id="one")
     await (await anext(queue.take())).done("first")
-    for machine in cluster.world.machines.values():
-        machine.hardware.jump(3600)
+    set_clocks(cluster, 3600)
     await pause(9)
     assert await asyncio.wait_for(await queue.put("once", request_id="one"), 0.5) == "first"
     await pause(3)
