@@ -1,6 +1,7 @@
 """The watchdog lets an idle loop sleep, and still sees what holds it up."""
 
 import asyncio
+import gc
 import time
 
 import pytest
@@ -23,6 +24,7 @@ def test_a_loop_that_sleeps_is_not_woken_and_one_that_stands_is_named(run, monke
         try:
             while not woken_at or woken_at != dog._answered_at:
                 assert time.monotonic() < until
+                gc.collect(0)
                 woken_at = dog._answered_at
                 await asyncio.sleep(0.3)
             while dog._seen is None:

@@ -9,6 +9,7 @@ the whole process was held up (a starved host suspects itself first).
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import selectors
 import sys
@@ -28,6 +29,8 @@ ASLEEP_S: Final = 0.5
 SHOUT_S: Final = 1.0
 """A loop that is held up for so long is told to the log at once: it may never come back."""
 FRAMES_SHOWN: Final = 4
+FRAME_OBJECTS_MAX: Final = 200
+"""About what a look makes at most: one for each thread."""
 STARVED_RATIO: Final = 0.5
 """Of the time that passed, as processor time: with less, it was not Python that ran."""
 REPORTS_KEPT: Final = 100
@@ -199,6 +202,8 @@ class Watchdog:
         return sys._current_frames().get(self._loop_thread)  # pyright: ignore[reportPrivateUsage]
 
     def _is_asleep(self) -> bool:
+        if gc.get_count()[0] + FRAME_OBJECTS_MAX > gc.get_threshold()[0]:
+            return False  # on 3.11 a collection inside `sys._current_frames` can deadlock
         frame = self._frame()
         return frame is not None and frame.f_code in self._asleep_in
 
