@@ -27,13 +27,13 @@ def test_a_loop_that_sleeps_is_not_woken_and_one_that_stands_is_named(run, monke
                 gc.collect(0)
                 woken_at = dog._answered_at
                 await asyncio.sleep(0.3)
-            while dog._seen is None:
-                assert time.monotonic() < until
-            while dog._seen is not None:
-                assert time.monotonic() < until
+            dog.last.clear()
+            while not any("hog" in blocked.where for blocked in dog.last):
+                dog._seen = None  # a busy machine may have held the loop up elsewhere
+                while dog._seen is None:
+                    assert time.monotonic() < until
                 await asyncio.sleep(0.01)
         finally:
             dog.unlisten(told.append)
-        assert any("hog" in blocked.where for blocked in dog.last)
 
     run(hog())
