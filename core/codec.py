@@ -85,14 +85,17 @@ def dumps(value: object) -> bytes:
 
 def list_of(encoded: Collection[bytes]) -> bytes:
     """The list of items that are encoded already, as `dumps` would have it."""
-    count = _cbor_dumps(len(encoded))  # a list begins as the number of its items does, but for 0x80
-    return b"".join((bytes((count[0] | 0x80,)), count[1:], *encoded))
+    return _list(len(encoded), encoded)
 
 
 def joined_lists(encoded: Collection[bytes], count: int) -> bytes:
     """One list of the `count` items of lists that `dumps` made."""
-    head = _cbor_dumps(count)
     items = [one[1 if one[0] < 0x98 else 1 + (1 << one[0] - 0x98) :] for one in encoded]
+    return _list(count, items)
+
+
+def _list(count: int, items: Collection[bytes]) -> bytes:
+    head = _cbor_dumps(count)  # a list begins as the number of its items does, but for 0x80
     return b"".join((bytes((head[0] | 0x80,)), head[1:], *items))
 
 

@@ -43,7 +43,7 @@ class RegisterEntry(NamedTuple):
 
 
 new_entry: Final[Callable[[tuple[Any, ...]], RegisterEntry]] = partial(tuple.__new__, RegisterEntry)  # pyright: ignore[reportUnknownMemberType]
-"""Of all five fields, in half the time of the class."""
+"""Of all five fields, without the class's constructor in Python."""
 
 
 class RegisterState:

@@ -54,7 +54,7 @@ META_KEY: Final = b"machine"
 DIGESTS_KEY: Final = b"digests"
 STATE_FORMAT: Final = 1
 TOGETHER_COMMANDS_MIN: Final = 8
-"""Fewer puts are applied sooner one by one."""
+"""Fewer puts are applied one by one: the short way has a fixed cost."""
 
 Applied = list[tuple[int, int, Any]]
 """[(session, sequence, result), ...] in the order of application"""
