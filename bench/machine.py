@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import platform
 import socket
+import sysconfig
 import time
 from contextlib import suppress
 from importlib.metadata import PackageNotFoundError, version
@@ -48,7 +49,7 @@ def record(folder: Path, probe_s: float = PROBE_S) -> dict[str, Any]:
         "kernel": platform.release(),
         "system": _system(),
         "tcp_round_trip_us": tcp_round_trip_us(),
-        "python": f"{platform.python_implementation()} {platform.python_version()}",
+        "python": _python(),
         "libraries": {name: library_version(name) for name in LIBRARIES},
         "filesystem": filesystem(folder),
         "load_average": os.getloadavg()[0],
@@ -139,6 +140,13 @@ def filesystem(folder: Path) -> str | None:
 def _percentiles(times_ns: list[int], name: str) -> dict[str, Any]:
     histogram = Histogram.of(times_ns)
     return {f"{name}_p{p}_us": histogram.percentile(p) / 1000 for p in (50, 99)}
+
+
+def _python() -> str:
+    """With how it was built, where it tells: some distributions optimize by steps of their own."""
+    optimized = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
+    build = " (--enable-optimizations)" if optimized else ""
+    return f"{platform.python_implementation()} {platform.python_version()}{build}"
 
 
 def _cpu() -> str | None:

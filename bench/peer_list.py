@@ -14,8 +14,8 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
-from quorate.bench import machine, peer_python
-from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, Missing
+from quorate.bench import machine
+from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, Missing, peer_python
 from quorate.bench.systems import casty as casty_system
 from quorate.bench.systems import dbos as dbos_system
 from quorate.bench.systems import ray as ray_system

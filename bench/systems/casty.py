@@ -12,8 +12,8 @@ import json
 from pathlib import Path
 from typing import Any
 
-from quorate.bench import peer_python
 from quorate.bench.child import Child, end_all
+from quorate.bench.systems import peer_python
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import HOSTS
 from quorate.core.wire.ports import free_addresses

@@ -19,8 +19,8 @@ from typing import Any
 
 import psutil
 
-from quorate.bench import peer_python
 from quorate.bench.child import Child, ChildFailed, end_all
+from quorate.bench.systems import peer_python
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import Missing
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -11,11 +12,11 @@ import pytest
 
 from quorate.bench.__main__ import _questions  # pyright: ignore[reportPrivateUsage]
 from quorate.bench.agent_orders import AgentOrders, Call
-from quorate.bench.peer_python import Peer, interpreter
 from quorate.bench.questions import TOGETHER, about_agents
 from quorate.bench.questions.agents_calls import CASES, names_of
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS
 from quorate.bench.systems.base import Missing
+from quorate.bench.systems.peer_python import Peer, interpreter, look
 from quorate.bench.watch import Watch
 
 WINDOW = {"warmup_s": 0.0, "seconds": 0.05}
@@ -181,3 +182,8 @@ def test_a_peer_whose_python_is_not_here_says_what_to_install(
     with pytest.raises(Missing, match=r"needs Python 9\.8 or 9\.9.*installs nothing==1"):
         interpreter(Peer("nobody", ("nothing==1",), ("9.8", "9.9")))
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_peer_gets_our_own_python_if_it_runs_in_it():
+    for versions in (("3.11", "3.12", "3.13"), ("3.13", "3.12", "3.11")):
+        assert str(look(Peer("any", ("any",), versions))[0]) == sys.executable

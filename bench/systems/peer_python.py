@@ -78,7 +78,9 @@ def python_version(python: Path) -> str:
 
 
 def _found(peer: Peer) -> Path:
-    for wanted in peer.pythons:
+    """Our own if the peer runs in it: another version or build would be measured along."""
+    own = "{}.{}".format(*sys.version_info)
+    for wanted in sorted(peer.pythons, key=lambda version: version != own):
         for candidate in _candidates(wanted):
             if _asked(candidate, "import sys; print('%d.%d' % sys.version_info[:2])") == wanted:
                 return candidate
