@@ -89,8 +89,10 @@ class ReplicaConfig:
     parts_bytes_max: int = 64 << 20
     """Parts of a host's long update that wait here for the last one, to be shown together."""
     gather_bytes_min: int = 8 << 10
-    """After a group of at least so many bytes, the next one begins no sooner than `gather_s` after
-    it: a busy host syncs less often, a quiet one at once."""
+    gather_bytes_max: int = 64 << 10
+    """After a group of so many bytes the next one begins no sooner than `gather_s` after it; after
+    a smaller one so much sooner, and below the least at once. A busy host syncs less often, and a
+    few callers who each wait for their write are not held up."""
     gather_s: float = 0.008
     unsynced_bytes_max: int = 64 << 20
     """Own updates that wait for the disk; more is refused with `Overloaded`."""

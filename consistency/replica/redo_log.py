@@ -163,7 +163,8 @@ class RedoLog:
             return
         self._planned = True
         if self._last_bytes >= self._config.gather_bytes_min:
-            wait_s = self._began_at + self._config.gather_s - self._now()
+            share = min(1.0, self._last_bytes / self._config.gather_bytes_max)
+            wait_s = self._began_at + share * self._config.gather_s - self._now()
             if wait_s > 0:
                 self._scheduler.call_later(wait_s, self._turn)
                 return

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.core import codec
+from tests.replica.replica_tools import Town
 from tests.replica.test_power_loss import Opened, found_in
 
 KEYS = 2 * ReplicaConfig().flush_slice_keys + 50
@@ -39,3 +40,17 @@ def test_a_host_that_stops_in_a_flush_keeps_what_the_flush_had_not_come_to(tmp_p
     opened.replica.close_cleanly()
     opened.close()
     assert found_in(tmp_path) == {f"k{number}": number for number in range(KEYS)}
+
+
+def test_the_pause_between_two_commits_grows_with_their_size():
+    def commits_in_a_second(size_bytes):
+        town = Town("a")
+        a, update = town.places["a"], None
+        for _ in range(5000):
+            if update is None or a.notes.durable >= update.seq:
+                update = a.put("k", bytes(size_bytes))
+            town.run(0.0002)
+        return a.replica.writer.written
+
+    assert 100 < commits_in_a_second(100_000) <= 126
+    assert commits_in_a_second(10_000) > 200
