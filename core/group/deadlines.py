@@ -89,11 +89,8 @@ class Deadlines:
                 del bucket[item]
                 self._expired_total += 1
                 item.on_deadline(now)
-        if any(self._buckets.values()):
-            wanted = True
-        else:
-            self._buckets.clear()
-        if wanted:
+        self._buckets = {tick: bucket for tick, bucket in self._buckets.items() if bucket}
+        if wanted or self._buckets:
             self.wake()
 
     def stop(self) -> None:

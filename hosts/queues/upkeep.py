@@ -29,6 +29,8 @@ Changes = list[tuple[Seen, JobRow | None]]
 class Upkeep(Duty):
     """One per host."""
 
+    namespaces = (DONE, TAKEN, LATER, DELAYED)
+
     def __init__(self, world: AgentWorld, jobs: Jobs) -> None:
         super().__init__(world, "upkeep of queues")
         self._jobs = jobs

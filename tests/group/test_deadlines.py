@@ -34,3 +34,16 @@ def test_a_call_that_ends_may_take_itself_and_others_out() -> None:
     queue.run_until(2.0)
     assert [call.ended for call in calls] == [1, 1, 0, 1]
     assert deadlines.statistics()["waiting"] == 0
+
+
+def test_one_call_that_waits_long_keeps_no_buckets_of_others():
+    queue = EventQueue()
+    life = Life(queue, clock_rate=1.0, clock_offset_s=0.0)
+    deadlines, long = Deadlines(life, life), Call()
+    deadlines.add(60.0, long)
+    for tenth in range(1, 100):
+        deadlines.add(life.monotonic() + 30.0, Call()).clear()
+        queue.run_until(tenth / 10)
+    assert deadlines.statistics()["buckets"] == 1
+    queue.run_until(61.0)
+    assert long.ended == 1

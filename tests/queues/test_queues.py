@@ -2,11 +2,13 @@
 
 import asyncio
 from dataclasses import dataclass
+from unittest.mock import patch
 
 import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.machine.machine import Machine
 from quorate.hosts.queues import rows
 from tests.agents_runs.hosts import pause, set_clocks
 from tests.stories import FAST, run_story
@@ -215,3 +217,14 @@ async def test_what_is_done_is_kept_though_all_clocks_jump(cluster, _):
     await pause(3)
     with pytest.raises(quorate.NotFound):
         await queue.get("one")
+
+
+@on_three_hosts
+async def test_an_idle_leader_does_not_look_for_jobs_until_there_is_one(cluster, _):
+    await pause(5)
+    with patch.object(Machine, "kv_range", autospec=True, side_effect=Machine.kv_range) as looks:
+        await pause(5)
+    assert rows.LATER not in [look.kwargs.get("ns") for look in looks.call_args_list]
+    queue = cluster.hosts["a"].queue("q")
+    await queue.put("later", delay=2)
+    assert (await asyncio.wait_for(anext(queue.take()), 3)).value == "later"

@@ -25,6 +25,9 @@ FAILING_KEYS_MAX: Final = 1000
 class Duty:
     """One per host, of each kind."""
 
+    namespaces: tuple[str, ...] = ()
+    """If it names any: there is no round while these have no row, but for one after the last."""
+
     def __init__(self, world: AgentWorld, name: str) -> None:
         self._world = world
         self._group = world.group
@@ -32,6 +35,8 @@ class Duty:
         self._task: asyncio.Task[None] | None = None
         self._failing: dict[str, tuple[float, float]] = {}
         """What fails -> when first, and when last."""
+        self._empty_at = -1
+        """A revision at which they had none."""
 
     def _round(self) -> Coroutine[Any, Any, None] | None:
         """What is to be done now, if anything."""
@@ -43,8 +48,19 @@ class Duty:
     def on_beat(self) -> None:
         if not self._group.leads:
             self._on_not_leading()
-        elif (self._task is None or self._task.done()) and (work := self._round()):
-            self._task = self._world.loop.create_task(work, name=self._name)
+        elif (self._task is None or self._task.done()) and self._may_have_work():
+            work = self._round()
+            if work is not None:
+                self._task = self._world.loop.create_task(work, name=self._name)
+
+    def _may_have_work(self) -> bool:
+        machine, spaces = self._group.machine, self.namespaces
+        if machine.revision == self._empty_at:
+            return False
+        had_rows = self._empty_at < 0
+        has_rows = not spaces or any(machine.kv_range(ns=ns, limit=1) for ns in spaces)
+        self._empty_at = -1 if has_rows else machine.revision
+        return has_rows or had_rows
 
     async def _attempt(self, what: str, work: Awaitable[T]) -> T | None:
         """None if it failed. `what`: names it, as the subject of a sentence."""

@@ -7,6 +7,7 @@ version 1 or 2. What cannot be read is no bound.
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -60,11 +61,20 @@ class ControlGroups:
         allowed_bytes, full = there_bytes, 0.0
         for bound, use, prefix in self._memory:
             with suppress(OSError, ValueError):
-                if 0 < (bound_bytes := int(bound.read_text())) < there_bytes:
+                if 0 < (bound_bytes := _number_in(bound)) < there_bytes:
                     allowed_bytes = min(allowed_bytes, bound_bytes)
-                    used_bytes = int(use.read_text()) - _cache_bytes(use.parent, prefix)
+                    used_bytes = _number_in(use) - _cache_bytes(use.parent, prefix)
                     full = max(full, used_bytes / bound_bytes)
         return allowed_bytes, full
+
+
+def _number_in(path: Path) -> int:
+    """Read every second, so without a file object: three system calls for nine."""
+    file = os.open(path, os.O_RDONLY)
+    try:
+        return int(os.read(file, 64))
+    finally:
+        os.close(file)
 
 
 def _cache_bytes(folder: Path, prefix: str) -> int:

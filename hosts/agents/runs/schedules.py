@@ -83,6 +83,8 @@ def check_schedule_name(name: object) -> str:
 class Schedules(Duty):
     """One per host."""
 
+    namespaces = (DUE,)
+
     def __init__(self, world: AgentWorld) -> None:
         super().__init__(world, "schedules")
 

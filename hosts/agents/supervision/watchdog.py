@@ -90,7 +90,8 @@ class Watchdog:
         this thread. Given back with `unlisten`'s last one."""
         self._thread: threading.Thread | None = None
         self._loop_thread = 0
-        self._stop = threading.Event()
+        self._stop = threading.Lock()
+        """Released to end the thread: waiting for it runs no Python, as that for an event does."""
         self._asked_at = self._answered_at = 0.0
         self._asleep_in: tuple[CodeType, ...] = ()
         """The innermost code of the loop's thread between callbacks."""
@@ -119,7 +120,7 @@ class Watchdog:
         """Have `listener(blocked)` called on the loop, when it goes on again."""
         self._listeners[listener] = None
         if self._thread is None:
-            self._stop.clear()
+            self._stop.acquire(blocking=False)
             self._asked_at = 0.0
             self._loop_thread = threading.get_ident()
             self._thread = threading.Thread(
@@ -131,7 +132,7 @@ class Watchdog:
         """Undo it; with the last one the thread ends. Safe to call twice."""
         self._listeners.pop(listener, None)
         if not self._listeners and self._thread is not None:
-            self._stop.set()
+            self._stop.release()
             self._thread.join()
             self._thread = None
             self._all.pop(id(self._loop), None)
@@ -165,7 +166,7 @@ class Watchdog:
     def _watch(self) -> None:
         slept_at, used_s = self._now(), self._cpu()
         shouted = False
-        while not self._stop.wait(ASK_S):
+        while not self._stop.acquire(timeout=ASK_S):
             woke_at = self._now()
             passed_s, before_s = woke_at - slept_at, used_s
             slept_at, used_s = woke_at, self._cpu()
