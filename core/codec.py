@@ -202,8 +202,25 @@ def recode(value: object) -> bytes:
         raise UsageError(f"the value cannot be encoded: {error}") from error
 
 
+def _is_one_scalar(data: bytes | bytearray | memoryview) -> bool:
+    """Whether its head shows a number or a short string, and nothing behind it: no limit of
+    `loads` applies then, and setting them costs more than the reading."""
+    size = len(data)
+    if not size or data[0] >= 0x80:
+        return False
+    told = data[0] & 31
+    if data[0] < 0x40:
+        return size == (1 if told < 24 else 1 + (1 << told - 24)) and told < 28
+    return size == 1 + told if told < 24 else told == 24 and size > 1 and size == 2 + data[1]
+
+
 def decode_value(data: bytes | bytearray | memoryview) -> Any:
     """Decode what `encode_value` gave. Raises Malformed."""
+    if _is_one_scalar(data):
+        try:
+            return _cbor_loads(data)
+        except (cbor2.CBORError, ValueError):
+            pass  # what is wrong is said below
     try:
         return loads(data, depth_max=READ_DEPTH_MAX, semantic=_USUAL)
     except Malformed:

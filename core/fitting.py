@@ -49,6 +49,10 @@ def is_simple(value: object) -> bool:
     return value.bit_length() <= _PLAIN_INT_BITS if type(value) is int else type(value) in SCALARS
 
 
+def are_simple(values: tuple[object, ...]) -> bool:
+    return is_simple(values[0]) if len(values) == 1 else all(map(is_simple, values))
+
+
 def check_text(text: object, what: str = "a key") -> str:
     """The text itself if it can name something. Raises UsageError for what is no text, or none that
     can be written as UTF-8; how long it may be is looked at where it is kept."""

@@ -38,6 +38,7 @@ class PartitionStores:
             scheduler=cast(Scheduler, host.loop),
             make_future=host.group.own_loop.create_future,
         )
+        self.on_changed = self.partition.on_changed
         self.partition.stores = stores.watcher = self
 
     def _look(self) -> Links:
@@ -46,9 +47,6 @@ class PartitionStores:
         return links_of(self._host.mesh.reachability(), others, configuration.voters)
 
     # --- news of the stores -----------------------------------------------------------------------
-
-    def on_changed(self, store: str, key: str) -> None:
-        self.partition.on_changed(store, key)
 
     def on_overwritten(self, conflict: Conflict) -> None:
         self.on_conflict(conflict)

@@ -85,9 +85,10 @@ class _Counter(Dotted[Entry]):
                     return None
         except (TypeError, ValueError):
             return None
-        for number in (actor, low, length, above, below, total):
-            if type(number) is not int:
-                return None
+        if not (type(actor) is type(low) is type(length) is type(above) is int):
+            return None
+        if not (type(below) is type(total) is int):
+            return None
         held, own = self.dots.get(actor), self.context.spans.get(actor)
         if code != self.code or held is None or own is None or len(held) != 1:
             return None

@@ -11,13 +11,13 @@ A register's context dictionaries are shared and never changed in place.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple, cast
 
 from quorate.consistency.crdt import Crdt, decode
 from quorate.core import codec
 from quorate.core.codec import Malformed
+from quorate.core.tuples import maker
 
 REGISTER = "register"
 ENTRIES_MAX = 4096
@@ -42,8 +42,7 @@ class RegisterEntry(NamedTuple):
     """What the writing session had written and seen, also of the group (`GROUP`)."""
 
 
-new_entry: Final[Callable[[tuple[Any, ...]], RegisterEntry]] = partial(tuple.__new__, RegisterEntry)  # pyright: ignore[reportUnknownMemberType]
-"""Of all five fields, without the class's constructor in Python."""
+new_entry: Final = maker(RegisterEntry)
 
 
 class RegisterState:
@@ -85,16 +84,16 @@ class RegisterState:
     def merge(self, entries: list[RegisterEntry], context: Vector) -> bool:
         """Join with another state; True if anything changed."""
         mine, own = self.entries, self.context
-        if len(entries) == 1 and (
-            mine[0].seq <= context.get(mine[0].actor, 0)
-            if len(mine) == 1
-            else all(e.seq <= context.get(e.actor, 0) for e in mine)
-        ):
-            new = entries[0]  # the common case: it overwrites all that is here
-            if own.get(new.actor, 0) < new.seq:
+        if len(entries) == 1 == len(mine):  # the common case: it overwrites what is here
+            old, new = mine[0], entries[0]
+            if old.seq <= context.get(old.actor, 0) and own.get(new.actor, 0) < new.seq:
                 self.entries = entries
                 self.context = joined(own, context)
                 return True
+        return self._merge_all(entries, context)
+
+    def _merge_all(self, entries: list[RegisterEntry], context: Vector) -> bool:
+        mine, own = self.entries, self.context
         kept = [
             entry
             for entry in mine
@@ -146,18 +145,15 @@ class CrdtState:
     """A CRDT, the highest stamp of an update that it contains, and what the sessions that made its
     updates had written and seen."""
 
-    __slots__ = ("crdt", "deps", "digest", "lsn", "stamp")
+    __slots__ = ("crdt", "deps", "digest", "kind", "lsn", "stamp")
 
     def __init__(self, crdt: Crdt, stamp: int, deps: Vector | None = None, lsn: int = 0) -> None:
         self.crdt = crdt
+        self.kind = crdt.kind
         self.stamp = stamp
         self.deps = deps or {}
         self.lsn = lsn
         self.digest: int | None = None
-
-    @property
-    def kind(self) -> str:
-        return self.crdt.kind
 
     @property
     def is_dead(self) -> bool:
@@ -185,7 +181,7 @@ class CrdtState:
         news = stamp > self.stamp
         if news:
             self.stamp = stamp
-        if deps and any(seq > self.deps.get(actor, 0) for actor, seq in deps.items()):
+        if deps and joined(deps, self.deps) is not self.deps:
             self.deps = joined(self.deps, deps)
             news = True
         return news

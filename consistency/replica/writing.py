@@ -38,6 +38,7 @@ from quorate.core.errors import (
     UsageError,
     WrongType,
 )
+from quorate.core.tuples import maker
 
 UPDATE_OVERHEAD_BYTES = 64
 
@@ -51,6 +52,9 @@ class Update(NamedTuple):
     stamp: int
     lsn: int
     """The commit group: durable here once the replica's `synced_lsn` is at it."""
+
+
+_new_update = maker(Update)
 
 
 def wider(one: int | None, other: int | None) -> int | None:
@@ -155,7 +159,7 @@ class Writer:
         if before is not None:
             only = wider(before[batches.ONLY], only)
         self._add([store, key, 0, seq, stamp, context, value, deps, only], size_bytes)
-        return Update(store, key, seq, stamp, group)
+        return _new_update((store, key, seq, stamp, group))
 
     def operate(
         self,
@@ -200,7 +204,7 @@ class Writer:
             self._log_long(row, size_bytes)
         else:
             self._add(row, size_bytes)
-        return Update(store, key, seq, stamp, group)
+        return _new_update((store, key, seq, stamp, group))
 
     def join_delta(
         self,
@@ -236,7 +240,7 @@ class Writer:
         self._merger.changed(held, key, state, group)
         sent = delta if before is None else before[batches.FIRST]
         self._add([store, key, delta.kind, seq, stamp, sent, None, deps, only], 64)
-        return Update(store, key, seq, stamp, group)
+        return _new_update((store, key, seq, stamp, group))
 
     def admit(self, updates: int, size_bytes: int) -> None:
         """See `StoreReplica.admit`."""

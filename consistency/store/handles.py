@@ -7,7 +7,7 @@ level is crdt) and gives a `Receipt`; every `value()` takes `ReadOptions`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from copy import copy
 from typing import Any, Protocol, Unpack
 
@@ -21,9 +21,9 @@ from quorate.core.errors import UsageError
 class Place(Protocol):
     """Where a CRDT lives: a key of a store, or a field of a map."""
 
-    async def operate(
-        self, kind: str, op: str, args: list[Any], **options: Unpack[UpdateOptions]
-    ) -> Receipt: ...
+    def operate(
+        self, kind: str, op: str, args: list[Any], options: UpdateOptions
+    ) -> Awaitable[Receipt]: ...
 
     async def value(self, kind: str, among: Among = None, **options: Unpack[ReadOptions]) -> Any:
         """`among`: of a set at least these elements, if they are in it."""
@@ -53,10 +53,10 @@ class KeyPlace:
         self.store = store
         self.key = key
 
-    async def operate(
-        self, kind: str, op: str, args: list[Any], **options: Unpack[UpdateOptions]
-    ) -> Receipt:
-        return await self.store.operate(self.key, kind, op, args, **options)
+    def operate(
+        self, kind: str, op: str, args: list[Any], options: UpdateOptions
+    ) -> Awaitable[Receipt]:
+        return self.store.operate(self.key, kind, op, args, **options)
 
     async def value(self, kind: str, among: Among = None, **options: Unpack[ReadOptions]) -> Any:
         return await self.store.read_crdt(self.key, kind, among, **options)
@@ -72,10 +72,10 @@ class FieldPlace:
         self.map = map_
         self.field = field
 
-    async def operate(
-        self, kind: str, op: str, args: list[Any], **options: Unpack[UpdateOptions]
-    ) -> Receipt:
-        return await self.map.operate("or_map", "update", [self.field, kind, op, args], **options)
+    def operate(
+        self, kind: str, op: str, args: list[Any], options: UpdateOptions
+    ) -> Awaitable[Receipt]:
+        return self.map.operate("or_map", "update", [self.field, kind, op, args], options)
 
     async def value(self, kind: str, among: Among = None, **options: Unpack[ReadOptions]) -> Any:
         whole: dict[str, Any] = await self.map.value("or_map", **options) or {}
@@ -112,8 +112,8 @@ class Handle:
         """Back to the beginning, as far as it was seen here; what others do meanwhile stays."""
         return await self._operate("reset", [], options)
 
-    async def _operate(self, op: str, args: list[Any], options: UpdateOptions) -> Receipt:
-        return await self._place.operate(self.kind, op, args, **options)
+    def _operate(self, op: str, args: list[Any], options: UpdateOptions) -> Awaitable[Receipt]:
+        return self._place.operate(self.kind, op, args, options)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._place}>"

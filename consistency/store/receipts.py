@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.tokens import Past
+from quorate.core.tuples import maker
 
 
 class Version(NamedTuple):
@@ -72,6 +73,7 @@ class Receipt(NamedTuple):
 
 StoreReceipt = Receipt
 """Its public name: `quorate.Receipt` is what `host.kv` gives."""
+new_receipt, new_version, new_past = maker(Receipt), maker(Version), maker(Past)
 
 
 class Entry(NamedTuple):

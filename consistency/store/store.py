@@ -15,7 +15,6 @@ from quorate.consistency.events.port import LogPort
 from quorate.consistency.layers.local import LocalLayer
 from quorate.consistency.layers.views import Layer, persistent, shared
 from quorate.consistency.replica.states import RegisterState
-from quorate.consistency.replica.writing import Update
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.keyspace import Among, Keyspace, check_key
@@ -30,9 +29,8 @@ from quorate.consistency.store.options import (
     wanted_read,
 )
 from quorate.consistency.store.reads import Reads, Seen
-from quorate.consistency.store.receipts import Entry, Receipt, Version
+from quorate.consistency.store.receipts import Entry, Receipt, new_past, new_receipt, new_version
 from quorate.consistency.store.session import Session
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.typed_keys import TypedKeys
 from quorate.consistency.store.views import siblings_error
 from quorate.consistency.store.writes import Writes
@@ -100,6 +98,8 @@ class Store(TypedKeys, Generic[V]):
         self._crdt_level: UpdateLevel = "session" if self._level == "session" else "crdt"
         self._timeout_s = plane.group.timeout_s
         self._replica = plane.replica
+        self._writer = plane.replica.writer
+        """For the short way: everything as usual, and this host owns every key."""
 
     # --- updates ----------------------------------------------------------------------------------
 
@@ -110,32 +110,19 @@ class Store(TypedKeys, Generic[V]):
         check_key(key)
         data = codec.encode_value(value)
         if not options and self._plain and self._parts.agreed and self._core.whole:
-            update = self._put_here(key, data)
+            if self._plane.group.broken is not None:
+                raise self._plane.group.broken
+            update = self._writer.put(self.name, key, data, None, self._core.floor(key), None)
             return await self._receipt(update.seq, update.stamp, self._level)
         return await self._writes.put(key, data, self._wanted(key, await self._ready(options)))
 
-    def _put_here(self, key: str, data: bytes) -> Update:
-        """The short way: everything as usual, and this host owns every key."""
-        plane, replica = self._plane, self._replica
-        if plane.group.broken is not None:
-            raise plane.group.broken
-        return replica.put(self.name, key, data, floor=self._core.floor(key))
-
     async def _receipt(self, seq: int, stamp: int, level: UpdateLevel) -> Receipt:
         """Once this host's disk has it."""
-        plane, actor = self._plane, self._replica.actor
+        plane, actor = self._plane, self._writer.actor
         await plane.durable.wait(seq, plane.clock.monotonic() + self._timeout_s)
-        return Receipt(
-            level,
-            level,
-            Version(actor, seq, stamp),
-            None,
-            None,
-            plane.me,
-            True,
-            plane.epoch,
-            Past({actor: seq}, 0, stamp),
-            plane.keyring,
+        version, past = new_version((actor, seq, stamp)), new_past(({actor: seq}, 0, stamp))
+        return new_receipt(
+            (level, level, version, None, None, plane.me, True, plane.epoch, past, plane.keyring)
         )
 
     async def update(
@@ -217,7 +204,7 @@ class Store(TypedKeys, Generic[V]):
             floor = core.floor(key)
             if floor:
                 core.refuse_strong(key, kind)
-            update = self._replica.operate(self.name, key, kind, op, args, floor=floor)
+            update = self._writer.operate(self.name, key, kind, op, args, None, floor, None)
             return await self._receipt(update.seq, update.stamp, self._crdt_level)
         asked = wanted(self._core, self._defaults, key, await self._ready(options), crdt=True)
         return await self._writes.operate(key, kind, op, args, asked)

@@ -29,12 +29,16 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.pages import Page, Pages
 from quorate.core.retry import Retry
+from quorate.core.tuples import maker
 
 __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
 
 T = TypeVar("T")
 Level = Literal["linearizable", "local"]
 RANGE_KEYS_MAX = 10_000
+
+
+_new_receipt = maker(Receipt)
 
 
 class KV:
@@ -88,7 +92,7 @@ class KV:
             )
         if answer[0] == results.FAILED:
             results.raise_for(answer, f"put {key!r}")
-        return Receipt(term, index, answer[0])
+        return _new_receipt((term, index, answer[0], "strong"))
 
     async def _write(
         self,

@@ -123,7 +123,7 @@ class HardenedRaft(MembershipRules):
             self._lead(now)
         if self.role == LEADER:
             self._append_waiting()
-        else:
+        elif not self._queue_is_empty():
             self._refuse_waiting(
                 FAIL_REASON.NOT_LEADER if self.leader else FAIL_REASON.MISSING_LEADER
             )
@@ -250,6 +250,8 @@ class HardenedRaft(MembershipRules):
         """Pack what waits into as few entries as fit; while a flush runs, waiting makes the next
         one larger. A log at its limit takes no more until entries could go."""
         if self.transfer_target is not None or self.journal.flushing:
+            return
+        if self._queue_is_empty() and not self._forwarders:
             return
         journal, log_bytes_max = self.journal, self.settings.log_bytes_max
         while journal.bytes_since_base < log_bytes_max and (

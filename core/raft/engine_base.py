@@ -140,7 +140,8 @@ class EngineBase(SyncObj):
     @property
     def leader(self) -> str | None:
         """The leader as known here; None when none is."""
-        return None if self._leader_node is None else str(self._leader_node.id)
+        node = self._leader_node
+        return None if node is None else node.id
 
     @property
     def is_voter(self) -> bool:

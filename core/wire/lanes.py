@@ -84,6 +84,8 @@ class Lanes:
         taken = 0
         queued = self.queued_bytes
         for lane, queue in enumerate(self._queues):
+            if not queue:
+                continue
             if not self._long_messages[lane] and taken + queued[lane] <= bytes_max:
                 frames += cast("deque[bytes]", queue)
                 queue.clear()

@@ -27,6 +27,7 @@ RANKS = {
     "core/clock": 0,
     "core/codec": 0,
     "core/fitting": 0,
+    "core/tuples": 0,
     "core/histogram": 0,
     "core/pages": 0,
     "core/prefixes": 0,

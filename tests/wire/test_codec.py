@@ -159,3 +159,18 @@ def test_no_bytes_do_more_than_be_refused(data: bytes) -> None:
         codec.loads(data)
     except codec.Malformed as error:
         assert str(error)
+
+
+@pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
+def test_a_short_value_is_read_or_refused_as_any_other(kind):
+    def outcome(read, data):
+        try:
+            return repr(read(kind(data)))
+        except codec.Malformed:
+            return "refused"
+
+    for head in range(0xC0):
+        for size in (*range(27), 32, 64, 128, 256):
+            for filler in (1, 24, 255):
+                data = bytes([head, *[filler] * size])
+                assert outcome(codec.decode_value, data) == outcome(codec.loads, data), data

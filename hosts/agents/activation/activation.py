@@ -357,7 +357,7 @@ class Activation:
             entered = False
             message = queue.popleft()
             method = None if message.work is not None else self.cls.methods.get(message.method)
-            if message.ended or self._is_late(message):
+            if message.ended or self._is_late(message, at):
                 if method is not None and method.durable is None:
                     method.timing.add(at - message.came_at, False)
                 continue
@@ -370,16 +370,16 @@ class Activation:
             if method is not None and method.shared:
                 self._begin_shared(message, method)
             else:
-                await self._exclusive(message, method)
+                await self._exclusive(message, method, at)
             if self._stop_reason is not None:
                 host.on_stops_itself(self, self._stop_reason)
                 return
             if self.throttle_s:
                 await asyncio.sleep(self.throttle_s)
 
-    def _is_late(self, message: Message) -> bool:
+    def _is_late(self, message: Message, at: float) -> bool:
         """Nobody waits for it any more: it is not begun."""
-        if message.origin is None or self.host.now() <= message.deadline:
+        if message.origin is None or at <= message.deadline:
             return False
         text = f"agent {self.name!r}, {message.method}: it was not begun by its deadline"
         if message.kind == "tell":
@@ -426,7 +426,7 @@ class Activation:
         failed: list[BaseException] = []
         message.on_end = lambda error: None if error is None else failed.append(error)
         await self._until_it_holds()
-        await self._exclusive(message, None, marks)
+        await self._exclusive(message, None, self.host.now(), marks)
         if failed:
             raise failed[0]
 
@@ -441,10 +441,9 @@ class Activation:
     # --- turns ------------------------------------------------------------------------------------
 
     async def _exclusive(
-        self, message: Message, method: Method | None, marks: list[list[Any]] | None = None
+        self, message: Message, method: Method | None, began: float, marks: list[Any] | None = None
     ) -> None:
         now, pace = self.host.now, self._pace
-        began = now()
         turn = self.turn = Turn(self, message, began, shared=False)
         limit_s = self.cls.cls.turn_timeout_s
         if self.cls.terms and method is not None and method.timeout_s is not None:
@@ -616,7 +615,7 @@ class Activation:
                 finally:
                     self._at_gate -= 1
                 at = now()
-            if message.ended or self._is_late(message):
+            if message.ended or self._is_late(message, at):
                 return
             turn.started_at = at
             run = self._run if message.options is None and not in_use() else self._run_seen

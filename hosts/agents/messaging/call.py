@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from quorate.core.errors import OutcomeUnknown
-from quorate.core.fitting import is_simple
+from quorate.core.fitting import are_simple
 from quorate.core.histogram import Histogram
 from quorate.hosts.agents.messaging.known import Known
 from quorate.hosts.agents.messaging.routes import Route
@@ -69,7 +69,7 @@ class Sent(Message):
     def __init__(
         self, caller: Caller, target: str, kind: str, method: str, options: dict[str, Any] | None
     ) -> None:
-        Message.__init__(self, kind, method, options=options)
+        Message.__init__(self, kind, method, options)
         self.caller = caller
         self.target = target
         self.asked_at: float | None = None
@@ -88,7 +88,7 @@ class Sent(Message):
     def take_arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         """Its turn shares nothing mutable with the caller, here or elsewhere. Raises
         `UsageError`."""
-        if kwargs or not all(map(is_simple, args)):
+        if kwargs or not are_simple(args):
             self.body = encode_call(args, kwargs, self.method)
         else:
             self.args = args

@@ -199,8 +199,8 @@ class Incoming:
         peer = self._peers.get(origin)
         if peer is None:
             peer = self._peers[origin] = Peer(self, origin)
-        message = Message("ask" if parts[0] == wire.ASK else "tell", parts[4], options=parts[10])
-        message.sender = Sender(origin, parts[6], parts[7]) if parts[6] else peer.program
+        sender = Sender(origin, parts[6], parts[7]) if parts[6] else peer.program
+        message = Message("ask" if parts[0] == wire.ASK else "tell", parts[4], parts[10], sender)
         message.chain, message.deadline = tuple(parts[8]), self._clock() + parts[9] / 1000
         message.id, message.body, message.hops, message.origin = parts[1], parts[5], hops, peer
         return message

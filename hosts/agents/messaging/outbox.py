@@ -90,6 +90,7 @@ class Outbox:
         everything, self._waiting = self._waiting, {}
         for peer, rows in everything.items():
             self._send_all(peer, rows)
+        self._world.flush()
 
     def _send_all(self, peer: str, rows: list[Row]) -> None:
         for start, stop in _cuts(rows):

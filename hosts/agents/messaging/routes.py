@@ -37,7 +37,8 @@ class Route:
     def on_answered(self, tells_before: int) -> None:
         """An ask was answered that had been sent after so many tells."""
         self.asks -= 1
-        self.tells_seen = max(self.tells_seen, tells_before)
+        if tells_before > self.tells_seen:
+            self.tells_seen = tells_before
 
 
 class Hold:

@@ -24,7 +24,7 @@ from typing import Any, Final, cast
 
 from quorate.core import codec, errors
 from quorate.core.errors import AgentError, Moved, QuorateError, Unavailable, UsageError
-from quorate.core.fitting import is_simple, writable
+from quorate.core.fitting import are_simple, is_simple, writable
 from quorate.hosts.agents.model.failures import text_of
 from quorate.hosts.agents.model.own_errors import attributes_of, of_own_class
 
@@ -68,6 +68,7 @@ TRACEBACK_CHARS_MAX: Final = 20_000
 Envelope = list[Any]
 _ONE_ARGUMENT: Final = b"\x81\x81"
 """CBOR: a list in a list, each of one item."""
+_SHORT_BYTES: Final = 260
 
 _SHAPES: Final[dict[int, tuple[type | tuple[type, ...], ...]]] = {
     ASK: (int, int, str, int, str, bytes, str, int, list, int, (dict, type(None))),
@@ -138,6 +139,8 @@ def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> byt
 
 def decode_call(body: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """(args, kwargs). Raises `UsageError` for bytes that are none."""
+    if body[:2] == _ONE_ARGUMENT and len(body) <= _SHORT_BYTES:
+        return (codec.decode_value(body[2:]),), {}
     parts: list[Any] = codec.decode_value(body)
     if type(parts) is not list or not 0 < len(parts) < 3:
         raise UsageError("malformed arguments")
@@ -152,7 +155,7 @@ def isolated_call(
     args: tuple[Any, ...], kwargs: dict[str, Any], what: str
 ) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """The arguments as they would come out on another host: nothing mutable is shared."""
-    if not kwargs and all(map(is_simple, args)):
+    if not kwargs and are_simple(args):
         return args, kwargs
     return decode_call(encode_call(args, kwargs, what))
 

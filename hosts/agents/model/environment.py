@@ -71,6 +71,8 @@ class AgentWorld:
     group: Group
     loop: asyncio.AbstractEventLoop
     send: Send
+    flush: Callable[[], None]
+    """Writes what was sent now, and not with the next turn of the loop."""
     is_up: Callable[[str], bool]
     """Whether a peer can be sent something."""
     rtt_s: Callable[[str], float | None]

@@ -70,26 +70,20 @@ class Message:
         self,
         kind: str,
         method: str,
-        args: tuple[Any, ...] = (),
-        kwargs: dict[str, Any] = NO_ARGUMENTS,
-        *,
-        sender: Sender | None = None,
-        chain: tuple[str, ...] = NOBODY,
-        deadline: float = 0.0,
-        future: asyncio.Future[Any] | None = None,
         options: dict[str, Any] | None = None,
+        sender: Sender | None = None,
     ) -> None:
         self.kind = kind
         self.method = method
-        self.args = args
-        self.kwargs = kwargs
+        self.args: tuple[Any, ...] = ()
+        self.kwargs = NO_ARGUMENTS
         self.body: bytes | None = None
         """The encoded arguments until its turn begins, unless they are simple and stay here."""
         self.sender = sender
-        self.chain = chain
-        self.deadline = deadline
+        self.chain = NOBODY
+        self.deadline = 0.0
         """When nobody waits for it any more (monotonic seconds); 0: never."""
-        self.future = future
+        self.future: asyncio.Future[Any] | None = None
         self.options = options
         self.level: str | None = None
         self.stops = False
