@@ -49,7 +49,7 @@ def test_the_pause_between_two_commits_grows_with_their_size():
         for _ in range(5000):
             if update is None or a.notes.durable >= update.seq:
                 update = a.put("k", bytes(size_bytes))
-            town.run(0.0002)
+            town.pass_time(0.0002)
         return a.replica.writer.written
 
     assert 100 < commits_in_a_second(100_000) <= 126
