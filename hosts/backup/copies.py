@@ -11,17 +11,21 @@ import asyncio
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from quorate.consistency.replica.replica import STATE_TABLES
 from quorate.core.errors import StorageFull, Unavailable
 from quorate.core.machine.store import TABLES
 from quorate.core.raft.replicated import STATE_FORMAT
 from quorate.core.raft.state import Done
+from quorate.core.storage.engine import Engine
 from quorate.core.storage.folder import DATA_FILE, free_bytes, remove_tree
 from quorate.core.storage.lmdb_engine import LmdbEngine
+from quorate.core.storage.state_store import StateStore
 from quorate.hosts.folder import COPIES, STORES_FORMAT, DataFolder
-from quorate.hosts.stores import Stores
+
+if TYPE_CHECKING:
+    from quorate.hosts.stores import Stores
 
 RESERVE_BYTES: Final = 64 << 20
 """Stay free beside a copy."""
@@ -63,14 +67,14 @@ class Copy:
         await asyncio.shield(self._copied)
         return self.file.stat().st_size
 
-    async def read(self, look: Callable[[LmdbEngine], T]) -> T:
+    async def read(self, look: Callable[[Engine], T]) -> T:
         """`look(engine)` on the copy's own thread."""
         await self.ready()
         if self._closed:
             raise Unavailable("the copy that is read was closed: begin the backup again")
         return await asyncio.get_running_loop().run_in_executor(self._thread, self._look, look)
 
-    def _look(self, look: Callable[[LmdbEngine], T]) -> T:
+    def _look(self, look: Callable[[Engine], T]) -> T:
         if self._engine is None:
             self._engine = LmdbEngine(
                 self._folder, tables=self._tables, post=None, format_version=self._format_version
@@ -105,8 +109,7 @@ class Copies:
     async def group(self, name: str) -> Copy:
         """The state of the group as this host has applied it."""
         state = self._data.state
-        self._look_for_room(state.store.statistics())
-        copy = Copy(self._folder / f"{name}-group", TABLES, STATE_FORMAT)
+        copy = self._new(f"{name}-group", state.store, TABLES, STATE_FORMAT)
         begun = asyncio.get_running_loop().create_future()
         state.copy_to(copy.file, _once(begun), _tell(copy, begun))
         return await self._begun(copy, begun)
@@ -114,8 +117,7 @@ class Copies:
     async def stores(self, name: str) -> Copy:
         """The states of all stores as this host has them in memory."""
         parts = self._stores.parts
-        self._look_for_room(parts.folder.state.statistics())
-        copy = Copy(self._folder / f"{name}-stores", STATE_TABLES, STORES_FORMAT)
+        copy = self._new(f"{name}-stores", parts.folder.state, STATE_TABLES, STORES_FORMAT)
         begun = asyncio.get_running_loop().create_future()
         tell = _tell(copy, begun)
 
@@ -128,6 +130,10 @@ class Copies:
 
         parts.replica.flusher.at_once(flushed)
         return await self._begun(copy, begun)
+
+    def _new(self, name: str, of: StateStore, tables: Iterable[str], version: int) -> Copy:
+        self._look_for_room(of.statistics())
+        return Copy(self._folder / name, tables, version)
 
     async def _begun(self, copy: Copy, begun: asyncio.Future[None]) -> Copy:
         try:

@@ -34,7 +34,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.requests import Reply
-from quorate.core.storage.lmdb_engine import LmdbEngine
+from quorate.core.storage.engine import Engine
 from quorate.hosts.agents.state.pause import Pause
 from quorate.hosts.backup.copies import Copies, Copy
 from quorate.hosts.store_parts import StoreHost
@@ -70,7 +70,7 @@ class _Served:
         self.long = b""
         """The last answer, if it was too long for one message."""
 
-    def look(self, engine: LmdbEngine) -> CopiedStates:
+    def look(self, engine: Engine) -> CopiedStates:
         if self.states is None:
             self.states = CopiedStates(engine)
         return self.states
@@ -92,9 +92,9 @@ def _size_bytes(rows: Any) -> int:
 class BackupDesk:
     """One per host; `copies` are made by it alone."""
 
-    def __init__(self, host: StoreHost, stores: Stores, pause: Pause) -> None:
+    def __init__(self, host: StoreHost, stores: Stores, pause: Pause, copies: Copies) -> None:
         self._host, self._stores, self._pause = host, stores, pause
-        self.copies = Copies(host.folder, stores)
+        self.copies = copies
         self._served: dict[int, _Served] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._stopped = False

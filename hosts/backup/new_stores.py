@@ -17,11 +17,9 @@ from quorate.consistency.replica.replica import STATE_TABLES
 from quorate.consistency.replica.states import KeyState, Vector
 from quorate.consistency.ring.placement import Placement, Ring
 from quorate.core.clock import Scheduler
-from quorate.core.storage.folder import DATA_FILE, sync_folder
-from quorate.core.storage.generations import copy_durably
-from quorate.core.storage.lmdb_engine import LmdbEngine
-from quorate.core.storage.private import FOLDER_MODE
+from quorate.core.storage.engine import Engine
 from quorate.core.storage.state_store import StateStore
+from quorate.hosts.backup.disks import Disks
 from quorate.hosts.folder import STORES, STORES_FORMAT
 
 NO_LOOP: Final = cast(Scheduler, None)
@@ -31,12 +29,12 @@ NO_LOOP: Final = cast(Scheduler, None)
 class NewStores:
     """`begin`, `take` and `take_conflicts` in the order of the backup, then `finish`."""
 
-    def __init__(self, folders: Mapping[str, Path], cluster: str) -> None:
+    def __init__(self, folders: Mapping[str, Path], cluster: str, disks: Disks) -> None:
         """`folders`: host -> its data folder."""
         self._folders = {host: folder / STORES / "state" for host, folder in folders.items()}
-        self._cluster = cluster
+        self._cluster, self._disks = cluster, disks
         self._placement = Placement(Ring.of(1, sorted(folders)))
-        self._engines: list[LmdbEngine] = []
+        self._engines: list[Engine] = []
         self._states: list[NewStates] = []
         """One for all hosts, or one for each."""
         self._seen: Vector = {}
@@ -90,14 +88,8 @@ class NewStores:
     def _open(self, hosts: Sequence[str]) -> None:
         """No host is named in the file yet: who opens it first is its owner."""
         for host in hosts:
-            self._folders[host].parent.mkdir(FOLDER_MODE, exist_ok=True)
-            engine = LmdbEngine(
-                self._folders[host],
-                tables=STATE_TABLES,
-                post=None,
-                format_version=STORES_FORMAT,
-                identity={"cluster": self._cluster},
-            )
+            identity = {"cluster": self._cluster}
+            engine = self._disks.open(self._folders[host], STATE_TABLES, STORES_FORMAT, identity)
             self._engines.append(engine)
             disk = StateStore(engine, NO_LOOP, tables=STATE_TABLES, clean_records_max=0)
             self._states.append(NewStates(disk, partial(self._placement.owned, host)))
@@ -111,7 +103,4 @@ class NewStores:
     def _copy_to_others(self) -> None:
         first, *others = self._folders.values()
         for folder in others:
-            folder.parent.mkdir(FOLDER_MODE, exist_ok=True)
-            folder.mkdir(FOLDER_MODE)
-            copy_durably(first / DATA_FILE, folder / DATA_FILE)
-            sync_folder(folder)
+            self._disks.copy(first, folder)

@@ -6,9 +6,10 @@ that all of it was there. It writes nothing, and keeps no more than one part at 
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, BinaryIO, Final, cast
 
 from quorate.consistency.replica.carried import carried_conflict, carried_state
 from quorate.consistency.ring.placement import bucket_of, point
@@ -50,8 +51,9 @@ class BackupFile:
         the place for a damaged one, `Unavailable` for one that was not finished."""
         name = self.name
         try:
-            with self.path.open("rb") as file:
-                size_bytes = self.path.stat().st_size
+            with self._open() as file:
+                size_bytes = file.seek(0, os.SEEK_END)
+                file.seek(0)
                 for at, part in parts_of(file, size_bytes, name):
                     if self._progress is not None:
                         self._progress(at, size_bytes)
@@ -68,6 +70,9 @@ class BackupFile:
         except OSError as error:
             raise UsageError(f"the backup {name} cannot be read: {error.strerror}") from error
         self.info = self._info(size_bytes)
+
+    def _open(self) -> BinaryIO:
+        return self.path.open("rb")
 
     def check(self) -> BackupInfo:
         """Read all of it. Raises as `parts`."""

@@ -25,26 +25,27 @@ from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.raft.replicated import STATE_FORMAT
+from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.folder import DATA_FILE, STORE_FILE, sync_folder
 from quorate.core.storage.generations import FIRST_GENERATION, copy_durably
-from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.private import FOLDER_MODE
 from quorate.core.storage.redo_engine import RedoEngine
 from quorate.core.storage.state_store import StateStore
 from quorate.hosts.backup import edits
+from quorate.hosts.backup.disks import Disks
 from quorate.hosts.backup.info import Recovery
 from quorate.hosts.backup.new_stores import NO_LOOP
-from quorate.hosts.backup.restoring import fresh_session, write_log
+from quorate.hosts.backup.restoring import write_log
 from quorate.hosts.diverged import overrule, verdict_on
 from quorate.hosts.folder import KEPT, LOG, LOG_FORMAT
 
 
-class _Survivor(NamedTuple):
+class Survivor(NamedTuple):
     """A stopped host's folder, open."""
 
     folder: Path
     host: str
-    log: RedoEngine
+    log: LogEngine
     journal: Journal
     applied_index: int
     ring: Ring | None
@@ -53,7 +54,7 @@ class _Survivor(NamedTuple):
 def survey(data: str | Path, *, keep_host: str | None = None) -> Recovery:
     """What `recover` would do, without doing it. Raises as `recover`."""
     with _opened(Path(data), keep_host) as survivor:
-        return _planned(survivor)
+        return plan_for(survivor)
 
 
 def recover(data: str | Path, *, keep_host: str | None = None) -> Recovery:
@@ -66,10 +67,10 @@ def recover(data: str | Path, *, keep_host: str | None = None) -> Recovery:
     of another one, `UsageError` for one with nothing to recover, `CorruptStorage`, `StorageFull`,
     `StorageFailed`: nothing was changed then."""
     with _opened(Path(data), keep_host) as survivor:
-        plan = _planned(survivor)
+        plan = plan_for(survivor)
         survivor.log.commit_blocking()  # all of it is in the one file that is kept
         way_back = _keep_log(survivor.folder)
-        _go_alone(survivor, plan)
+        go_alone(survivor, plan, Disks())
         overrule(survivor.folder)
     return replace(plan, way_back=str(way_back))
 
@@ -113,7 +114,7 @@ def _log_of(folder: Path) -> Generator[RedoEngine]:
 
 
 @contextmanager
-def _opened(data: Path, keep_host: str | None) -> Generator[_Survivor]:
+def _opened(data: Path, keep_host: str | None) -> Generator[Survivor]:
     """The lock on the log keeps its host from starting meanwhile."""
     folder = _folder_of(data, keep_host)
     with _log_of(folder) as log:
@@ -122,22 +123,26 @@ def _opened(data: Path, keep_host: str | None) -> Generator[_Survivor]:
             raise WrongDataFolder(
                 f"{folder} belongs to host {host!r}, not to {keep_host!r}; nothing was changed"
             )
-        journal = Journal(log, folder_id=log.identity["folder"])
-        state = LmdbEngine(
-            folder / "state" / (journal.generation or FIRST_GENERATION),
-            tables=TABLES,
-            post=None,
-            format_version=STATE_FORMAT,
-        )
-        try:
-            machine = Machine(StateStore(state, NO_LOOP, tables=TABLES))
-            applied, ring = machine.applied_index, edits.ring_of(machine)
-        finally:
-            state.close()
-        yield _Survivor(folder, host, log, journal, applied, ring)
+        yield read_survivor(folder, host, log, log.identity["folder"], Disks())
 
 
-def _planned(survivor: _Survivor) -> Recovery:
+def read_survivor(
+    folder: Path, host: str, log: LogEngine, folder_id: str, disks: Disks
+) -> Survivor:
+    """Read the data folder of the stopped `host`, whose `log` is open."""
+    journal = Journal(log, folder_id=folder_id)
+    generation = folder / "state" / (journal.generation or FIRST_GENERATION)
+    state = disks.open(generation, TABLES, STATE_FORMAT, {})
+    try:
+        machine = Machine(StateStore(state, NO_LOOP, tables=TABLES))
+        applied, ring = machine.applied_index, edits.ring_of(machine)
+    finally:
+        state.close()
+    return Survivor(folder, host, log, journal, applied, ring)
+
+
+def plan_for(survivor: Survivor) -> Recovery:
+    """Return what a recovery would do. Raises `UsageError`, `CorruptStorage`."""
     journal, host = survivor.journal, survivor.host
     _, configuration = journal.configuration_at(journal.last_index)
     if not configuration.members:
@@ -175,16 +180,17 @@ def _keep_log(folder: Path) -> Path:
     return kept
 
 
-def _go_alone(survivor: _Survivor, plan: Recovery) -> None:
+def go_alone(survivor: Survivor, plan: Recovery, disks: Disks) -> None:
+    """Write the entries that make the survivor a group of one."""
     journal, host = survivor.journal, survivor.host
     _, before = journal.configuration_at(journal.last_index)
     own = before.get(host)
     address = "" if own is None else own.address
-    alone = Configuration.of([Member(host, address, folder=journal.folder_id)], token_hex(8))
+    alone = Configuration.of([Member(host, address, folder=journal.folder_id)], disks.fresh_id())
     term = max(journal.getCurrentTerm(), journal.last_term) + 1
     journal.setCurrentTerm(term, None)
     journal.add(pack_configuration(alone), journal.last_index + 1, term)
-    session = fresh_session()
+    session = disks.fresh_session()
     batch = edits.go_alone(journal.last_index, survivor.ring, host, plan.lost, session)
     journal.add(pack_batches([batch]), journal.last_index + 1, term)
     journal.set_doubt("")  # nobody is left who could give back what this folder may have forgotten

@@ -8,7 +8,6 @@ each other. Nothing of the old hosts is in it but their leases, which nobody ren
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -20,18 +19,17 @@ from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.raft.replicated import STATE_FORMAT
-from quorate.core.storage.engine import LogEngine
-from quorate.core.storage.folder import DATA_FILE, remove_tree, sync_folder
-from quorate.core.storage.generations import FIRST_GENERATION, StateGenerations, file_error
-from quorate.core.storage.lmdb_engine import LmdbEngine
-from quorate.core.storage.private import FOLDER_MODE
+from quorate.core.storage.engine import Engine, LogEngine
+from quorate.core.storage.folder import remove_tree
+from quorate.core.storage.generations import FIRST_GENERATION, file_error
 from quorate.core.storage.state_store import StateStore
 from quorate.hosts.backup import edits
+from quorate.hosts.backup.disks import Disks
 from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.new_stores import NO_LOOP, NewStores
 from quorate.hosts.backup.reading import BackupFile, Progress
 from quorate.hosts.config import check_host_id
-from quorate.hosts.folder import LOG, LOG_FORMAT, STORES, UNFINISHED
+from quorate.hosts.folder import LOG, LOG_FORMAT, UNFINISHED
 
 FIRST_PORT: Final = 7401
 COMMIT_BYTES_MAX: Final = 16 << 20
@@ -107,13 +105,14 @@ def restore(
         return file.check()
     hosts = hosts_of(data, peers)
     there = [host.folder for host in hosts if host.folder.exists()]
-    work = _Restoring(file, hosts)
+    disks = Disks()
+    work = Restoring(file, hosts, disks)
     try:
         work.run()
     except BaseException as error:
         work.close()
         for host in hosts:
-            _empty(host.folder)
+            disks.empty(host.folder)
             if host.folder not in there:
                 remove_tree(host.folder)
         if isinstance(error, OSError):
@@ -134,23 +133,22 @@ def _no_room(path: str | Path, hosts: Sequence[Restored]) -> StorageFull:
     )
 
 
-class _Restoring:
-    """One restoration."""
+class Restoring:
+    """One restore: `run` writes the data folders of `hosts` on `disks`."""
 
-    def __init__(self, file: BackupFile, hosts: Sequence[Restored]) -> None:
+    def __init__(self, file: BackupFile, hosts: Sequence[Restored], disks: Disks) -> None:
+        self._disks = disks
         self._file = file
         self._hosts = hosts
-        self._open: list[LmdbEngine] = []
+        self._open: list[Engine] = []
         self._unsaved_bytes = 0
         self._stores: NewStores | None = None
 
     def run(self) -> None:
         for host in self._hosts:
-            host.folder.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
-            _empty(host.folder)
-            _begin(host.folder)
+            self._disks.begin(host.folder)
         first = self._hosts[0].folder / "state" / FIRST_GENERATION
-        group: LmdbEngine | None = None
+        group: Engine | None = None
         for kind, of, rows in self._file.parts():
             if group is None:
                 group = self._engine(first, TABLES, STATE_FORMAT, {})
@@ -170,30 +168,25 @@ class _Restoring:
             ending = self._file.ending
             self._stores.finish(ending["applied"], ending["actors"], edits.ring_of(machine))
         self.close()
-        self._found(first / DATA_FILE, machine.applied_index, machine.applied_term)
+        self._found(first, machine.applied_index, machine.applied_term)
 
     def _new_stores(self) -> NewStores:
         if self._stores is None:
             folders = {host.id: host.folder for host in self._hosts}
-            self._stores = NewStores(folders, self._file.facts["cluster"])
+            self._stores = NewStores(folders, self._file.facts["cluster"], self._disks)
         return self._stores
 
     # --- the group's state ------------------------------------------------------------------------
 
     def _engine(
         self, folder: Path, tables: Iterable[str], version: int, identity: Mapping[str, str]
-    ) -> LmdbEngine:
-        engine = LmdbEngine(
-            folder,
-            tables=tables,
-            post=None,
-            format_version=version,
-            identity={"cluster": self._file.facts["cluster"], **identity},
-        )
+    ) -> Engine:
+        identity = {"cluster": self._file.facts["cluster"], **identity}
+        engine = self._disks.open(folder, tables, version, identity)
         self._open.append(engine)
         return engine
 
-    def _put(self, engine: LmdbEngine, table: str, rows: list[list[bytes]]) -> None:
+    def _put(self, engine: Engine, table: str, rows: list[list[bytes]]) -> None:
         writer = engine.writer()
         assert writer is not None  # commits are waited for
         for key, value in rows:
@@ -203,12 +196,12 @@ class _Restoring:
             self._unsaved_bytes = 0
             engine.commit_blocking()
 
-    def _go_on(self, engine: LmdbEngine) -> Machine:
+    def _go_on(self, engine: Engine) -> Machine:
         """One more entry, which says what is otherwise in the new group."""
         store = StateStore(engine, NO_LOOP, tables=TABLES)
         machine = Machine(store)
         hosts = tuple(sorted(host.id for host in self._hosts))
-        edits.begin_anew(machine, hosts, fresh_session())
+        edits.begin_anew(machine, hosts, self._disks.fresh_session())
         machine.before_flush()
         store.flush_blocking()
         return machine
@@ -217,22 +210,22 @@ class _Restoring:
 
     def _found(self, state: Path, index: int, term: int) -> None:
         """Each folder gets the state and a log that begins behind it, with the new members."""
-        ids = {host.id: secrets.token_hex(8) for host in self._hosts}
+        ids = {host.id: self._disks.fresh_id() for host in self._hosts}
         members = [Member(host.id, host.address, folder=ids[host.id]) for host in self._hosts]
-        configuration = Configuration.of(members, secrets.token_hex(8))
+        configuration = Configuration.of(members, self._disks.fresh_id())
         for number, host in enumerate(self._hosts):
             identity = {"host": host.id, "folder": ids[host.id]}
             log = self._engine(host.folder / LOG, LOG_TABLES, LOG_FORMAT, identity)
             journal = Journal(log, folder_id=ids[host.id])
             generation = FIRST_GENERATION
             if number:
-                generation = StateGenerations(host.folder / "state").create_from(state)
+                generation = self._disks.add_generation(state, host.folder)
             journal.setCurrentTerm(term, None)
             journal.reset_to(index, term, configuration, generation)
             write_log(log, journal)
         self.close()
         for host in self._hosts:
-            _finish(host.folder)
+            self._disks.finish(host.folder)
 
     def close(self) -> None:
         """Close what is open; safe to call twice."""
@@ -242,11 +235,6 @@ class _Restoring:
             self._open.pop().close()
 
 
-def fresh_session() -> int:
-    """The number of a client session that never was."""
-    return secrets.randbits(62) | 1
-
-
 def write_log(log: LogEngine, journal: Journal) -> None:
     """What was done to the journal is on disk. Raises `StorageFull`, `StorageFailed`."""
     outcome: list[Exception | None] = []
@@ -254,21 +242,3 @@ def write_log(log: LogEngine, journal: Journal) -> None:
     log.commit_blocking()
     if outcome != [None]:
         raise outcome[0] or AssertionError("the log was not written")
-
-
-def _begin(folder: Path) -> None:
-    """From now on no host starts from it."""
-    (folder / UNFINISHED).mkdir(FOLDER_MODE)
-    sync_folder(folder)
-    (folder / "state").mkdir(FOLDER_MODE)
-
-
-def _empty(folder: Path) -> None:
-    """Take out what a restoration made, what says that it was not finished last."""
-    for name in (LOG, STORES, "state", UNFINISHED):
-        remove_tree(folder / name)
-
-
-def _finish(folder: Path) -> None:
-    (folder / UNFINISHED).rmdir()
-    sync_folder(folder)
