@@ -77,6 +77,7 @@ class Watch:
     ) -> None:
         self._begin(space, prefix, from_revision, group.machine.revision)
         self._group = group
+        self._first = self._next
         namespace = namespace if space == "kv" else None
         self._filter = WatchFilter(space, namespace, prefix=prefix)
         self._subscribe = lambda: group.subscriptions.under(space, prefix, namespace)
@@ -120,6 +121,7 @@ class Watch:
         group = self._group
         if group.broken is not None:
             raise group.broken
+        group.machine.check_cursor(self._first)
         found, following = group.machine.read_events(self._next, PAGE_EVENTS)
         matches = self._filter.matches
         self._page, self._at = [event for event in found if matches(event)], 0

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import Compacted
@@ -25,7 +25,9 @@ from quorate.core.machine.limits import (
     SCAN_PAGE_RECORDS,
 )
 from quorate.core.machine.records import Event
-from quorate.core.machine.store import EVENTS, Store
+from quorate.core.machine.store import EVENTS, META, Store
+
+GAPS_KEY: Final = b"gaps"
 
 
 def _key(revision: int) -> bytes:
@@ -48,6 +50,7 @@ class EventLog:
         "_ring_sizes",
         "_store",
         "floor",
+        "gaps",
         "oldest_revision",
         "open_bytes",
         "revision",
@@ -67,6 +70,9 @@ class EventLog:
         self.revision = revision
         self.oldest_revision = oldest_revision
         self.floor = floor
+        gaps = store.get(META, GAPS_KEY)
+        self.gaps: list[list[int]] = [] if gaps is None else codec.loads(gaps)
+        """For each restore or recovery, oldest first: [last trusted revision, next revision]."""
         self._ring: list[list[Any]] = []
         self._ring_firsts: list[int] = []
         self._ring_sizes: list[int] = []
@@ -92,6 +98,12 @@ class EventLog:
         self.revision = revision
         if revision // EVENTS_LUMP_REVISIONS != lump_before:
             self._forget_old()
+
+    def skip(self, trusted: int, revision: int) -> None:
+        """Continue at `revision`; a former group may have used those after `trusted`."""
+        self.gaps.append([trusted, revision])
+        self._store.put(META, GAPS_KEY, codec.dumps(self.gaps))
+        self.revision = revision
 
     def save(self) -> None:
         """Write the row that still grows. Called before each flush of the store."""
@@ -125,6 +137,9 @@ class EventLog:
     def _forget_old(self) -> None:
         lump_start = self.revision // EVENTS_LUMP_REVISIONS * EVENTS_LUMP_REVISIONS
         oldest = lump_start - self._keep_revisions
+        for trusted, following in reversed(self.gaps):  # skipped revisions take no room
+            if oldest < following:
+                oldest -= following - trusted
         if oldest <= self.oldest_revision:
             return
         self.oldest_revision = oldest
@@ -166,6 +181,17 @@ class EventLog:
             found.append(event)
             size_bytes += len(event.value or b"")
         return found, self.revision + 1
+
+    def check_cursor(self, cursor: int) -> None:
+        """Raise `Compacted` if the reader at `cursor` saw changes that a restore has undone."""
+        for trusted, following in self.gaps:
+            if trusted + 1 < cursor <= following:
+                raise Compacted(
+                    f"revision {cursor} is from before the cluster was restored or recovered, and "
+                    f"changes after revision {trusted} may be lost: read the present state and "
+                    "watch from there",
+                    following + 1,
+                )
 
     def _records_from(self, revision: int) -> Iterator[list[Any]]:
         """The flat records that hold `revision` and what follows."""

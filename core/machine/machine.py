@@ -300,6 +300,17 @@ class Machine(MachineReads):
         self.applied_index = index
         self.applied_term = term
 
+    def skip_revisions(self, trusted: int, revision: int) -> None:
+        """Raise the revision to `revision`; watches cannot resume between `trusted` and there.
+
+        This is not a replicated command. Only restore and recovery call it, on the state from
+        which every member of a new group starts, and they apply one more entry before saving.
+        """
+        if not trusted <= self._fx.revision < revision:
+            raise InvariantBroken(f"revision {self._fx.revision} cannot skip to {revision}")
+        self._fx.revision = revision
+        self._events.skip(trusted, revision)
+
     # --- sessions as commands ---------------------------------------------------------------------
 
     def _open_session(self, session_id: int, command: list[Any]) -> Session | None:

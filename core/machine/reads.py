@@ -208,6 +208,15 @@ class MachineReads(AgentReads):
         """
         return self._events.read(from_revision, limit)
 
+    def check_cursor(self, cursor: int) -> None:
+        """Raise `Compacted` for a cursor from history that a restore or recovery has lost."""
+        self._events.check_cursor(cursor)
+
+    @property
+    def first_revision(self) -> int:
+        """The revision at which this group began: 0 unless it was restored or recovered."""
+        return self._events.gaps[-1][1] if self._events.gaps else 0
+
     @property
     def events_oldest_revision(self) -> int:
         return self._events.oldest_revision

@@ -43,6 +43,7 @@ class LeaderRules(ElectionRules):
     """When a leader looks at its followers and its members again."""
     snapshot_due = False
     """Some follower needs a snapshot, or is being sent one."""
+    _recovered_at = 0
 
     def __init__(self, **options: object) -> None:
         self.progress: dict[str, Progress] = {}
@@ -54,6 +55,7 @@ class LeaderRules(ElectionRules):
     def _SyncObj__onBecomeLeader(self) -> None:
         super()._SyncObj__onBecomeLeader()  # pyright: ignore[reportAttributeAccessIssue]
         self.term_start = self.journal.last_index
+        self._recovered_at = self._find_recovery()
         now = self._clock.monotonic()
         self.progress = {}
         for peer in self._peers():
@@ -62,6 +64,24 @@ class LeaderRules(ElectionRules):
     def _SyncObj__sendAppendEntries(self) -> None:
         """Replaced: the base sends from inside its transitions; here sending has its place in the
         driver's turn."""
+
+    def _find_recovery(self) -> int:
+        """Return the index at which an earlier release's `recover` changed the group ID, or 0."""
+        at = self.configuration_index
+        while at:
+            before_at, before = self.journal.configuration_at(at - 1)
+            if before.group not in ("", self.configuration.group):
+                return at
+            at = before_at
+        return 0
+
+    @property
+    def snapshot_floor(self) -> int:
+        """The last entry that followers get only through a snapshot.
+
+        A follower that replayed the entries of a former group would adopt that group's ID.
+        """
+        return max(self.journal.base_index, self._recovered_at)
 
     def _peers(self) -> list[str]:
         return [member.id for member in self.configuration.members if member.id != self.host_id]
@@ -136,8 +156,8 @@ class LeaderRules(ElectionRules):
                 self.heartbeat_due_at = min(self.heartbeat_due_at, progress.sent_at + heartbeat_s)
 
     def _replicate_to(self, peer: str, progress: Progress, now: float) -> None:
-        settings, last = self.settings, self.journal.last_index
-        if progress.mode is Mode.SNAPSHOT or progress.next <= self.journal.base_index:
+        settings, last, floor = self.settings, self.journal.last_index, self.snapshot_floor
+        if progress.mode is Mode.SNAPSHOT or progress.next <= floor:
             self.snapshot_due = True
         sent = False
         while progress.next <= last and progress.may_send(
@@ -146,7 +166,7 @@ class LeaderRules(ElectionRules):
             settings.in_flight_messages_max,
             settings.in_flight_bytes_max,
         ):
-            if self.snapshot_due and progress.next <= self.journal.base_index:
+            if self.snapshot_due and progress.next <= floor:
                 break
             entries = self.journal.entries(progress.next, last, settings.append_bytes_max)
             self._send_append(
@@ -207,7 +227,7 @@ class LeaderRules(ElectionRules):
         """Followers whose next entry is compacted away and that get no snapshot yet."""
         if self.role != LEADER:
             return []
-        base = self.journal.base_index
+        base = self.snapshot_floor
         return [
             peer
             for peer, progress in self.progress.items()

@@ -57,8 +57,7 @@ class SnapshotSender:
 
     def _start(self, peers: list[str], now: float) -> None:
         snapshot = self._state.latest()
-        journal = self._engine.journal
-        if snapshot is None or snapshot.index < journal.base_index:
+        if snapshot is None or snapshot.index < self._engine.snapshot_floor:
             self._export(now)
             return
         for peer in peers:

@@ -1,4 +1,4 @@
-"""The files and random IDs that `restore` and `recover` use.
+"""The files, random IDs and clock that `restore` and `recover` use.
 
 The simulator replaces this class, so that the same code works on simulated disks.
 """
@@ -9,6 +9,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from quorate.core.clock import SystemClock
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.folder import DATA_FILE, remove_tree, sync_folder
 from quorate.core.storage.generations import StateGenerations, copy_durably
@@ -27,6 +28,10 @@ class Disks:
     def fresh_session(self) -> int:
         """Return a client session number that was never used."""
         return secrets.randbits(62) | 1
+
+    def wall(self) -> float:
+        """Return this machine's time in seconds since 1970."""
+        return SystemClock().wall()
 
     def open(
         self, folder: Path, tables: Iterable[str], version: int, identity: Mapping[str, str]

@@ -17,11 +17,12 @@ from quorate.core.group.kv import record_of
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
+from quorate.hosts.backup.info import Recovery
 
 RING_KEY: Final = "ring"
 ADMIN_NAMESPACE: Final = "quorate.admin"
 RINGS_MISSED_MAX: Final = 1000
-"""Changes of the ring that may be in the log behind the state that was looked at."""
+"""Changes of the ring that the lost hosts may have made without the survivor."""
 
 
 def ring_of(machine: Machine) -> Ring | None:
@@ -31,39 +32,36 @@ def ring_of(machine: Machine) -> Ring | None:
 
 
 def begin_anew(machine: Machine, hosts: tuple[str, ...], session: int) -> None:
-    """The new hosts own all keys; nobody is sent to the old hosts' admin API; session tokens of the
-    old group are void, because it went on after the backup."""
-    orders: list[Command] = [
-        commands.open_session(machine.applied_index),
-        commands.delete_prefix("", ADMIN_NAMESPACE),
-        commands.delete(KEY_NAME, NAMESPACE),
-    ]
+    """Apply the first entry of a restored group.
+
+    The new hosts own all keys, and nobody is sent to the old hosts' admin API. The key of session
+    tokens is replaced, because the old group went on after the backup.
+    """
+    edits = [commands.delete_prefix("", ADMIN_NAMESPACE), commands.delete(KEY_NAME, NAMESPACE)]
     ring = ring_of(machine)
     if ring is not None:
-        orders.append(_own_all(Ring.of(ring.epoch + 1, hosts)))
-    orders.append(commands.close_session())
-    machine.apply(machine.applied_index + 1, machine.applied_term, [_batch(orders, session)])
+        edits.append(_own_all(Ring.of(ring.epoch + 1, hosts)))
+    _apply(machine, machine.applied_index + 1, machine.applied_term, edits, session)
 
 
-def go_alone(
-    last_index: int, ring: Ring | None, host: str, lost: tuple[str, ...], session: int
-) -> bytes:
-    """For the log of a survivor: it owns all keys, as far as it has them, and nobody is sent to the
-    others. `ring` may be some entries old.
+def go_alone(machine: Machine, plan: Recovery, term: int, session: int) -> None:
+    """Apply the first entry of a recovered group.
 
-    The session stays open: closing it would refuse the one that the host opens at its start, before
-    it has applied this."""
-    orders: list[Command] = [commands.open_session(last_index)]
-    orders += [commands.delete(other, ADMIN_NAMESPACE) for other in lost]
+    The survivor owns all keys, as far as it has them, and nobody is sent to the other hosts.
+    """
+    edits = [commands.delete(other, ADMIN_NAMESPACE) for other in plan.lost]
+    ring = ring_of(machine)
     if ring is not None:
-        orders.append(_own_all(Ring.of(ring.epoch + RINGS_MISSED_MAX, [host])))
-    return _batch(orders, session)
+        edits.append(_own_all(Ring.of(ring.epoch + RINGS_MISSED_MAX, [plan.host])))
+    _apply(machine, plan.last_index + 1, term, edits, session)
 
 
 def _own_all(ring: Ring) -> Command:
     return commands.put(RING_KEY, codec.encode_value(ring.to_plain()), ns=NAMESPACE)
 
 
-def _batch(orders: list[Command], session: int) -> bytes:
-    numbered = [(number, *order) for number, order in enumerate(orders, 1)]
-    return commands.encode_batch(session, 0, numbered)
+def _apply(machine: Machine, index: int, term: int, edits: list[Command], session: int) -> None:
+    batch = [commands.open_session(index - 1), *edits, commands.close_session()]
+    numbered = [(number, *command) for number, command in enumerate(batch, 1)]
+    machine.apply(index, term, [commands.encode_batch(session, 0, numbered)])
+    machine.before_flush()

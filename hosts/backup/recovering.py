@@ -1,10 +1,10 @@
 """A survivor goes on alone: the majority of its group is gone for ever.
 
-The law of this file: nothing that the folder holds is dropped. Every entry of its log is kept,
-also those that nobody can know to have been committed, because a caller may have been told that
-they were. Behind them come two entries: a configuration of this host alone, under a new group id,
-so that an old member that turns up after all is refused and cannot go on beside it; and what the
-group must forget of the others. The log as it was stays beside the new one.
+Every entry of the log is applied, including those not known to be committed, because a caller may
+have been told that they were. The result is a new state generation with a higher revision, and an
+empty log under a new group ID. Old members are therefore refused, and new members start from a
+snapshot and never see the old group's entries. One commit of the log switches to the new
+generation; the old one stays until the host starts, so the saved log can undo the recovery.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from secrets import token_hex
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from quorate.consistency.ring.placement import Ring
 from quorate.core.errors import CorruptStorage, UsageError, WrongDataFolder
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.store import TABLES
-from quorate.core.raft.entries import pack_batches, pack_configuration
+from quorate.core.raft.entries import batches_of
 from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.raft.journal import Journal
+from quorate.core.raft.journal_records import BASE_INDEX
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.raft.replicated import STATE_FORMAT
 from quorate.core.storage.engine import LogEngine
@@ -31,13 +31,15 @@ from quorate.core.storage.generations import FIRST_GENERATION, copy_durably
 from quorate.core.storage.private import FOLDER_MODE
 from quorate.core.storage.redo_engine import RedoEngine
 from quorate.core.storage.state_store import StateStore
-from quorate.hosts.backup import edits
+from quorate.hosts.backup import edits, revisions
 from quorate.hosts.backup.disks import Disks
 from quorate.hosts.backup.info import Recovery
 from quorate.hosts.backup.new_stores import NO_LOOP
 from quorate.hosts.backup.restoring import write_log
 from quorate.hosts.diverged import overrule, verdict_on
 from quorate.hosts.folder import KEPT, LOG, LOG_FORMAT
+
+REPLAY_BYTES: Final = 4 << 20
 
 
 class Survivor(NamedTuple):
@@ -48,7 +50,6 @@ class Survivor(NamedTuple):
     log: LogEngine
     journal: Journal
     applied_index: int
-    ring: Ring | None
 
 
 def survey(data: str | Path, *, keep_host: str | None = None) -> Recovery:
@@ -57,20 +58,33 @@ def survey(data: str | Path, *, keep_host: str | None = None) -> Recovery:
         return plan_for(survivor)
 
 
-def recover(data: str | Path, *, keep_host: str | None = None) -> Recovery:
-    """Make a group of one out of the folder of a stopped host; start it as always afterwards, and
-    let others join with empty folders.
+def recover(data: str | Path, *, keep_host: str | None = None, revision_above: int = 0) -> Recovery:
+    """Turn the folder of a stopped host into a cluster of one. Blocks while it works.
 
-    Only when most of the group's hosts will never come back: what they alone had accepted is lost.
-    `keep_host`: the host that goes on, when `data` holds the folders of several; else it only
-    guards against the wrong folder. Raises `WrongDataFolder` for the folder of a running host, or
-    of another one, `UsageError` for one with nothing to recover, `CorruptStorage`, `StorageFull`,
-    `StorageFailed`: nothing was changed then."""
+    Use it only when most hosts will never come back: what they alone had accepted is lost. Start
+    the host as usual afterwards, and let other hosts join with empty folders.
+
+    Args:
+        data: The host's data folder, or a folder that holds the folders of several hosts.
+        keep_host: The host that goes on. With a single folder, it guards against the wrong one.
+        revision_above: Make all new revisions and fencing tokens greater than this number. It is
+            needed only if this machine's clock, or that of an earlier restore, was wrong.
+
+    Returns:
+        What was kept, and which members were dropped.
+
+    Raises:
+        WrongDataFolder: The folder belongs to a running host or to another host.
+        UsageError: There is nothing to recover.
+        ConfigError: `revision_above` is invalid, or the clock is after the year 2112.
+        CorruptStorage, StorageFull, StorageFailed: The recovery did not take effect.
+    """
+    revisions.check_above(revision_above)
     with _opened(Path(data), keep_host) as survivor:
         plan = plan_for(survivor)
         survivor.log.commit_blocking()  # all of it is in the one file that is kept
         way_back = _keep_log(survivor.folder)
-        go_alone(survivor, plan, Disks())
+        go_alone(survivor, plan, Disks(), revision_above)
         overrule(survivor.folder)
     return replace(plan, way_back=str(way_back))
 
@@ -131,14 +145,16 @@ def read_survivor(
 ) -> Survivor:
     """Read the data folder of the stopped `host`, whose `log` is open."""
     journal = Journal(log, folder_id=folder_id)
-    generation = folder / "state" / (journal.generation or FIRST_GENERATION)
-    state = disks.open(generation, TABLES, STATE_FORMAT, {})
+    state = disks.open(_state_of(folder, journal), TABLES, STATE_FORMAT, {})
     try:
-        machine = Machine(StateStore(state, NO_LOOP, tables=TABLES))
-        applied, ring = machine.applied_index, edits.ring_of(machine)
+        applied = Machine(StateStore(state, NO_LOOP, tables=TABLES)).applied_index
     finally:
         state.close()
-    return Survivor(folder, host, log, journal, applied, ring)
+    return Survivor(folder, host, log, journal, applied)
+
+
+def _state_of(folder: Path, journal: Journal) -> Path:
+    return folder / "state" / (journal.generation or FIRST_GENERATION)
 
 
 def plan_for(survivor: Survivor) -> Recovery:
@@ -158,6 +174,11 @@ def plan_for(survivor: Survivor) -> Recovery:
         raise CorruptStorage(
             f"{survivor.folder} holds state of entry {committed}, but its log ends at "
             f"{journal.last_index}: it lost entries; recover another host, or restore a backup"
+        )
+    if journal.base_index > max(survivor.applied_index, BASE_INDEX):
+        raise CorruptStorage(
+            f"the state in {survivor.folder} ends at entry {survivor.applied_index}, but its log "
+            f"begins after {journal.base_index}: recover another host, or restore a backup"
         )
     lost = tuple(member.id for member in configuration.members if member.id != host)
     doubt = verdict_on(survivor.folder) or journal.doubt
@@ -180,18 +201,38 @@ def _keep_log(folder: Path) -> Path:
     return kept
 
 
-def go_alone(survivor: Survivor, plan: Recovery, disks: Disks) -> None:
-    """Write the entries that make the survivor a group of one."""
-    journal, host = survivor.journal, survivor.host
-    _, before = journal.configuration_at(journal.last_index)
-    own = before.get(host)
+def go_alone(survivor: Survivor, plan: Recovery, disks: Disks, revision_above: int = 0) -> None:
+    """Write the state and the log that make the survivor a group of one."""
+    journal, host, folder = survivor.journal, survivor.host, survivor.folder
+    term = max(journal.getCurrentTerm(), journal.last_term) + 1
+    generation = disks.add_generation(_state_of(folder, journal), folder)
+    state = disks.open(folder / "state" / generation, TABLES, STATE_FORMAT, {})
+    try:
+        store = StateStore(state, NO_LOOP, tables=TABLES)
+        machine = Machine(store)
+        _replay(journal, machine, store, plan.committed_index)
+        trusted = machine.revision  # the lost majority may have committed other entries next
+        _replay(journal, machine, store, plan.last_index)
+        now_s = disks.wall()
+        first = revisions.first_revision(machine.revision, now_s, now_s, revision_above)
+        machine.skip_revisions(trusted, first)
+        edits.go_alone(machine, plan, term, disks.fresh_session())
+        store.flush_blocking()
+    finally:
+        state.close()
+    own = journal.configuration_at(journal.last_index)[1].get(host)
     address = "" if own is None else own.address
     alone = Configuration.of([Member(host, address, folder=journal.folder_id)], disks.fresh_id())
-    term = max(journal.getCurrentTerm(), journal.last_term) + 1
     journal.setCurrentTerm(term, None)
-    journal.add(pack_configuration(alone), journal.last_index + 1, term)
-    session = disks.fresh_session()
-    batch = edits.go_alone(journal.last_index, survivor.ring, host, plan.lost, session)
-    journal.add(pack_batches([batch]), journal.last_index + 1, term)
+    journal.reset_to(machine.applied_index, term, alone, generation)
     journal.set_doubt("")  # nobody is left who could give back what this folder may have forgotten
     write_log(survivor.log, journal)
+
+
+def _replay(journal: Journal, machine: Machine, store: StateStore, last: int) -> None:
+    """Apply the log up to entry `last`, with bounded memory."""
+    while (first := max(machine.applied_index, journal.base_index) + 1) <= last:
+        for command, index, term in journal.entries(first, last, REPLAY_BYTES):
+            machine.apply(index, term, batches_of(command))
+        machine.before_flush()
+        store.flush_blocking()

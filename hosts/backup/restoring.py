@@ -23,7 +23,7 @@ from quorate.core.storage.engine import Engine, LogEngine
 from quorate.core.storage.folder import remove_tree
 from quorate.core.storage.generations import FIRST_GENERATION, file_error
 from quorate.core.storage.state_store import StateStore
-from quorate.hosts.backup import edits
+from quorate.hosts.backup import edits, revisions
 from quorate.hosts.backup.disks import Disks
 from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.new_stores import NO_LOOP, NewStores
@@ -92,21 +92,38 @@ def restore(
     check: bool = False,
     peers: Mapping[str, str] | None = None,
     progress: Progress | None = None,
+    revision_above: int = 0,
 ) -> BackupInfo:
-    """Make the folders `data` of a new group from the backup `path`; `check`: read all of the file,
-    and write nothing.
+    """Create the data folders of a new cluster from a backup. Blocks while it works.
 
-    A host has the name of its folder. `peers`: where each will be dialled, id -> "address:port";
-    left out, ports from 7401 on on this machine. Blocks while it works. Raises `UsageError` for a
-    file that is no backup, `WrongDataFolder` for a folder that holds something, `CorruptStorage`
-    for a damaged file, `StorageFull`, `StorageFailed`: no folder is left then."""
+    Args:
+        path: The backup file.
+        data: One folder for each new host, which gets the name of its folder.
+        check: Only read and verify the whole file.
+        peers: The address of each new host, as id -> "address:port". By default, ports from 7401
+            on this machine.
+        progress: Called with the bytes read so far and the size of the file.
+        revision_above: Make all new revisions and fencing tokens greater than this number. It is
+            needed only if this machine's clock, or that of an earlier restore, was wrong.
+
+    Returns:
+        What the backup holds.
+
+    Raises:
+        UsageError: The file is not a backup.
+        ConfigError: An argument is invalid, or the clock is after the year 2112.
+        WrongDataFolder: A folder is not empty.
+        CorruptStorage: The file is damaged. No folder is left.
+        StorageFull, StorageFailed: A folder could not be written. No folder is left.
+    """
+    revisions.check_above(revision_above)
     file = BackupFile(path, progress)
     if check:
         return file.check()
     hosts = hosts_of(data, peers)
     there = [host.folder for host in hosts if host.folder.exists()]
     disks = Disks()
-    work = Restoring(file, hosts, disks)
+    work = Restoring(file, hosts, disks, revision_above)
     try:
         work.run()
     except BaseException as error:
@@ -136,8 +153,11 @@ def _no_room(path: str | Path, hosts: Sequence[Restored]) -> StorageFull:
 class Restoring:
     """One restore: `run` writes the data folders of `hosts` on `disks`."""
 
-    def __init__(self, file: BackupFile, hosts: Sequence[Restored], disks: Disks) -> None:
+    def __init__(
+        self, file: BackupFile, hosts: Sequence[Restored], disks: Disks, revision_above: int = 0
+    ) -> None:
         self._disks = disks
+        self._revision_above = revision_above
         self._file = file
         self._hosts = hosts
         self._open: list[Engine] = []
@@ -201,8 +221,10 @@ class Restoring:
         store = StateStore(engine, NO_LOOP, tables=TABLES)
         machine = Machine(store)
         hosts = tuple(sorted(host.id for host in self._hosts))
+        known, made_at_s = machine.revision, self._file.facts["made_at"]
+        first = revisions.first_revision(known, made_at_s, self._disks.wall(), self._revision_above)
+        machine.skip_revisions(known, first)
         edits.begin_anew(machine, hosts, self._disks.fresh_session())
-        machine.before_flush()
         store.flush_blocking()
         return machine
 

@@ -76,7 +76,14 @@ def restore(args: argparse.Namespace) -> int:
     hosts = () if args.check else hosts_of(args.data, peers)
     meter = Meter("read")
     try:
-        info = make_folders(args.file, args.data, check=args.check, peers=peers, progress=meter)
+        info = make_folders(
+            args.file,
+            args.data,
+            check=args.check,
+            peers=peers,
+            progress=meter,
+            revision_above=args.revision_above,
+        )
     finally:
         meter.end()
     orders = [order_of(host, hosts, info.cluster) for host in hosts]
@@ -112,7 +119,7 @@ def recover(args: argparse.Namespace) -> int:
             f"host {plan.host} goes on alone, without {', '.join(plan.lost)}, which must never "
             f"come back with their present folders.\n{plan.text()}."
         )
-    done = go_alone(args.data, keep_host=args.keep_host)
+    done = go_alone(args.data, keep_host=args.keep_host, revision_above=args.revision_above)
     if args.json:
         say(json.dumps(done.as_dict(), ensure_ascii=False))
         return 0

@@ -41,3 +41,12 @@ def add(commands: Any, ask: Callable[[Any, str, str], Any], common: Any) -> None
         "--keep-host", metavar="ID", help="which host, if FOLDER holds the folders of several"
     )
     recover.add_argument("--yes", action="store_true", help="do it without asking")
+
+    for parser in (restore, recover):
+        parser.add_argument(
+            "--revision-above",
+            type=int,
+            default=0,
+            metavar="N",
+            help="make new revisions and fencing tokens greater than N, even if a clock is wrong",
+        )
