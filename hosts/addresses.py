@@ -14,6 +14,7 @@ from pathlib import Path
 
 from quorate.core.clock import Timer
 from quorate.core.errors import ConfigError
+from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
 from quorate.core.storage.private import new_file
 from quorate.core.wire import address as addresses
@@ -26,6 +27,25 @@ log = logging.getLogger("quorate.hosts")
 
 ADDRESS = "address"
 """The key under which a host tells its peers where it is dialled."""
+MEMBER_AT = "member_at"
+"""The key under which a member tells the log index of its newest configuration."""
+
+
+def about_membership(host_id: str, journal: Journal) -> About:
+    """Return what a handshake tells of this host's membership: nothing if it is not a member."""
+    index, configuration = journal.configuration_at(journal.last_index)
+    return {MEMBER_AT: index} if host_id in configuration else {}
+
+
+def was_added_since(journal: Journal, about: About) -> bool:
+    """Return whether an unknown peer is a member of this group by a newer configuration.
+
+    A host that was down while members were added must accept them. Otherwise it could neither
+    follow such a member nor vote for it.
+    """
+    ours, theirs = journal.configuration_at(journal.last_index)[0], about.get(MEMBER_AT)
+    is_same_group = bool(journal.group) and about.get("group") == journal.group
+    return is_same_group and isinstance(theirs, int) and theirs > ours
 
 
 def is_local(address: str) -> bool:
@@ -197,9 +217,14 @@ class PeerBook:
     def on_stranger(self, peer: str, about: About) -> None:
         """A host that is not known here proved its id, while this one waits to be joined to a
         group: it is a member that was told to take this host in."""
-        address = _usable(peer, about.get(ADDRESS))
-        if self._joined or self._stopped:
+        if not self._joined:
+            self.admit(peer, about)
+
+    def admit(self, peer: str, about: About) -> None:
+        """Accept an unknown peer, until a configuration without it is adopted."""
+        if self._stopped:
             return
+        address = _usable(peer, about.get(ADDRESS))
         if address is None:
             log.warning(
                 "host %s wants this host in its group and does not say where it is dialled: "

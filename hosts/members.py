@@ -148,7 +148,8 @@ class Members:
         since.
 
         Refused (`MembershipRefused`) when fewer than a majority of the voters left can be reached,
-        since nothing could be written then; `force=True` does it all the same."""
+        since nothing could be written then. With `force=True` the absent voters first lose their
+        votes, as many as necessary; each votes again once it is back and has caught up."""
         was: list[str] | None = None
 
         async def attempt(left_s: float) -> None:

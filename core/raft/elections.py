@@ -69,7 +69,18 @@ class ElectionRules(FollowerRules):
     def _may_stand(self) -> bool:
         """Who leads needs a disk with room, and a log that holds all that was applied from it."""
         whole = self.applied_index <= self.journal.last_index
-        return self.is_voter and not self.storage_full and whole
+        return (self.is_voter or self._is_leaving()) and not self.storage_full and whole
+
+    def _is_leaving(self) -> bool:
+        """Whether this host lost its vote by a change that is not known to be committed.
+
+        Such a host still stands, without counting itself (dissertation, section 4.2.2). Its log may
+        be the longest one, so voters that lack the change cannot win the majority that they need.
+        """
+        if self.removed or self.configuration_index <= self.commit_index:
+            return False
+        _, before = self.journal.configuration_at(self.configuration_index - 1)
+        return before.is_voter(self.host_id) and before.names(self.host_id, self.journal.folder_id)
 
     def _follow(self, leader: str, term: int) -> None:
         super()._follow(leader, term)
@@ -150,7 +161,7 @@ class ElectionRules(FollowerRules):
         return theirs >= (self.journal.last_term, self.journal.last_index)
 
     def _on_pre_vote(self, peer: str, message: Message) -> None:
-        if self._tell_removed(peer):
+        if self._tell_removed(peer, message):
             return
         ok = (
             message["term"] > self.term
@@ -177,7 +188,7 @@ class ElectionRules(FollowerRules):
             self._count_pre_votes()
 
     def _on_vote(self, peer: str, message: Message) -> None:
-        if self._tell_removed(peer):
+        if self._tell_removed(peer, message):
             return
         if message["term"] > self.term:
             if self._hears_a_leader() and not message["transfer"]:
@@ -212,17 +223,20 @@ class ElectionRules(FollowerRules):
             self._transfer_campaign = True
             self._become_candidate()
 
-    def _tell_removed(self, peer: str) -> bool:
+    def _tell_removed(self, peer: str, message: Message) -> bool:
         """A host outside the committed configuration does not take part: tell it so.
 
         An uncommitted configuration turns nobody away (dissertation, section 4.1): two of them
-        could shut each other's candidates out for ever. A host without any does not vote.
+        could shut each other's candidates out for ever. A host without any does not vote. Nor is a
+        candidate with a longer log turned away: it may have been added while this host was down.
         """
         if peer in self.configuration:
             return False
         if not self.configuration.members:
             return True
-        if self.configuration_index > self.commit_index:
+        ours = (self.journal.last_term, self.journal.last_index)
+        is_ahead = (message["last_term"], message["last"]) > ours
+        if is_ahead or self.configuration_index > self.commit_index:
             return False
         self._send(peer, {"type": "removed", "term": self.term, "index": self.configuration_index})
         return True

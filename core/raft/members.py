@@ -49,8 +49,8 @@ class Change:
     """A wish to change the members.
 
     `kind`: add (as `role`), promote (the host that speaks from `folder`), remove, readdress; renew:
-    a voter that lost its folder starts anew as staging. `force`: a removal is done although those
-    who are left may be no majority.
+    a voter that lost its folder starts anew as staging. `force`: if a removal would leave no
+    majority that answers, absent voters are made staging first.
     """
 
     kind: Literal["add", "promote", "remove", "readdress", "renew"]

@@ -8,12 +8,17 @@ dissertation, with the whole configuration in each entry.
 A member is a host and its data folder. Who comes back with another folder lost what it had
 acknowledged: it has no vote, starts anew as staging by a change that a majority of the others
 commits, and is promoted when it has caught up.
+
+A configuration cannot be taken back once it is in the log, so one whose majority is gone leaves the
+group without a leader permanently. A change of the voters is therefore appended only after a
+majority of the new voters has confirmed it: each has answered a message that was sent after the
+request, from the folder that the new configuration names, and holds every committed entry.
 """
 
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from quorate.core.errors import MembershipRefused, NotLeader, OutcomeUnknown
 from quorate.core.raft.engine_base import LEADER
@@ -26,17 +31,31 @@ FAREWELL_S = 10.0
 """A removed host that says nothing for this long is not waited for any more."""
 
 
+@dataclass(frozen=True, slots=True)
+class _Request:
+    """A change that waits for a majority of the new voters to confirm it."""
+
+    change: Change
+    done: Done
+    read_round: int
+    """The first read round that starts after the request."""
+    commit_index: int
+    deadline: float
+
+
 class MembershipRules(HandoverRules):
     """How a leader changes who belongs to the group."""
 
     def __init__(self, **options: object) -> None:
         self._change_waiters: list[tuple[int, Done]] = []
+        self._request: _Request | None = None
         self._farewells: dict[str, tuple[int, float]] = {}
         super().__init__(**options)
 
     def _lead(self, now: float) -> None:
         super()._lead(now)
         if self.role == LEADER:
+            self._advance_request(now)
             self._look_at_folders(now)
         if self.role == LEADER:
             self._promote_staging(now)
@@ -48,6 +67,9 @@ class MembershipRules(HandoverRules):
     def _lost_leadership(self) -> None:
         super()._lost_leadership()
         self._farewells = {}
+        request, self._request = self._request, None
+        if request is not None:
+            request.done(NotNow("the leadership was lost before the change started; retry"))
         waiters, self._change_waiters = self._change_waiters, []
         for _, done in waiters:
             done(OutcomeUnknown("the leadership was lost during the change; look at the members"))
@@ -55,6 +77,7 @@ class MembershipRules(HandoverRules):
     def _heard_from(self, peer: str, now: float) -> None:
         super()._heard_from(peer, now)
         self._say_farewell(peer)
+        self._advance_request(now)
 
     def _committed(self) -> None:
         super()._committed()
@@ -74,18 +97,92 @@ class MembershipRules(HandoverRules):
             done(NotNow(refusal))
             return
         try:
-            configuration = changed(self.configuration, self._with_folder(change))
-            self._check_reachable(change, configuration)
+            change = self._with_folder(change)
+            self._check_reachable(change, changed(self.configuration, change))
         except MembershipRefused as error:
             done(error)
             return
+        now = self._clock.monotonic()
+        deadline = now + self.settings.election_max_s
+        self._request = _Request(change, done, self.reads.round + 1, self.commit_index, deadline)
+        self.reads.ask(lambda _: None)  # every follower answers a read round
+        self._advance_request(now)
+
+    def _advance_request(self, now: float) -> None:
+        """Append the waiting change once it is confirmed, or give it up at its deadline."""
+        request = self._request
+        if request is None or self._is_changing():
+            return
+        change = request.change
+        after = changed(self.configuration, change)
+        if self._is_confirmed(request, after):
+            self._request = None
+            self._start(change, after, request.done)
+        elif change.force and self._demote_for(request, after, now):
+            return
+        elif now >= request.deadline:
+            self._request = None
+            silent = ", ".join(v for v in after.voters if not self._confirms(v, request, after))
+            request.done(
+                NotNow(
+                    f"the members were not changed, because {silent} did not answer or has not "
+                    "caught up, and the new voters would have no majority; retry later"
+                )
+            )
+
+    def _is_confirmed(self, request: _Request, after: Configuration) -> bool:
+        """Whether a majority of the voters in `after` is known to work."""
+        if after.voters == self.configuration.voters:
+            return True
+        return sum(self._confirms(voter, request, after) for voter in after.voters) >= after.quorum
+
+    def _confirms(self, voter: str, request: _Request, after: Configuration) -> bool:
+        if voter == self.host_id:
+            return True
+        known = self.progress[voter]
+        return (
+            known.connected
+            and known.mode is Mode.REPLICATE
+            and known.read_acked >= request.read_round
+            and known.match >= request.commit_index
+            and after.names(voter, known.folder or "")
+        )
+
+    def _demote_for(self, request: _Request, after: Configuration, now: float) -> bool:
+        """Take the vote from one absent voter, so that a forced removal leaves a majority.
+
+        The demoted member is promoted again when it has caught up, whatever its folder is then.
+        """
+        hopeful = [voter for voter in after.voters if self._may_answer(voter, after)]
+        is_late = now >= request.deadline
+        if len(hopeful) >= after.quorum and not is_late:
+            return False
+        for voter in after.voters:
+            if self._confirms(voter, request, after) or (voter in hopeful and not is_late):
+                continue
+            step = changed(self.configuration, Change("renew", voter))
+            if len(after.voters) > 1 and self._is_confirmed(request, step):
+                self.on_notice(
+                    f"host {voter} loses its vote until it has caught up, because the forced "
+                    f"removal of {request.change.id} would otherwise leave no majority"
+                )
+                self._enact(step)
+                return True
+        return False
+
+    def _start(self, change: Change, after: Configuration, done: Done) -> None:
         index = self.journal.last_index + 1
         if change.kind == "remove" and change.id in self.progress:
             self._farewells[change.id] = (index, self._clock.monotonic() + FAREWELL_S)
         elif change.kind == "add":
             self._forget_removed(change.id)
+        elif change.kind == "renew":
+            self.on_notice(
+                f"host {change.id} came back with another data folder: it lost what it had, has "
+                "no vote, and is taken in anew"
+            )
         self._change_waiters.append((index, done))
-        self._enact(configuration)
+        self._enact(after)
 
     def _enact(self, configuration: Configuration) -> None:
         index = self.journal.last_index + 1
@@ -102,31 +199,33 @@ class MembershipRules(HandoverRules):
         return replace(change, folder="" if progress is None else progress.folder or "")
 
     def _check_reachable(self, change: Change, after: Configuration) -> None:
-        """Refuse a removal that leaves a group without a majority that answers."""
-        if change.kind != "remove" or change.force:
+        """Refuse at once a change whose new voters are known to have no majority."""
+        if change.force or after.voters == self.configuration.voters:
             return
-        for voter in after.voters if after.group else ():
-            known = self.progress.get(voter)
-            if known is not None and known.connected and known.folder is None:
-                raise NotNow(f"host {voter!r} was not heard from yet; retry in a moment")
-        missing = [voter for voter in after.voters if not self._answers(voter)]
-        if len(after.voters) - len(missing) < after.quorum:
+        missing = [voter for voter in after.voters if not self._may_answer(voter, after)]
+        if len(after.voters) - len(missing) >= after.quorum:
+            return
+        if change.kind == "promote":
             raise MembershipRefused(
-                f"without {change.id!r} the group has {len(after.voters)} voters and needs "
+                f"with {change.id!r} the group has {len(after.voters)} voters and needs "
                 f"{after.quorum} of them, but {', '.join(missing)} cannot be reached: nothing "
-                "could be written any more. Bring them back or remove them first; force=True "
-                "(--force) does it all the same"
+                "could be written any more. Bring them back first"
             )
+        raise MembershipRefused(
+            f"without {change.id!r} the group has {len(after.voters)} voters and needs "
+            f"{after.quorum} of them, but {', '.join(missing)} cannot be reached or is being "
+            "refilled: nothing could be written any more. Bring them back or remove them first; "
+            "force=True (--force) takes their votes away until they have caught up"
+        )
 
-    def _answers(self, voter: str) -> bool:
-        """Whether `voter` was heard lately, from the folder that counts."""
+    def _may_answer(self, voter: str, after: Configuration) -> bool:
+        """Whether `voter` was heard lately, and not from a folder that `after` does not name."""
         if voter == self.host_id:
             return True
-        known = self.progress.get(voter)
+        known = self.progress[voter]
         bound = self._clock.monotonic() - 2 * self.settings.election_max_s
-        if known is None or (self.configuration.group and known.folder is None):
-            return False  # a new leader has not heard yet from which folder it speaks
-        return known.counts and known.connected and known.heard_at > bound
+        is_named = known.folder is None or after.names(voter, known.folder)
+        return is_named and known.connected and known.heard_at > bound
 
     # --- folders ----------------------------------------------------------------------------------
 
@@ -141,14 +240,8 @@ class MembershipRules(HandoverRules):
             known = self.progress.get(voter)
             if known is None or known.counts or now - known.since < self.settings.renew_after_s:
                 continue
-            after = changed(self.configuration, Change("renew", voter))
-            if sum(map(self._answers, after.voters)) >= after.quorum:
-                self.on_notice(
-                    f"host {voter} came back with another data folder: it lost what it had, has no "
-                    "vote, and is taken in anew"
-                )
-                self._enact(after)
-                return
+            self.change_members(Change("renew", voter), lambda _: None)
+            return
 
     def _identify(self) -> None:
         """Once every member has told its folder, and that holds all the host ever acknowledged."""
@@ -164,11 +257,16 @@ class MembershipRules(HandoverRules):
         """Why no membership change may start now (S4: the base's guard for this is never armed)."""
         if self.commit_index < self.term_start:
             return "this leader has not committed an entry of its term yet; retry in a moment"
-        if self.configuration_index > self.commit_index:
+        if not self.configuration.is_voter(self.host_id):
+            return "this leader has no vote and is handing over; retry with the new leader"
+        if self._request is not None or self._is_changing():
             return "another membership change is not committed yet; retry when it is"
         if self.transfer_target is not None:
             return "the leadership is being transferred; retry with the new leader"
         return None
+
+    def _is_changing(self) -> bool:
+        return self.configuration_index > self.commit_index
 
     def _say_farewell(self, peer: str) -> None:
         """Tell a removed host that it is out, once the removal is committed, and stop speaking to
@@ -200,10 +298,10 @@ class MembershipRules(HandoverRules):
                 return
 
     def _leave_if_removed(self) -> None:
-        """A leader that removed itself leads until that is committed, then hands over."""
-        if self.host_id in self.configuration or self.configuration_index > self.commit_index:
+        """A leader without a vote leads until its configuration is committed, then hands over."""
+        if self.configuration.is_voter(self.host_id) or self._is_changing():
             return
-        best = max(self.configuration.voters, key=lambda voter: self.progress[voter].match)
+        best = max(self.configuration.voters, key=lambda voter: self.progress[voter].held)
         self._send(best, {"type": "timeout_now", "term": self.term})
-        self.removed = True
+        self.removed = self.host_id not in self.configuration
         self._step_down(self.term)

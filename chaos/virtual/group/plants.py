@@ -63,10 +63,17 @@ class AcksWithoutTerm(HardenedRaft):
 
 
 class ManyChangesAtOnce(HardenedRaft):
-    """S4: the guard against a second membership change is dead code."""
+    """S4: the guard against a second membership change is dead code, and no change waits for the
+    new voters to confirm it."""
 
     def _change_refusal(self) -> str | None:
         return None
+
+    def _is_changing(self) -> bool:
+        return False
+
+    def _is_confirmed(self, request: Any, after: Configuration) -> bool:
+        return True
 
 
 class CallbackError(Exception):
