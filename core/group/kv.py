@@ -18,6 +18,7 @@ from quorate.core.group.expiring import check_ttl, write_for
 from quorate.core.group.followed import Followed, follow
 from quorate.core.group.kv_answers import Deleted, Receipt, Record, TxnResult, record_of, txn_result
 from quorate.core.group.lease_hold import Leased, lease_id
+from quorate.core.group.namespaces import check_namespace
 from quorate.core.group.once import Change
 from quorate.core.group.sequences import Numbers
 from quorate.core.group.submitter import Applied
@@ -56,9 +57,10 @@ class KV:
         self._group = group
         self._ns = namespace
 
-    def namespace(self, name: str) -> KV:
-        """The same calls on keys of another namespace."""
-        return KV(self._group, name)
+    def namespace(self, name: str, *, reserved: bool = False) -> KV:
+        """Return the same calls on the keys of namespace `name`. Raises `UsageError` for `quorate`,
+        `quorate.*`, `s:*`, `e:*` and `c:*`, which a host opens only with `reserved=True`."""
+        return KV(self._group, check_namespace(name, reserved=reserved))
 
     # --- writes ----------------------------------------------------------------------------------
 

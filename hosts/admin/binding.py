@@ -73,7 +73,7 @@ class Admin:
 
     async def _announce(self) -> None:
         """Tell the group our address, until it knows."""
-        kv, host_id = self._host.kv.namespace(NAMESPACE), self._host.id
+        kv, host_id = self._host.kv.namespace(NAMESPACE, reserved=True), self._host.id
         if is_wildcard(parse(self.address.removeprefix("https://"))[0]):
             return
         while True:
@@ -263,7 +263,9 @@ class HostPort(StoresOfHost, AgentsOfHost):
             member_id, force=force, timeout=timeout_s, request_id=request_id
         )
         with suppress(QuorateError):
-            await self._host.kv.namespace(NAMESPACE).delete(member_id, timeout=timeout_s)
+            await self._host.kv.namespace(NAMESPACE, reserved=True).delete(
+                member_id, timeout=timeout_s
+            )
         return {"removed": member_id}
 
     async def transfer(

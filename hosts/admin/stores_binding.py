@@ -9,6 +9,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from quorate.consistency.store.internal import refuse_internal_store
 from quorate.consistency.store.levels import bounded
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.errors import NotFound, UsageError
@@ -81,6 +82,11 @@ class StoresOfHost:
     # --- keys -------------------------------------------------------------------------------------
 
     def _store(self, name: str) -> Store:
+        """A store whose keys a program may use."""
+        refuse_internal_store(name)
+        return self._existing(name)
+
+    def _existing(self, name: str) -> Store:
         """A store that exists; asking for one over HTTP makes none."""
         stores = self._host.stores
         known = stores.is_open and (
@@ -90,7 +96,7 @@ class StoresOfHost:
             raise NotFound(
                 f"no store {name!r} is known here; a program makes it with host.store({name!r})"
             )
-        return self._host.store(name)
+        return stores.desk.store(name)
 
     async def store_keys(
         self, store: str, prefix: str, after: str, limit: int, timeout_s: float
@@ -154,7 +160,7 @@ class StoresOfHost:
         return session
 
     async def store_conflicts(self, store: str, after: bytes, limit: int) -> list[dict[str, Any]]:
-        feed = self._store(store).conflicts(after=after, follow=False)
+        feed = self._existing(store).conflicts(after=after, follow=False)
         rows: list[dict[str, Any]] = []
         async for entry in feed:
             losers, more = entry.losers[:LOSERS_SHOWN_MAX], len(entry.losers) > LOSERS_SHOWN_MAX

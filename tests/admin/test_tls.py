@@ -100,7 +100,9 @@ def test_a_host_tells_the_others_that_its_api_speaks_https(
         async with Host("a", data=tmp_path / "a", **settings) as host:
             address = host.admin_address
             assert address is not None
-            async for change in host.kv.namespace(NAMESPACE).watch("a", from_revision=1):
+            async for change in host.kv.namespace(NAMESPACE, reserved=True).watch(
+                "a", from_revision=1
+            ):
                 assert (change.key, change.value) == ("a", address)
                 break
             async with AdminClient(address, TOKEN, 30, str(files.ca)) as client:

@@ -132,7 +132,8 @@ async def test_pages_other_protocols_and_other_frames_are_refused() -> None:
 @story
 async def test_what_is_for_hosts_is_refused_in_a_sentence() -> None:
     async with connected() as (_, client):
-        for own in map(client.kv.namespace, ("quorate", "quorate.runs", "s:carts")):
+        for name in ("quorate", "quorate.runs", "s:carts"):
+            own = client.kv.namespace(name, reserved=True)
             txn = own.txn(quorate.Then(quorate.delete("k")), request_id="r")
             for work in (own.put("k", 1), own.get("k"), own.range(), anext(own.watch()), txn):
                 with pytest.raises(quorate.UsageError, match="quorate's own"):

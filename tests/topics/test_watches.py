@@ -70,7 +70,7 @@ async def test_a_minority_publishes_and_reads_and_nothing_comes_twice(cluster, a
     assert await values(there, 3) == [1, 2]
     assert await values(here) == await values(moved) == [3]
     assert here.cursor == there.cursor
-    assert await a.store(early.STORE).keys() == []
+    assert await a.stores.desk.store(early.STORE).keys() == []
 
 
 @story()

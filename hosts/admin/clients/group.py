@@ -13,9 +13,9 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import NoLeader, Unavailable, UsageError
-from quorate.core.group import rows
 from quorate.core.group.kv import RANGE_KEYS_MAX
 from quorate.core.group.lines import Kind, Place
+from quorate.core.group.namespaces import is_reserved
 from quorate.core.machine import commands, ops
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
@@ -40,9 +40,6 @@ READS: Final[dict[str, tuple[Callable[..., Any], int | None]]] = {
     "knows_request": (Machine.knows_request, None),
 }
 """Each with the place of its namespace among the arguments."""
-OWN_NAMESPACES: Final = ("quorate.", "s:", "e:", "c:")
-OF_FACES: Final = (rows.LIMITS, rows.BREAKERS, rows.BARRIERS)
-"""Written by whoever uses them; no host depends on them."""
 CURSOR_S: Final = 2.0
 """A quiet watch is told so often how far it is: the next member may not keep older history."""
 EVENTS_BYTES: Final = 1 << 20
@@ -50,7 +47,7 @@ EVENTS_BYTES: Final = 1 << 20
 
 
 def _check_namespace(name: str | None) -> None:
-    if name is None or (f"{name}.".startswith(OWN_NAMESPACES) and name not in OF_FACES):
+    if name is None or is_reserved(name):
         raise UsageError(f"the namespace {name!r:.60} is quorate's own: a client cannot use it")
 
 

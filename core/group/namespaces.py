@@ -1,0 +1,34 @@
+"""The key-value namespaces in which quorate keeps its own records."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.core.errors import UsageError
+
+RESERVED_PREFIXES: Final = ("quorate.", "s:", "e:", "c:")
+"""Cluster records, and the strong records of stores, event logs and caches."""
+CALLER_MAINTAINED: Final = ("quorate.limits", "quorate.breakers", "quorate.barriers")
+"""Clients write these through the key-value calls, and no host depends on them."""
+
+
+def is_reserved(name: str) -> bool:
+    """Return whether only quorate itself may use the namespace `name`."""
+    return f"{name}.".startswith(RESERVED_PREFIXES) and name not in CALLER_MAINTAINED
+
+
+def check_namespace(name: object, *, reserved: bool = False) -> str:
+    """Return `name` if a program may use it as a namespace.
+
+    Raises:
+        UsageError: `name` is not a string, or it is reserved and `reserved` is false.
+    """
+    if not isinstance(name, str):
+        raise UsageError(f"a namespace must be a string, not {name!r:.60}")
+    if is_reserved(name) and not reserved:
+        raise UsageError(
+            f"the namespace {name!r:.60} is quorate's own: choose a name that is not 'quorate' and "
+            "does not start with 'quorate.', 's:', 'e:' or 'c:'. To reach keys that your program "
+            "already keeps there, pass reserved=True on a host"
+        )
+    return name
