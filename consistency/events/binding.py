@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.consistency.events.event import decoded
+from quorate.consistency.events.event import STRONG, Event, decoded
 from quorate.consistency.events.port import Kept
 from quorate.consistency.replica.writing import Update
 from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.options import check_session
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past
 from quorate.core import codec
@@ -87,12 +88,26 @@ class StorePort:
         receipt = await self._store.put(key, value, **options)
         return Kept(receipt.durable, receipt.replicas, lambda: receipt.token)
 
-    async def strands(self, key: str) -> list[str]:
-        found = await self._store.read_crdt(key, "g_set", level="local")
+    async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
+        if self._core.whole and session is None:
+            return [decoded(value) for value in self._core.view(key).siblings]
+        level = "local" if session is None else "session"
+        return await self._store.siblings(key, level=level, session=session, timeout=timeout)
+
+    async def elements(self, key: str, session: Any, timeout: float | None) -> list[str]:
+        level = "local" if session is None else "session"
+        found = await self._store.read_crdt(
+            key, "g_set", level=level, session=session, timeout=timeout
+        )
         return [one for one in found or () if isinstance(one, str)]
 
-    async def add_strand(self, key: str, strand: str) -> None:
-        await self._store.g_set(key).add(strand, consistency="crdt")
+    async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
+        await self._store.g_set(key).add(element, **options)
+
+    def saw(self, event: Event, session: Any) -> None:
+        known = check_session(session, f"log {event.log!r}")
+        if known is not None and event.strand == STRONG:
+            known.saw({}, self._plane.strong.applied_index, event.stamp)
 
     def on_problem(self, text: str) -> None:
         self._plane.on_problem(text)

@@ -9,6 +9,7 @@ on by every stamp it hears of. A version of a log is how far each strand was rea
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, cast
 
@@ -192,6 +193,16 @@ def check_text(name: str, value: object) -> str | None:
     return value
 
 
+_LOG_KEY: Final = re.compile(
+    r"[^\0]+\0(strands|e\0[0-9a-f.]+\0\d{12}|(i|copies)\0.+|s\0[0-9a-f]{32}\0\d)", re.DOTALL
+)
+
+
+def is_log_key(key: str) -> bool:
+    """Return whether a key of a store is one in which an event log keeps its data."""
+    return "\0" in key and _LOG_KEY.fullmatch(key) is not None
+
+
 class Keys:
     """The names of a log's keys: in the store, and (strong) in the group's namespace."""
 
@@ -206,6 +217,9 @@ class Keys:
 
     def event_id(self, event_id: str) -> str:
         return f"{self.log}\0i\0{event_id}"
+
+    def copies(self, event_id: str) -> str:
+        return f"{self.log}\0copies\0{event_id}"
 
     def snapshot(self, fold: str, slot: int) -> str:
         return f"{self.log}\0s\0{fold}\0{slot}"

@@ -14,6 +14,7 @@ from contextlib import aclosing
 from typing import Any, Literal, NamedTuple
 
 from quorate.consistency.events import event as named
+from quorate.consistency.events.copies import Copies, Shown
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
 from quorate.consistency.events.folds import FoldFunction, Target
 from quorate.consistency.events.news import News
@@ -22,6 +23,7 @@ from quorate.consistency.events.port import LogPort
 from quorate.consistency.events.reading import How, Reading
 from quorate.consistency.events.rebuilding import Rebuilding
 from quorate.consistency.events.strong import StrongStrand
+from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
 from quorate.core.errors import Stopped, UsageError
 from quorate.core.retry import Retry
@@ -29,6 +31,8 @@ from quorate.core.retry import Retry
 Level = Literal["strong", "session", "eventual"]
 READ_EVENTS_MAX = 10_000
 SNAPSHOT_EVERY_EVENTS = 100
+LOOKUP_RATIO = 0.1
+"""The share of a strong append's timeout that each lookup of its event ID may take."""
 Place = int | Mapping[str, int] | None
 """Of strong events a version; of all events a stamp, or a version (strand -> number)."""
 
@@ -68,7 +72,8 @@ class LogParts:
     def __init__(self, port: LogPort, name: str) -> None:
         self.keys = Keys(named.check_log_name(name))
         self.strong = StrongStrand(port, self.keys)
-        self.own = OwnStrand(port, self.keys)
+        self.copies = Copies(port, self.keys, self.strong)
+        self.own = OwnStrand(port, self.keys, self.copies)
         self.seen: Version = {}
         """What this host has shown of the log."""
 
@@ -116,8 +121,7 @@ class EventLog:
         """Append `event`, any value that can be kept. `by`: who did it.
 
         `request_id`, or `event_id`: an append that is tried again with the same id is the same
-        append (strong: in the whole cluster for ever; other levels: wherever the first one is known
-        by then, and when two were made apart one is left after the heal). `expected_version`
+        append, at any level. If two were made apart, a reader sees one of them. `expected_version`
         (strong only): raises `VersionConflict` if the log is at another one. `options`: those of
         the store's updates (`session=`, `wait_for=`, `durable=`, ...). Raises `Unavailable` with
         its outcome."""
@@ -170,11 +174,18 @@ class EventLog:
             raise UsageError(f"a strong append has no option {min(options.keys() - {'session'})!r}")
         if expected is not None and (type(expected) is not int or expected < 0):
             raise UsageError(f"expected_version is an int of 0 or more, not {expected!r}")
-        done = await self._strong.append(made, expected, timeout)
-        self._note(done.event, done.repeated)
-        return AppendReceipt(
-            *(done.event, "strong", done.term, done.index, True, (), done.repeated), None
-        )
+        session, first = check_session(options.get("session"), f"log {self.name!r}"), None
+        if made.event_id is not None:
+            group = self._port.group
+            seconds, started = group.seconds(timeout), group.clock.monotonic()
+            first = await self._parts.copies.find(made.event_id, session, seconds * LOOKUP_RATIO)
+            timeout = max(0.0, started + seconds - group.clock.monotonic())
+        # The strong strand gets a copy of an earlier event: the caller asked for its guarantees.
+        done = await self._strong.append(first or made, expected, timeout)
+        repeated = done.repeated or first is not None
+        self._note(done.event, repeated)
+        self._port.saw(done.event, session)
+        return AppendReceipt(done.event, "strong", done.term, done.index, True, (), repeated, None)
 
     def _note(self, event: Event, repeated: bool) -> None:
         self._counts["repeated" if repeated else "appended"] += 1
@@ -255,11 +266,12 @@ class EventLog:
         else:
             await self._reading.strands(how)
             seen = await self._reading.before_stamp(1 << 63, how)
+        shown = Shown()
         with News(self._port, self._keys.prefix) as news:
             while True:
                 news.clear()
                 length = self._strong.length()
-                async with aclosing(self._reading.walk(dict(seen), Target(), how)) as walk:
+                async with aclosing(self._reading.walk(dict(seen), Target(), how, shown)) as walk:
                     async for event, counts in walk:
                         seen[event.strand] = event.number
                         self._saw(event)

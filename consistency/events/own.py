@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, NamedTuple
 
+from quorate.consistency.events.copies import INDEXED, Copies
 from quorate.consistency.events.event import Event, Keys, from_row, to_row
 from quorate.consistency.events.port import Kept, LogPort
 from quorate.core.errors import QuorateError
@@ -29,7 +30,8 @@ class Written(NamedTuple):
 class OwnStrand:
     """This host's strand of one log."""
 
-    def __init__(self, port: LogPort, keys: Keys) -> None:
+    def __init__(self, port: LogPort, keys: Keys, copies: Copies) -> None:
+        self._copies = copies
         self._port = port
         self._keys = keys
         self.name = ""
@@ -49,8 +51,11 @@ class OwnStrand:
                 await self._open()
             await self._settle()
             if event.event_id is not None:
-                found = await self._find(event.event_id, options)
+                found = await self._copies.find(
+                    event.event_id, options.get("session"), options.get("timeout")
+                )
                 if found is not None:
+                    self._port.saw(found, options.get("session"))
                     return Written(found, Kept(True, (found.host,), None), True)
             return await self._append_slowly(event, options, port)
 
@@ -74,8 +79,7 @@ class OwnStrand:
     async def _append_slowly(self, event: Event, options: dict[str, Any], port: LogPort) -> Written:
         made = self._numbered(event)
         if made.event_id is not None:
-            place = [made.strand, made.number]
-            await port.put(self._keys.event_id(made.event_id), place, options)
+            await self._copies.add(made, options, port)
         key = self._keys.event(made.strand, made.number)
         try:
             kept = await port.put(key, to_row(made), options)
@@ -108,32 +112,21 @@ class OwnStrand:
     def _used(self, made: Event) -> None:
         self._next, self._last_stamp = made.number + 1, made.stamp
 
-    async def _find(self, event_id: str, options: dict[str, Any]) -> Event | None:
-        """The event of this id, where this host knows of one."""
-        session, timeout = options.get("session"), options.get("timeout")
-        level = "local" if session is None else "session"
-        place = await self._port.fetch(self._keys.event_id(event_id), level, session, timeout)
-        try:
-            strand, number = place
-            row = await self._port.fetch(self._keys.event(strand, number), level, session, timeout)
-        except (TypeError, ValueError):
-            return None
-        found = from_row(self._keys.log, strand, number, row)
-        return found if found is not None and found.event_id == event_id else None
-
     # --- opening ----------------------------------------------------------------------------------
 
     async def _open(self) -> None:
         """Find this host's strand, or begin one."""
         port = self._port
-        mine = f"{port.actor:x}."
-        known = [s for s in await port.strands(self._keys.strands) if s.startswith(mine)]
+        mine = f"{port.actor:x}.{INDEXED}"
+        known = [
+            s for s in await port.elements(self._keys.strands, None, None) if s.startswith(mine)
+        ]
         if known and port.is_whole():
             name = max(known, key=lambda strand: int(strand.removeprefix(mine), 16))
             self._go_on(name)
             return
         name = f"{mine}{port.stamp(0):x}"
-        await port.add_strand(self._keys.strands, name)
+        await port.add(self._keys.strands, name, {"consistency": "crdt"})
         self.name = name
 
     def _go_on(self, name: str) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, Protocol
 
+from quorate.consistency.events.event import Event
 from quorate.core.group.group import Group
 
 
@@ -66,11 +67,21 @@ class LogPort(Protocol):
         """Write, with the store's own options."""
         ...
 
-    async def strands(self, key: str) -> list[str]:
-        """The elements of the grow-only set under `key`, as this host has it."""
+    async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
+        """Return all concurrent values of a key, whatever the store's resolver is."""
         ...
 
-    async def add_strand(self, key: str, strand: str) -> None: ...
+    async def elements(self, key: str, session: Any, timeout: float | None) -> list[str]:
+        """Return the elements of the grow-only set under `key`."""
+        ...
+
+    async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
+        """Add an element to the grow-only set under `key`, with the store's update options."""
+        ...
+
+    def saw(self, event: Event, session: Any) -> None:
+        """Make later reads of `session` (None: no session) include a strong event that is here."""
+        ...
 
     def on_problem(self, text: str) -> None:
         """Something an operator should know, in one sentence."""

@@ -1,8 +1,8 @@
 """Reading a log in its order: the strands, merged, from any version on.
 
 The law of this file: of each strand an unbroken run from its beginning is shown, never what lies
-behind a gap; the runs are merged by (stamp, strand, number). An event whose id names another place
-is a copy that lost, and is left out. A page costs one look-up per event and a logarithm of the
+behind a gap; the runs are merged by (stamp, strand, number). An event whose ID the reader has
+passed is a copy, and is left out. A page costs one look-up per event and a logarithm of the
 number of strands; where a page begins is found by halving.
 """
 
@@ -12,6 +12,7 @@ import heapq
 from collections.abc import AsyncGenerator, Mapping
 from typing import Any, NamedTuple
 
+from quorate.consistency.events.copies import Copies, Shown
 from quorate.consistency.events.event import STRONG, Event, Keys, Version, from_row
 from quorate.consistency.events.folds import Target
 from quorate.consistency.events.port import LogPort
@@ -37,6 +38,7 @@ class Reading:
         self._port = port
         self._keys = keys
         self._strong = strong
+        self._copies = Copies(port, keys, strong)
 
     async def strands(self, how: How) -> list[str]:
         """The strands there are, after waiting for what the level asks."""
@@ -44,7 +46,7 @@ class Reading:
             await self._port.group.read_point("linearizable", how.timeout)
             return [STRONG]
         await self._port.cover(how.level, how.session, how.timeout)
-        return [STRONG, *sorted(await self._port.strands(self._keys.strands))]
+        return [STRONG, *sorted(await self._port.elements(self._keys.strands, None, None))]
 
     async def get(self, strand: str, number: int, how: How) -> Event | None:
         """One event; None if it is not here (yet)."""
@@ -58,11 +60,13 @@ class Reading:
         return from_row(self._keys.log, strand, number, row)
 
     async def walk(
-        self, after: Mapping[str, int], target: Target, how: How
+        self, after: Mapping[str, int], target: Target, how: How, shown: Shown | None = None
     ) -> AsyncGenerator[tuple[Event, bool]]:
         """(event, whether it counts) behind `after` and within `target`, in order. One that does
-        not count is a copy: it moves the version on and is not shown."""
+        not count is a copy: it moves the version on and is not shown. `shown`: of the reader's
+        earlier walks."""
         heap: list[tuple[tuple[int, str, int], Event]] = []
+        passed, shown = dict(after), shown or Shown()
         for strand in await self.strands(how):
             first = await self.get(strand, after.get(strand, 0) + 1, how)
             if first is not None and target.takes(first):
@@ -72,14 +76,11 @@ class Reading:
             following = await self.get(event.strand, event.number + 1, how)
             if following is not None and target.takes(following):
                 heapq.heappush(heap, (following.order, following))
-            yield event, await self._counts(event, how)
-
-    async def _counts(self, event: Event, how: How) -> bool:
-        if event.event_id is None or event.strand == STRONG:
-            return True
-        key = self._keys.event_id(event.event_id)
-        place = await self._port.fetch(key, "local", None, how.timeout)
-        return not isinstance(place, list) or place == [event.strand, event.number]
+            counts = how.strong or await self._copies.is_first(
+                event, passed, how.session, how.timeout
+            )
+            passed[event.strand] = event.number
+            yield event, counts and shown.admit(event)
 
     async def following(self, version: Version, how: How) -> dict[str, tuple[int, str, int]]:
         """Per strand, the order of the first event behind `version`."""

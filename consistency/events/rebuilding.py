@@ -41,7 +41,8 @@ class Rebuilding:
     ) -> Any:
         """See `EventLog.rebuild`."""
         start = codec.encode_value(initial)
-        view = STRONG if how.strong else "all"
+        # Snapshots under "all" are from earlier releases and may hold an event ID twice.
+        view = STRONG if how.strong else "distinct"
         fold_id = folds.fold_id(fold, start, name=name, version=fold_version, view=view)
         kept = await self._snapshots(fold_id, how)
         base = await self._best(kept, target, how)

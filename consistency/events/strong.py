@@ -99,6 +99,11 @@ class StrongStrand:
             return None
         return from_row(self._keys.log, STRONG, number, decoded(row.value))
 
+    def find(self, event_id: str) -> Event | None:
+        """Return the strong event with this ID, if this host has it."""
+        row = self._group.machine.kv_get(self._keys.event_id(event_id), self._ns)
+        return None if row is None else self.get(cast(int, codec.decode_value(row.value)))
+
     def _head(self, machine: Machine) -> _Head:
         row = machine.kv_get(self._keys.head, self._ns)
         if row is None:
@@ -169,6 +174,8 @@ class StrongStrand:
                 raise Timeout("others appended first until the deadline; nothing was appended")
             head = self._head(group.machine)
             first = batch[0]
+            if self._is_repeated(first):  # before the condition, which the first append moved on
+                return
             if first.expected is not None and head.number != first.expected:
                 if not fresh:
                     await group.read_point("linearizable", left)
@@ -176,20 +183,13 @@ class StrongStrand:
                     continue
                 text = f"log {self._keys.log!r} is at version {head.number}, not {first.expected}"
                 raise VersionConflict(text, head.number)
-            if self._is_repeated(first):
-                return
             if await self._try(batch, head, left):
                 return
             fresh = False
 
     def _is_repeated(self, one: _Waiting) -> bool:
         event_id = one.event.event_id
-        if event_id is None:
-            return False
-        row = self._group.machine.kv_get(self._keys.event_id(event_id), self._ns)
-        if row is None:
-            return False
-        found = self.get(cast(int, codec.decode_value(row.value)))
+        found = None if event_id is None else self.find(event_id)
         if found is not None and not one.done.done():
             one.done.set_result(Appended(found, 0, 0, True))
         return found is not None
@@ -201,8 +201,8 @@ class StrongStrand:
         then: list[commands.Command] = []
         compares = [commands.compare(self._keys.head, "mod", "=", head.revision, self._ns)]
         for one in batch:
-            stamp, number = self._port.stamp(stamp), number + 1
-            event = one.event._replace(stamp=stamp, number=number)
+            stamp, number = self._port.stamp(max(stamp, one.event.stamp)), number + 1
+            event = one.event._replace(strand=STRONG, stamp=stamp, number=number)
             key = self._keys.event(STRONG, number)
             events.append(event)
             then.append(commands.put(key, codec.encode_value(to_row(event)), 0, self._ns))

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorate.consistency.events import own as own_module
-from quorate.consistency.events import reading as reading_module
+from quorate.consistency.events.copies import Copies, Shown
 from quorate.consistency.events.event import STRONG
 from quorate.core.errors import OutcomeUnknown, StorageFull, UsageError
 from tests.events.world import World, begin, told, values
@@ -296,19 +296,21 @@ def test_a_watch_gives_each_event_once_late_ones_too() -> None:
 
 
 def retry_appends_again(patch: pytest.MonkeyPatch) -> None:
-    async def find(self: Any, event_id: str, options: Any) -> None:
+    async def find(*args: Any) -> None:
         return None
 
-    patch.setattr(own_module.OwnStrand, "_find", find)
-    patch.setattr(reading_module.Reading, "_counts", counts_all)
+    patch.setattr(Copies, "find", find)
+    patch.setattr(Copies, "is_first", counts_all)
+    patch.setattr(Shown, "admit", lambda self, event: True)
 
 
-async def counts_all(self: Any, event: Any, how: Any) -> bool:
+async def counts_all(*args: Any) -> bool:
     return True
 
 
 def copies_are_shown(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(reading_module.Reading, "_counts", counts_all)
+    patch.setattr(Copies, "is_first", counts_all)
+    patch.setattr(Shown, "admit", lambda self, event: True)
 
 
 def number_used_before_it_is_written(patch: pytest.MonkeyPatch) -> None:

@@ -76,11 +76,18 @@ class Port:
             raise OutcomeUnknown("the answer was lost")
         return await kept
 
-    async def strands(self, key: str) -> list[str]:
+    async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
+        value = self.peek(key)
+        return [] if value is None else [value]
+
+    async def elements(self, key: str, session: Any, timeout: float | None) -> list[str]:
         return list(self._sets.get(key, ()))
 
-    async def add_strand(self, key: str, strand: str) -> None:
-        self.world.send(self, ("add", key, strand))
+    async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
+        self.world.send(self, ("add", key, element))
+
+    def saw(self, event: Event, session: Any) -> None:
+        assert session is None
 
     def on_problem(self, text: str) -> None:
         self.problems.append(text)

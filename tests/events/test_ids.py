@@ -1,0 +1,136 @@
+"""An event ID is one event, whatever the level of each append."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import product
+
+import pytest
+
+from quorate.consistency.events.copies import Copies, Shown
+from quorate.consistency.events.event import Event, Keys, to_row
+from tests.events.world import values
+from tests.store.sides import isolate, rejoin, running
+from tests.stories import run_story
+
+LEVELS = ("strong", "eventual")
+
+
+def count(state, event):
+    return state + 1
+
+
+async def paged(log):
+    """Read one event at a time, continuing from the version of what was shown."""
+    events = []
+    while page := await log.read(after=log.version_of(events), limit=1):
+        events += page
+    return events
+
+
+async def follow(log, into):
+    async for event in log.watch(0):
+        into.append(event.value)
+
+
+@pytest.mark.parametrize(("size", "replicas"), [(1, 3), (3, 3), (5, 2)])
+def test_a_second_append_at_any_level_repeats_the_first(size, replicas):
+    async def scenario():
+        async with running(size, replicas=replicas) as (_, stores):
+            for one, other, host in product(LEVELS, LEVELS, sorted({"a", max(stores)})):
+                name = f"{one} {other} {host}"
+                await stores["a"].events(name).append(1, event_id="x", consistency=one)
+                await asyncio.sleep(0.3)
+                log = stores[host].events(name)
+                again = await log.append(2, event_id="x", consistency=other)
+                assert (again.repeated, again.event.value) == (True, 1)
+                await asyncio.sleep(0.3)
+                assert values(await log.read()) == values(await paged(log)) == [1]
+                strong = [1] if "strong" in (one, other) else []
+                assert values(await log.read(level="linearizable")) == strong
+
+    run_story(scenario())
+
+
+async def appended_apart(size, options):
+    async with running(size, **options) as (cluster, stores):
+        cases = list(product(LEVELS, (True, False)))
+        followed = {(host, case): [] for host in stores for case in cases}
+        for case in cases:
+            await stores["a"].events(str(case)).append("start")
+        await isolate(cluster, "a")
+        watchers = [host for host in stores if size == 3 or host != "a"]
+        tasks = [
+            asyncio.create_task(follow(stores[host].events(str(case)), followed[host, case]))
+            for host, case in product(watchers, cases)
+        ]
+        try:
+            for level, minority_first in cases:
+                sides = [("a", "eventual"), ("b", level)]
+                for host, consistency in sides if minority_first else reversed(sides):
+                    log = stores[host].events(str((level, minority_first)), snapshot_every=1)
+                    await log.append("paid", event_id="x", consistency=consistency)
+                    await log.append(host)
+                    await asyncio.sleep(0.1)
+                await stores["b"].events(log.name, snapshot_every=1).rebuild(count, 0)
+            await rejoin(cluster)
+            for host, case in product(stores, cases):
+                log, wanted = stores[host].events(str(case)), ["a", "b", "paid", "start"]
+                assert sorted(values(await log.read())) == wanted
+                assert sorted(values(await paged(log))) == wanted
+                assert await log.rebuild(count, 0) == 4
+                if size == 3:
+                    assert sorted(followed[host, case]) == wanted
+                elif host in watchers:
+                    assert followed[host, case].count("paid") <= 1
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@pytest.mark.parametrize(("size", "options"), [(3, {}), (3, {"resolver": "siblings"}), (5, {})])
+def test_appends_on_both_sides_of_a_partition_are_seen_once(size, options):
+    run_story(appended_apart(size, options))
+
+
+def test_a_reader_that_ignores_the_index_is_caught(monkeypatch):
+    async def always(*args):
+        return True
+
+    monkeypatch.setattr(Copies, "is_first", always)
+    with pytest.raises(AssertionError):
+        run_story(appended_apart(3, {}))
+
+
+def test_an_event_that_arrives_before_its_index_entry_is_shown_once():
+    shown, event = Shown(), Event("log", "1.01", 1, 1, "a", 1, 5, None, None, "x", {})
+    assert [shown.admit(event), shown.admit(event._replace(strand="2.01"))] == [True, False]
+
+
+def test_copies_that_an_earlier_release_stored_are_seen_once():
+    async def scenario():
+        async with running(1) as (_, stores):
+            store, keys = stores["a"], Keys("old")
+            for stamp, strand in enumerate(("1.a", "2.b"), 1):
+                event = Event("old", strand, 1, stamp, "a", 1, strand, None, None, "x", {})
+                await store.g_set(keys.strands).add(strand)
+                await store.put(keys.event_id("x"), [strand, 1])
+                await store.put(keys.event(strand, 1), to_row(event))
+            log = store.events("old")
+            assert (await log.append(0, event_id="x", consistency="strong")).repeated
+            assert values(await log.read()) == ["2.b"]
+
+    run_story(scenario())
+
+
+def test_a_retry_with_an_expected_version_is_repeated_and_joins_the_session():
+    async def scenario():
+        async with running(1) as (cluster, stores):
+            log, session = stores["a"].events("log"), cluster.hosts["a"].session()
+            how = {"consistency": "strong", "event_id": "x", "expected_version": 0}
+            first = await log.append(1, **how)
+            assert (await log.append(1, session=session, **how)).repeated
+            assert session.past.strong >= first.index
+
+    run_story(scenario())
