@@ -9,8 +9,8 @@ of all owners. Three kinds, told apart by the first number:
 
 An update is [store, key, kind, seq, stamp, first, second, deps, only], where `kind` is 0 for a
 register (first: context, second: value or None) or a CRDT's kind (first: the delta; second: the
-last sequence of the long update of which this is a part, or None). `only`: the number of owners it
-is pushed to, None: all.
+last sequence of the long update of which this is a part, or None). `only` is always written as
+None and is ignored when read: an owner that was skipped would later take the key for deleted.
 """
 
 from __future__ import annotations

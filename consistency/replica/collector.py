@@ -86,7 +86,7 @@ class Collector:
             before = self.collected_keys
             if key not in held.candidates:
                 continue
-            if self._merger.whole(held.point(key) >> 24):
+            if self._merger.is_complete(held, key):
                 self._collect(held, key)
             else:
                 self._put_off = True

@@ -164,6 +164,23 @@ class Flusher:
         elif error is not None or self._key_states.dirty_keys:
             self.plan()
 
+    def load(self, name: bytes) -> Any:
+        """Return the value that `save` stored under `name`, or None."""
+        body = self._key_states.disk.get(META, name)
+        return None if body is None else codec.loads(body)
+
+    def save(self, name: bytes, plain: Any, done: Callable[[], None]) -> None:
+        """Store a value beside the states, and call `done` once it is on disk."""
+
+        def flushed(error: Exception | None) -> None:
+            if error is None:
+                done()
+            elif not self._stopped:  # the disk is full, which the log reports
+                self._scheduler.call_later(self._config.flush_s, partial(self.flush, flushed))
+
+        self._key_states.disk.put(META, name, codec.dumps(plain))
+        self.flush(flushed)
+
     def at_once(self, done: Done) -> None:
         """Flush so that the states on disk are those of one moment, which is right before
         `done(None)` can be called; what changed since the last flush is settled in one turn."""

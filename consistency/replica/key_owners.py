@@ -24,6 +24,11 @@ class KeyOwners:
     def ring(self) -> Ring | None:
         return None if self.placement is None else self.placement.ring
 
+    @property
+    def epoch(self) -> int:
+        """The epoch of the ring; 0 while no ring is known."""
+        return 0 if self.placement is None else self.placement.ring.epoch
+
     def take(self, ring: Ring) -> bool:
         """Take a newer ring; False for one that is not newer. The last one is kept on disk with the
         states: by an older one, a host that starts would think that it has what it dropped, and
@@ -40,7 +45,7 @@ class KeyOwners:
         if ring is None:
             return
         hosts = {*ring.hosts, *(ring.before or ()), *self.members, self._host_id}
-        fewest = min((s.definition.replicas for s in self._key_states.stores.values()), default=1)
+        fewest = min((s.replicas for s in self._key_states.stores.values()), default=1)
         self.everywhere = len(hosts) <= fewest
 
     def goes_to(self, host: str, update: batches.Update) -> bool:
@@ -50,9 +55,7 @@ class KeyOwners:
         if placement is None or held is None:
             return True
         partition = held.point(update[batches.KEY]) >> 24
-        hosts = placement.destinations(partition, held.definition.replicas)
-        only = update[batches.ONLY]
-        return host in (hosts if only is None else hosts[:only])
+        return host in placement.destinations(partition, held.replicas)
 
     def owners(self, store: str, key: str) -> tuple[str, ...]:
         """The hosts that own a key; this host alone while no ring is known."""

@@ -19,7 +19,7 @@ from quorate.consistency.merkle.tree import BucketTree, key_digest
 from quorate.consistency.replica.definitions import StoreDef, check_key, check_store_name
 from quorate.consistency.replica.key_order import KEYS, KeyOrder
 from quorate.consistency.replica.states import KeyState, RegisterState, state_on_disk
-from quorate.consistency.ring.placement import bucket_of, point
+from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, bucket_of, point
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded
 from quorate.core.storage.state_store import StateStore
@@ -39,6 +39,8 @@ class StoreStates:
         self.number = number
         self.definition = definition
         self.defined = False
+        self.replicas = REPLICAS_UNKNOWN
+        """The replica count that the group has agreed on. Only this one may decide ownership."""
         self.disk = disk
         self.clean_max = clean_max
         """Clean states kept in memory."""
@@ -52,6 +54,8 @@ class StoreStates:
         """Keys in which something may be collected one day, in the order in which they came."""
         self.marked = 0
         """How many ever came."""
+        self.retained: dict[int, float] = {}
+        """By partition, the monotonic time until which it must not be dropped."""
         self.order = KeyOrder(definition.name, self)
         self._points: dict[str, int] = {}
         for row_key, page in disk.scan(MERKLE, self.prefix, self.end()):

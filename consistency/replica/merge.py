@@ -28,6 +28,7 @@ from quorate.consistency.replica.states import (
     stronger_kind,
 )
 from quorate.consistency.replica.unread import Unread
+from quorate.consistency.ring.placement import REPLICAS_UNKNOWN
 from quorate.core import codec
 from quorate.core.errors import UsageError
 
@@ -35,10 +36,11 @@ MS_SHIFT = 16
 
 
 class StateMerger:
-    """`collected`: the cut up to which tombstones were collected here. `whole(partition)`: whether
-    this host has everything of a partition; `missing(partition)`: but what these actors made while
-    their host was away, which may come later. `on_change(store, key)`, `on_conflict(conflict)`,
-    `on_overwritten(conflict)`: see `ReplicaHooks`."""
+    """`collected`: the cut up to which tombstones were collected here. `whole(partition,
+    replicas)`: whether this host has all of a partition in stores with that replica count;
+    `missing(partition, replicas)`: except for updates of these actors, which may arrive later.
+    `on_change(store, key)`, `on_conflict(conflict)`, `on_overwritten(conflict)`: see
+    `ReplicaHooks`."""
 
     def __init__(
         self,
@@ -57,8 +59,8 @@ class StateMerger:
         self._on_overwritten = on_overwritten
         self.unread = unread
         self.collected: Vector = {}
-        self.whole: Callable[[int], bool] = lambda partition: True
-        self.missing: Callable[[int], frozenset[int]] = lambda partition: frozenset()
+        self.whole: Callable[[int, int], bool] = lambda partition, replicas: True
+        self.missing: Callable[[int, int], frozenset[int]] = lambda partition, replicas: frozenset()
         self.pinned: Callable[[str, str], bool] = lambda store, key: False
         """Whether a tombstone must stay because of something that it hides in another plane."""
         self.changes = 0
@@ -68,7 +70,7 @@ class StateMerger:
 
     def _floor(self, held: StoreStates, key: str) -> Vector:
         """The context of a key that is not here."""
-        if not self.collected or not self.whole(held.point(key) >> 24):
+        if not self.collected or not self.is_complete(held, key):
             return {}
         if (held.definition.name, key) in self.unread.rows:
             return {}
@@ -76,7 +78,7 @@ class StateMerger:
 
     def known_of(self, held: StoreStates, key: str, cut: Vector) -> Vector:
         """A cut, without those of whose updates of the key something may be missing here."""
-        missing = self.missing(held.point(key) >> 24)
+        missing = self.missing(held.point(key) >> 24, held.replicas)
         return {a: s for a, s in cut.items() if a not in missing} if missing else cut
 
     def adopt(self, cut: Vector) -> None:
@@ -94,7 +96,15 @@ class StateMerger:
 
     def holds(self, held: StoreStates, key: str) -> bool:
         """Whether a key that is not here is nowhere, as far as this host can know."""
-        return self.whole(held.point(key) >> 24)
+        return self.whole(held.point(key) >> 24, held.definition.replicas)
+
+    def is_complete(self, held: StoreStates, key: str) -> bool:
+        """Return whether this host is known to own `key` and to have all of its partition.
+
+        Only then may it collect the key's tombstones, or conclude that a missing key was deleted.
+        """
+        replicas = held.replicas
+        return replicas != REPLICAS_UNKNOWN and self.whole(held.point(key) >> 24, replicas)
 
     def new_register(self, held: StoreStates, key: str) -> RegisterState:
         """An empty register, not held yet."""

@@ -87,6 +87,8 @@ class Outgoing:
         self._config = config
         self.wanted = wanted
         """None: every update goes to everybody."""
+        self.rescan_fields: Callable[[], dict[str, Any]] = dict
+        """Returns further fields for the message that ends a rescan."""
         self._times_ms = times_ms
         self._heads = heads
         """Own actor -> what is on this disk of it."""
@@ -293,7 +295,7 @@ class Outgoing:
         if bodies:
             peer.rescan = (epoch, position, last)
             return True
-        if self._send(peer.host, message("rescanned", epoch=epoch), True):
+        if self._send(peer.host, message("rescanned", epoch=epoch, **self.rescan_fields()), True):
             peer.rescan = None
         return peer.rescan is not None
 

@@ -56,12 +56,14 @@ class Recovery:
         knowledge.seen.update(mark.applied)
         knowledge.actors.update(mark.actors)
         merger.collected = mark.collected
-        merger.whole = lambda partition: False  # what is logged was taken: nothing is dead
+        merger.whole = lambda partition, replicas: (
+            False
+        )  # what is logged was taken: nothing is dead
         last = mark.group << PLACE_BITS
         for position, body in log.records():
             last = max(last, position)
             self._replay(position, body, mark.group)
-        merger.whole = lambda partition: True
+        merger.whole = lambda partition, replicas: True
         log.begin_after(last)
         knowledge.waiting.clear()
         knowledge.applied.update(knowledge.seen)

@@ -18,16 +18,18 @@ from quorate.consistency.replica.definitions import (
     Conflict,
     StoreDef,
 )
+from quorate.consistency.replica.exchange_states import GONE
 from quorate.consistency.replica.key_states import STATE_TABLES
 from quorate.consistency.replica.outgoing import message
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.redo_log import LOG_TABLES
 from quorate.consistency.replica.states import KeyState, Vector
 from quorate.consistency.replica.writing import Update
-from quorate.consistency.ring.placement import Placement, Ring, bucket_of
+from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Ring, bucket_of
 from quorate.core.errors import ConfigError, Unavailable
 
 NOBODY: frozenset[int] = frozenset()
+ABSENT = b"absent"
 LEAVING = "this host is leaving and has handed its keys over: ask another host; nothing was written"
 
 __all__ = ["LOG_TABLES", "STATE_TABLES", "StoreReplica", "Update"]
@@ -42,23 +44,34 @@ class StoreReplica(ReplicaParts):
 
     # --- definitions and places -------------------------------------------------------------------
 
-    def define(self, definition: StoreDef) -> None:
-        """What a store is. Twice the same is no error. Raises `ConfigError`."""
+    def define(self, definition: StoreDef, *, agreed: bool = True) -> None:
+        """Set a store's resolver and replica count. Idempotent.
+
+        Args:
+            definition: The store.
+            agreed: False for a guess made while the group is unreachable. The agreed definition
+                replaces it later. Until then updates go to every host and nothing is dropped.
+
+        Raises:
+            ConfigError: The definition is invalid, or differs from the agreed one.
+        """
         definition.check()
         held = self.key_states.store(definition.name)
         known = held.definition
         same = (known.resolver, known.replicas) == (definition.resolver, definition.replicas)
-        if held.defined and not same:
+        if held.replicas != REPLICAS_UNKNOWN and not same:
             raise ConfigError(
                 f"store {definition.name!r} is defined with resolver {known.resolver!r} and "
                 f"{known.replicas} replicas already"
             )
+        if agreed:
+            held.replicas = definition.replicas
         held.define(definition)
         self._look_at_ring()
 
     def stores(self) -> Mapping[str, int]:
-        """Every store known here, with its number of replicas."""
-        return {name: s.definition.replicas for name, s in self.key_states.stores.items()}
+        """Return every store known here with its replica count, or with `REPLICAS_UNKNOWN`."""
+        return {name: held.replicas for name, held in self.key_states.stores.items()}
 
     @property
     def placement(self) -> Placement | None:
@@ -158,15 +171,14 @@ class StoreReplica(ReplicaParts):
         *,
         deps: Vector | None = None,
         floor: int = 0,
-        destinations: int | None = None,
     ) -> Update:
         """Write a register (None: delete). In memory at once, durable with `hooks.on_durable`.
 
         Raises `WrongType`, `LimitExceeded`, `StorageFull`, `Overloaded`, `Stopped`.
         """
         if value is None:
-            return self.writer.delete(store, key, deps, floor, destinations)
-        return self.writer.put(store, key, value, deps, floor, destinations)
+            return self.writer.delete(store, key, deps, floor)
+        return self.writer.put(store, key, value, deps, floor)
 
     def operate(
         self,
@@ -178,10 +190,9 @@ class StoreReplica(ReplicaParts):
         *,
         deps: Vector | None = None,
         floor: int = 0,
-        destinations: int | None = None,
     ) -> Update:
         """Apply a CRDT operation. Raises like `put`, and `UsageError` for a wrong operation."""
-        return self.writer.operate(store, key, kind, op, args, deps, floor, destinations)
+        return self.writer.operate(store, key, kind, op, args, deps, floor)
 
     def join_delta(
         self,
@@ -192,11 +203,10 @@ class StoreReplica(ReplicaParts):
         stamp: int = 0,
         deps: Vector | None = None,
         floor: int = 0,
-        destinations: int | None = None,
     ) -> Update:
         """Join a delta that was made before, under dots of its own, as an update of this host:
         twice the same changes nothing the second time. Raises like `put`."""
-        return self.writer.join_delta(store, key, delta, stamp, deps, floor, destinations)
+        return self.writer.join_delta(store, key, delta, stamp, deps, floor)
 
     def admit(self, updates: int, size_bytes: int) -> None:
         """So many updates follow in this turn of the loop, and are to be one batch: raises now what
@@ -232,23 +242,46 @@ class StoreReplica(ReplicaParts):
     # --- for exchanges and moves ------------------------------------------------------------------
 
     @property
-    def whole(self) -> Callable[[int], bool]:
-        """Whether this host has everything of a partition; set by whoever moves data."""
+    def whole(self) -> Callable[[int, int], bool]:
+        """(partition, replica count): whether this host has all of that shard."""
         return self.merger.whole
 
     @whole.setter
-    def whole(self, whole: Callable[[int], bool]) -> None:
+    def whole(self, whole: Callable[[int, int], bool]) -> None:
         self.merger.whole = whole
 
-    def misses(self, unheard: Callable[[int], frozenset[str]]) -> None:
-        """`unheard(partition)`: hosts that were away when a partition came here."""
-        actors = self.knowledge.actors
+    def misses(
+        self, unheard: Callable[[int, int], frozenset[str]], orphaned: Callable[[int, int], bool]
+    ) -> None:
+        """Set the functions that report missing updates; see `Mover.unheard` and `orphaned`."""
+        knowledge = self.knowledge
 
-        def missing(partition: int) -> frozenset[int]:
-            away = unheard(partition)
-            return frozenset(a for a, host in actors.items() if host in away) if away else NOBODY
+        def missing(partition: int, replicas: int) -> frozenset[int]:
+            away = unheard(partition, replicas)
+            if not away:
+                return NOBODY
+            if orphaned(partition, replicas):
+                return frozenset((*knowledge.actors, *knowledge.seen))
+            return frozenset(actor for actor, host in knowledge.actors.items() if host in away)
 
         self.merger.missing = missing
+
+    def retain(self, store: str, key: str, until: float) -> None:
+        """Keep this host's copy of a key that it does not own until a monotonic time."""
+        retained, partition = self.key_states.store(store).retained, self.partition_of(store, key)
+        retained[partition] = max(until, retained.get(partition, 0.0))
+
+    def in_use(self, store: str, partition: int) -> bool:
+        """Return whether `retain` still protects a key of the partition."""
+        return self.now() < self.key_states.store(store).retained.get(partition, 0.0)
+
+    def load_absent(self) -> Any:
+        """Return the value last given to `save_absent`, or None."""
+        return self.flusher.load(ABSENT)
+
+    def save_absent(self, plain: Any, done: Callable[[], None]) -> None:
+        """Store the mover's records of absent members, and call `done` once they are on disk."""
+        self.flusher.save(ABSENT, plain, done)
 
     @property
     def pinned(self) -> Callable[[str, str], bool]:
@@ -299,6 +332,13 @@ class StoreReplica(ReplicaParts):
     def export(self, store: str, key: str) -> Any | None:
         state = self.key_states.store(store).load(key)
         return None if state is None else state.wire()
+
+    def export_or_cut(self, store: str, key: str) -> Any | None:
+        """Return a key's state or, if the key was deleted, the cut that removes stale copies."""
+        wire = self.export(store, key)
+        if wire is None and (cut := self.collected_cut(store, key)):
+            return [GONE, dict(cut)]
+        return wire
 
     def is_long(self, store: str, key: str, bytes_max: int) -> bool:
         state = self.key_states.store(store).load(key)

@@ -57,11 +57,6 @@ class Update(NamedTuple):
 _new_update = maker(Update)
 
 
-def wider(one: int | None, other: int | None) -> int | None:
-    """The larger number of owners; None is all."""
-    return None if one is None or other is None else max(one, other)
-
-
 class Writer:
     """The own updates of one replica."""
 
@@ -127,7 +122,6 @@ class Writer:
         value: bytes | None,
         deps: Vector | None,
         floor: int,
-        only: int | None,
     ) -> Update:
         """Write a register, overwriting everything of it that is here."""
         check_key(key)
@@ -155,10 +149,8 @@ class Writer:
         state.context = context
         group = self._log.group
         self._merger.changed(held, key, state, group)
-        before = self._earlier(store, key, 0)
-        if before is not None:
-            only = wider(before[batches.ONLY], only)
-        self._add([store, key, 0, seq, stamp, context, value, deps, only], size_bytes)
+        self._earlier(store, key, 0)
+        self._add([store, key, 0, seq, stamp, context, value, deps, None], size_bytes)
         return _new_update((store, key, seq, stamp, group))
 
     def operate(
@@ -170,7 +162,6 @@ class Writer:
         args: list[Any],
         deps: Vector | None,
         floor: int,
-        only: int | None,
     ) -> Update:
         """Apply an operation to a CRDT, made if it is not there."""
         check_key(key)
@@ -198,8 +189,7 @@ class Writer:
             before[batches.FIRST].merge(delta)
             delta = before[batches.FIRST]
             deps = joined(before[batches.DEPS] or {}, deps or {}) or None
-            only = wider(before[batches.ONLY], only)
-        row = [store, key, kind, seq, stamp, delta, None, deps, only]
+        row = [store, key, kind, seq, stamp, delta, None, deps, None]
         if is_long:
             self._log_long(row, size_bytes)
         else:
@@ -214,7 +204,6 @@ class Writer:
         stamp: int,
         deps: Vector | None,
         floor: int,
-        only: int | None,
     ) -> Update:
         """Join a delta made elsewhere or before, whose dots are of no host's log. It takes a place
         in this log like any update; the place is among what a reader's session must find."""
@@ -230,7 +219,6 @@ class Writer:
         if before is not None:
             before[batches.FIRST].merge(delta)
             deps = joined(before[batches.DEPS] or {}, deps or {}) or None
-            only = wider(before[batches.ONLY], only)
         state.crdt.merge(delta)
         stamp = self._hlc.now(max(floor, state.stamp, stamp))
         seq = self.head = self.head + 1
@@ -239,7 +227,7 @@ class Writer:
         group = self._log.group
         self._merger.changed(held, key, state, group)
         sent = delta if before is None else before[batches.FIRST]
-        self._add([store, key, delta.kind, seq, stamp, sent, None, deps, only], 64)
+        self._add([store, key, delta.kind, seq, stamp, sent, None, deps, None], 64)
         return _new_update((store, key, seq, stamp, group))
 
     def admit(self, updates: int, size_bytes: int) -> None:
@@ -256,15 +244,13 @@ class Writer:
             self.close_batch()
         self._together = updates
 
-    def delete(
-        self, store: str, key: str, deps: Vector | None, floor: int, only: int | None
-    ) -> Update:
+    def delete(self, store: str, key: str, deps: Vector | None, floor: int) -> Update:
         """A register gets a tombstone; a CRDT is reset (what was seen here goes)."""
         held = self._store(store)
         state = held.load(check_key(key))
         if isinstance(state, CrdtState):
-            return self.operate(store, key, state.kind, "reset", [], deps, floor, only)
-        return self.put(store, key, None, deps, floor, only)
+            return self.operate(store, key, state.kind, "reset", [], deps, floor)
+        return self.put(store, key, None, deps, floor)
 
     def _store(self, store: str) -> StoreStates:
         held = self._key_states.stores.get(store)

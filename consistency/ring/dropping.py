@@ -202,7 +202,7 @@ class Dropping:
         while self._site.running and placement is not None and self._queue:
             stray = self._queue.popleft()
             self._site.data.settle()
-            if self._is_shown(placement, stray):
+            if self._is_shown(placement, stray) and not self._site.data.in_use(*stray):
                 self._dropping = True
                 self._site.data.forget(*stray, self._dropped)
                 return

@@ -1,91 +1,110 @@
-"""Taking over partitions on a new ring: from every former owner in reach, until nothing is missing.
+"""Takes over the shards that a new ring assigns to this host.
 
-The law of this file: a partition is ready when, after every member has said that it pushes by the
-new ring and has pushed again what it kept (`rescan`), every former owner in reach was compared with
-to the end. The order matters: an update made under the old ring may be at former owners only, so
-the comparing that counts begins after the last such member spoke. What comes earlier is help.
+A shard is one partition of all stores with the same replica count. Stores with different counts
+have different owners, so readiness is always per shard.
 
-A member out of reach for `dead_after_s` is not waited for; `absent` says for which partitions its
-updates may be missing. A partition of which nobody is left is given up after as long, and told.
+Invariants: a gained shard is ready only after every member has confirmed that it pushes by the new
+ring and has pushed its log again (`rescan`), and this host has then compared the shard with every
+reachable former owner. The order matters, because an update made under the old ring may exist only
+on former owners. A member that is unreachable for `dead_after_s` is not waited for; `Absent`
+records what may be missing because of that.
 """
 
 from __future__ import annotations
 
 from quorate.consistency.merkle.session import Report
-from quorate.consistency.ring.absent import Absent
-from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
+from quorate.consistency.ring.absent import NO_SHARDS, Absent, ByMember
+from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
 from quorate.consistency.ring.site import Site
 
 
 class Gaining:
-    """What this host takes over under the present ring."""
+    """The shards that this host takes over under the current ring."""
 
     def __init__(self, site: Site) -> None:
         self._site = site
         self._epoch = 0
-        self._pending: frozenset[int] = frozenset()
-        self._ready: frozenset[int] = frozenset()
-        self._gained: frozenset[int] = frozenset()
+        self._pending = NO_SHARDS
         self._numbers: frozenset[int] = frozenset()
+        """The replica counts whose gained shards are pending or have arrived."""
+        self._ready: dict[int, frozenset[int]] = {}
+        """A cache of the ready partitions by replica count."""
         self._everyone: frozenset[str] = frozenset()
         self._members: set[str] = set()
-        """Who still has to push again."""
+        """The members that still have to push their log again."""
+        self._inherited: ByMember = {}
+        """The shards that their former owners have reported as orphaned."""
         self._asked_at: dict[str, float] = {}
         self._running: set[str] = set()
         self._helped: set[str] = set()
         self._compared: set[str] = set()
         self._retry_at: dict[str, float] = {}
-        self.absent = Absent(site, self._on_heard)
+        self.absent = Absent(site, self._on_absent_changed)
         self._told = 0
         self.given_up = self.moves = 0
 
-    # --- asked ----------------------------------------------------------------------------------
+    # --- queries --------------------------------------------------------------------------------
 
-    def ready(self, partition: int) -> bool:
-        """Whether this host holds the partition and has all of it."""
-        return partition in self._ready
+    def ready(self, partition: int, replicas: int) -> bool:
+        """Return whether this host has all of `partition` in stores with that replica count."""
+        ready = self._ready.get(replicas)
+        if ready is None:
+            ready = self._ready[replicas] = self._ready_partitions(replicas)
+        return partition in ready
+
+    def _ready_partitions(self, replicas: int) -> frozenset[int]:
+        placement, host = self._site.placement, self._site.host_id
+        if placement is None:
+            return frozenset()
+        held = placement.held(host, replicas)
+        if replicas not in self._numbers:
+            return held - placement.gained(host, replicas)
+        return frozenset(p for p in held if (replicas, p) not in self._pending)
 
     @property
     def done(self) -> bool:
-        """Whether everything gained under the present ring is here."""
-        return self._epoch > 0 and self._told == self._epoch
+        """Whether every shard gained under the current ring is here."""
+        return (
+            self._epoch > 0
+            and self._told == self._epoch
+            and self.absent.is_saved
+            and self._site.numbers_of_replicas() <= self._numbers
+        )
 
-    # --- told -----------------------------------------------------------------------------------
+    # --- events ---------------------------------------------------------------------------------
 
     def on_ring(self, placement: Placement) -> None:
-        """A newer ring."""
-        ring = placement.ring
+        """Follow a newer ring."""
+        ring, host = placement.ring, self._site.host_id
         self._epoch = ring.epoch
-        self._pending = self._ready = self._gained = frozenset()
-        self._widen(placement)
+        self._pending, self._numbers, self._inherited = NO_SHARDS, frozenset(), {}
+        self._add_replica_counts(placement)
         self._everyone = self._all_members(ring)
         self._members = set(self._everyone)
         for collection in (self._asked_at, self._retry_at):
             collection.clear()
         self._helped.clear()
         self._compared.clear()
-        self.absent.on_ring(self._ready)
+        self.absent.on_ring(lambda shard: host in placement.former(shard[1], shard[0]))
+        self._stop_waiting_for_former_members()
         self.moves += bool(self._pending)
         self.work()
 
-    def _widen(self, placement: Placement) -> None:
-        """Look at all numbers of replicas that stores have; new ones come with new stores."""
+    def _add_replica_counts(self, placement: Placement) -> None:
+        """Plan the shards of replica counts that are new, as happens when a store is defined."""
         host = self._site.host_id
-        self._numbers = self._site.numbers_of_replicas()
-        held = frozenset[int]().union(*(placement.held(host, n) for n in self._numbers))
-        gained = frozenset[int]().union(*(placement.gained(host, n) for n in self._numbers))
-        fresh = gained - self._gained
-        self._gained = gained
+        numbers = self._site.numbers_of_replicas() - self._numbers
+        fresh = frozenset((n, p) for n in numbers for p in placement.gained(host, n))
+        self._numbers |= numbers
         self._pending |= fresh
-        self._ready = (self._ready | held - gained) - fresh
+        self._ready.clear()
         if fresh:
             self._compared.clear()
             self._helped.clear()
             self._told = 0
 
     def on_members(self) -> None:
-        """Members came or went. A host that has just started may have known an older list: who left
-        is not waited for, who came meanwhile is."""
+        """Follow a membership change, or the current list after a start with an older one."""
         placement = self._site.placement
         if placement is None:
             return
@@ -94,36 +113,59 @@ class Gaining:
             self._members |= everyone - self._everyone
         self._members &= everyone
         self._everyone = everyone
-        for host in self.absent.names():
-            if host not in everyone:
-                self.absent.on_spoke(host)
+        self._stop_waiting_for_former_members()
         self.work()
 
-    def _on_heard(self) -> None:
+    def _stop_waiting_for_former_members(self) -> None:
+        for host in self.absent.names():
+            if self._site.members and host not in self._everyone:
+                self.absent.on_spoke(host)
+
+    def _on_absent_changed(self) -> None:
         if self.done:
             self._site.hooks.on_ready(self._epoch)
 
     def _all_members(self, ring: Ring) -> frozenset[str]:
-        """All others that may make updates, or that own data."""
+        """Return the other hosts that may make updates or own data."""
         hosts = self._site.members.union(ring.hosts, ring.before or ())
         return hosts - {self._site.host_id}
 
-    def on_rescanned(self, peer: str, epoch: int) -> None:
-        """The peer has pushed again all that it kept, by the ring of `epoch`."""
-        if epoch == self._epoch:
-            self._members.discard(peer)
-            self.absent.on_spoke(peer)
-            self.work()
+    def on_rescanned(self, peer: str, epoch: int, orphans: ByMember) -> None:
+        """Note that `peer` has pushed its log again under the ring of `epoch`.
 
-    # --- doing ----------------------------------------------------------------------------------
+        Args:
+            peer: The member that answered.
+            epoch: The ring that the answer is for.
+            orphans: The shards that are orphaned on `peer`. They stay orphaned if they move here.
+        """
+        if epoch != self._epoch:
+            return
+        for member, shards in orphans.items():
+            self._inherited[member] = self._inherited.get(member, NO_SHARDS) | shards
+        self._members.discard(peer)
+        self.absent.on_spoke(peer)
+        self.work()
+
+    def add_orphans(self, orphans: ByMember) -> None:
+        """Record shards of this host whose data may exist only on the given members."""
+        self._record_absent({}, orphans)
+        self._site.hooks.on_ready(self._epoch)
+
+    def _record_absent(self, unheard: ByMember, orphans: ByMember) -> None:
+        self.absent.add(unheard, orphans)
+        for member in self.absent.names():
+            if member not in self._members:  # it has answered already, or has left
+                self.absent.on_spoke(member)
+
+    # --- work -----------------------------------------------------------------------------------
 
     def work(self) -> None:
-        """Whatever can be done now; called at every tick and at every piece of news."""
+        """Do whatever is possible now. Called at every tick and after every event."""
         site = self._site
         if not site.running or site.placement is None or site.placement.ring.epoch != self._epoch:
             return
-        if self._site.numbers_of_replicas() != self._numbers:
-            self._widen(site.placement)
+        if not site.numbers_of_replicas() <= self._numbers:
+            self._add_replica_counts(site.placement)
         if self._pending or self.absent:
             self._ask_again()
         self.absent.work(site.placement)
@@ -143,17 +185,15 @@ class Gaining:
     def _everyone_spoke(self) -> bool:
         return all(self._site.is_gone(member) for member in self._members)
 
-    def _sources(self) -> dict[str, frozenset[int]]:
-        """The former owners, each with what this host gains of it."""
-        placement, host = self._site.placement, self._site.host_id
-        found: dict[str, set[int]] = {}
+    def _sources(self) -> ByMember:
+        """Return the former owners of the pending shards, each with the shards that it had."""
+        placement = self._site.placement
+        found: dict[str, set[Shard]] = {}
         if placement is not None:
-            for replicas in self._site.numbers_of_replicas():
-                for partition in placement.gained(host, replicas):
-                    for peer in placement.former(partition, replicas):
-                        found.setdefault(peer, set()).add(partition)
-        found.pop(host, None)
-        return {peer: frozenset(partitions) for peer, partitions in found.items()}
+            for replicas, partition in sorted(self._pending):
+                for peer in placement.former(partition, replicas):
+                    found.setdefault(peer, set()).add((replicas, partition))
+        return {peer: frozenset(shards) for peer, shards in found.items()}
 
     def _sync(self) -> None:
         counts = self._everyone_spoke()
@@ -174,7 +214,7 @@ class Gaining:
         site, placement, epoch = self._site, self._site.placement, self._epoch
         if placement is None:
             return
-        host = site.host_id
+        host, pending = site.host_id, self._pending
 
         def parts(replicas: int) -> frozenset[int]:
             gained = placement.gained(host, replicas)
@@ -182,7 +222,8 @@ class Gaining:
 
         def done(complete: bool, reports: list[Report]) -> None:
             self._running.discard(peer)
-            if epoch == self._epoch:
+            # A store that was defined meanwhile may have been compared by another replica count.
+            if epoch == self._epoch and pending == self._pending:
                 if complete:
                     self._helped.add(peer)
                 if complete and counts:
@@ -194,6 +235,10 @@ class Gaining:
         self._running.add(peer)
         site.sync(peer, parts, done)
 
+    def _orphans(self, sources: ByMember) -> frozenset[Shard]:
+        """Return the pending shards that were compared with no former owner."""
+        return self._pending.difference(*(sources[p] for p in sources if p in self._compared))
+
     def _finished(self) -> bool:
         if self._told == self._epoch:
             return False
@@ -204,28 +249,27 @@ class Gaining:
         sources = self._sources()
         if any(peer in self._site.up and peer not in self._compared for peer in sources):
             return False
-        orphans = self._pending - frozenset[int]().union(
-            *(partitions for peer, partitions in sources.items() if peer in self._compared)
-        )
-        if not orphans:
+        if not self._orphans(sources):
             return True
         return all(self._site.is_gone(peer) for peer in sources if peer not in self._compared)
 
     def _finish(self) -> None:
         sources = self._sources()
-        kept = frozenset[int]().union(*(sources[p] for p in sources if p in self._compared))
-        orphans = len(self._pending - kept)
-        if orphans:
-            self.given_up += orphans
+        lost = self._orphans(sources)
+        if partitions := len({partition for _, partition in lost}):
+            self.given_up += partitions
             self._site.hooks.on_problem(
-                f"of {orphans} of {PARTITIONS} partitions no former owner is in reach: what only "
-                "they had is missing until one comes back"
+                f"no former owner of {partitions} of {PARTITIONS} partitions is reachable: data "
+                "that only those hosts have is missing until one of them returns"
             )
-        for member in self._members:
-            if self._pending:
-                self.absent.add(member, self._pending)
-        self._ready |= self._pending
-        self._pending = frozenset()
+        orphans = {
+            member: sources.get(member, NO_SHARDS) & lost
+            | self._inherited.get(member, NO_SHARDS) & self._pending
+            for member in sorted({*sources, *self._inherited} - {self._site.host_id})
+        }
+        self._record_absent(dict.fromkeys(sorted(self._members), self._pending), orphans)
+        self._pending = NO_SHARDS
+        self._ready.clear()
         self._told = self._epoch
         self._site.hooks.on_ready(self._epoch)
 
@@ -233,7 +277,7 @@ class Gaining:
         return {
             "epoch": self._epoch,
             "ready": self.done,
-            "pending_partitions": len(self._pending),
+            "pending_partitions": len({partition for _, partition in self._pending}),
             "waiting_for_members": sorted(self._members) if self._pending else [],
             "compared": sorted(self._compared),
             "given_up_partitions": self.given_up,

@@ -13,6 +13,7 @@ from typing import Any
 from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.merkle.ports import Send
 from quorate.consistency.merkle.session import Report
+from quorate.consistency.ring import absent
 from quorate.consistency.ring.dropping import Dropping
 from quorate.consistency.ring.gaining import Gaining
 from quorate.consistency.ring.holdup import what_holds_up
@@ -49,7 +50,7 @@ class Mover:
         )
         self.gaining = Gaining(self._site)
         self.dropping = Dropping(self._site)
-        self.upkeep = Upkeep(self._site)
+        self.upkeep = Upkeep(self._site, self.gaining)
         self._timer: Timer | None = None
         self._drained: list[Callable[[], None]] = []
         self.leaving = False
@@ -118,7 +119,7 @@ class Mover:
             raise Malformed("not a message to a mover")
         if not 0 <= epoch <= EPOCH_MAX_RINGS:
             raise Malformed("a ring's epoch is an integer from 0 to 2**53")
-        self.gaining.on_rescanned(peer, epoch)
+        self.gaining.on_rescanned(peer, epoch, absent.from_plain(message.get("orphans", {})))
 
     def sync_needed(self, peer: str) -> None:
         """What is missing here is not in the log of `peer` any more: compare states with it."""
@@ -126,14 +127,22 @@ class Mover:
 
     # --- what is asked of it --------------------------------------------------------------------
 
-    def ready(self, partition: int) -> bool:
-        """Whether this host holds the partition and has all of it: reads may be served here."""
-        return self.gaining.ready(partition)
+    def ready(self, partition: int, replicas: int) -> bool:
+        """Return whether this host has all of `partition` in stores with that replica count."""
+        return self.gaining.ready(partition, replicas)
 
-    def unheard(self, partition: int) -> frozenset[str]:
-        """Members out of reach when this partition was taken over here: updates that only they have
-        are missing, whatever `applied` says."""
-        return self.gaining.absent.of(partition)
+    def unheard(self, partition: int, replicas: int) -> frozenset[str]:
+        """Return the members whose updates to a shard may be missing, whatever `applied` says."""
+        return self.gaining.absent.of((replicas, partition))
+
+    def orphaned(self, partition: int, replicas: int) -> bool:
+        """Return whether a shard's data may exist only on members that are unreachable."""
+        return self.gaining.absent.is_orphaned((replicas, partition))
+
+    def rescan_fields(self) -> dict[str, Any]:
+        """Return what a new owner must learn along with this host's `rescanned` message."""
+        orphans = self.gaining.absent.orphans
+        return {"orphans": absent.to_plain(orphans)} if orphans else {}
 
     def report(self) -> HostReport:
         """What to tell the steward, every second and after `hooks.on_ready`."""

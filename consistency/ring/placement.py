@@ -27,6 +27,11 @@ HOST_ID_MAX_BYTES = 255
 EPOCH_MAX_RINGS = 1 << 53
 RINGS_KEPT = 64
 """Of how many rings the ranking is remembered in a process."""
+REPLICAS_UNKNOWN = HOSTS_MAX_HOSTS + 1
+"""The replica count of a store whose definition has not arrived: every host may own its keys."""
+
+Shard = tuple[int, int]
+"""(replica count, partition): the keys that always have the same owners."""
 
 
 def lives_together(store: str) -> bool:

@@ -39,6 +39,18 @@ class Movable(Data, Protocol):
         """Drop what is here of a partition that others own; `done` when it is gone."""
         ...
 
+    def in_use(self, store: str, partition: int) -> bool:
+        """Return whether a call on this host still needs a copy of a key in that partition."""
+        ...
+
+    def load_absent(self) -> Any:
+        """Return the value last given to `save_absent`, or None."""
+        ...
+
+    def save_absent(self, plain: Any, done: Callable[[], None]) -> None:
+        """Store the records of `Absent`, and call `done` once they are on disk."""
+        ...
+
     def unpushed(self, host: str) -> int:
         """How many bytes of own updates the host lacks that concern it; 0 when it has all."""
         ...

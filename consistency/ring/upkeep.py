@@ -15,7 +15,8 @@ from collections import deque
 from collections.abc import Mapping
 
 from quorate.consistency.merkle.session import Report
-from quorate.consistency.ring.placement import Placement
+from quorate.consistency.ring.gaining import Gaining
+from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Shard
 from quorate.consistency.ring.site import Site, meet
 
 PUT_OFF_EXCHANGES_MAX = 6
@@ -25,16 +26,17 @@ PUT_OFF_EXCHANGES_MAX = 6
 class Upkeep:
     """The exchanges of one host that nobody asked for, and those that a gap asks for."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, gaining: Gaining) -> None:
         self._site = site
+        self._gaining = gaining
         self._due_at = 0.0
         self._wanted: deque[str] = deque()
         self._gaps: set[str] = set()
         self._retry_at: dict[str, float] = {}
         self._running = ""
         self._put_off = 0
-        self._earned: dict[tuple[int, int], dict[int, int]] = {}
-        """(replicas, partition) held here -> what a peer that is told of it had applied."""
+        self._earned: dict[Shard | str, dict[int, int]] = {}
+        """By shard held here, and by peer: what the peer compared with had applied."""
         self._compared: dict[str, float] = {}
         """Peer -> when the last complete comparison with it began, under this ring."""
         self._buried_at: dict[tuple[int, int], float] = {}
@@ -144,10 +146,16 @@ class Upkeep:
         alone = any(
             other not in self._compared for other in self._site.up if self._shares(other, placement)
         )  # what the peer's log let go because this host's lost folder had it, is with the others
+        numbers = self._site.numbers_of_replicas().union(*(r.others.values() for r in reports))
+        shards = {(n, p) for n in numbers for p in placement.held(host, n)}
         if everything and not alone and len({report.actors for report in reports}) == 1:
-            vector = {actor: applied.get(actor, 0) for actor in reports[0].actors}
-        numbers = self._site.numbers_of_replicas()
-        held = {(n, p) for n in numbers for p in placement.held(host, n)}
+            self._record_uncompared(shards, placement)
+            if self._gaining.absent.is_saved:  # otherwise the peer reports the gap again
+                vector = {actor: applied.get(actor, 0) for actor in reports[0].actors}
+        held: set[Shard | str] = {*shards}
+        if REPLICAS_UNKNOWN in numbers:  # any other host may be the only other owner
+            held.update(other for other in ring.hosts if other != host)
+        self._earned[peer] = applied
         for number in numbers:
             for partition in placement.shared(host, peer, number):
                 self._earned[number, partition] = applied
@@ -157,6 +165,20 @@ class Upkeep:
                 vector[actor] = max(seq, vector.get(actor, 0))
             self._earned.clear()
         self._advance(vector)
+
+    def _record_uncompared(self, shards: set[Shard], placement: Placement) -> None:
+        """Mark shards as orphaned if none of their other owners could be compared with.
+
+        This host may have lost its disk, and is about to skip updates that only those owners have.
+        """
+        orphans: dict[str, set[Shard]] = {}
+        for replicas, partition in shards:
+            others = set(placement.owners(partition, replicas)) - {self._site.host_id}
+            if others.isdisjoint(self._compared):
+                for other in others:
+                    orphans.setdefault(other, set()).add((replicas, partition))
+        if orphans:
+            self._gaining.add_orphans({host: frozenset(orphans[host]) for host in sorted(orphans)})
 
     def _bury(self, placement: Placement) -> None:
         """Take over what is known of folders that are gone, once compared with all."""

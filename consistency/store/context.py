@@ -51,12 +51,11 @@ def _nobody(peer: str) -> None:
     return None
 
 
-def _all_heard(partition: int) -> frozenset[str]:
-    del partition
+def _all_heard(partition: int, replicas: int) -> frozenset[str]:
     return frozenset()
 
 
-def _everything(partition: int) -> bool:
+def _everything(partition: int, replicas: int) -> bool:
     return True
 
 
@@ -108,9 +107,9 @@ class StoreContext(ReplicaHooks):
         """By store."""
         self.sync_needed: Callable[[str], None] = _nobody
         """A peer's log lacks what is missing here: compare states with it."""
-        self.ready: Callable[[int], bool] = _everything
-        """Whether this host has all of a partition that it owns."""
-        self.unheard: Callable[[int], frozenset[str]] = _all_heard
+        self.ready: Callable[[int, int], bool] = _everything
+        """(partition, replica count): whether this host has all of that shard."""
+        self.unheard: Callable[[int, int], frozenset[str]] = _all_heard
         """Members out of reach when a partition came here: what only they have of it is missing."""
         self.on_placement: list[Callable[[], None]] = []
         self.watcher: Watcher | None = None
@@ -228,17 +227,18 @@ class StoreContext(ReplicaHooks):
         if self.placement is None:
             return False
         ring = self.placement.ring
-        if not all(self.ready(p) and not self.unheard(p) for p in range(PARTITIONS)):
-            return False
+        for partition in range(PARTITIONS):
+            if not self.ready(partition, replicas) or self.unheard(partition, replicas):
+                return False
         if ring.before is not None:
             both = {*ring.hosts, *ring.before}
             return len(both) <= replicas and self.host_id in ring.before
         return len(ring.hosts) <= replicas and self.host_id in ring.hosts
 
-    def may_miss(self, partition: int, past: Mapping[int, int]) -> bool:
+    def may_miss(self, partition: int, replicas: int, past: Mapping[int, int]) -> bool:
         """Whether something of this partition that is in `past` may not have come here, whatever
         was applied: its host was away when the partition came."""
-        return not self.replica.merger.missing(partition).isdisjoint(past)
+        return not self.replica.merger.missing(partition, replicas).isdisjoint(past)
 
     def homes(self, partition: int, replicas: int) -> tuple[str, ...]:
         """The hosts that have all of a partition: its owners; while it moves those that had it
@@ -247,12 +247,12 @@ class StoreContext(ReplicaHooks):
             return self.me
         now = self.placement.owners(partition, replicas)
         if self.placement.ring.before is None:
-            if self.host_id not in now or self.ready(partition):
+            if self.host_id not in now or self.ready(partition, replicas):
                 return now
             return tuple(host for host in now if host != self.host_id) or now
         then = self.placement.former(partition, replicas)
         homes = tuple(host for host in now if host in then) or then
-        if self.host_id in now and self.host_id not in homes and self.ready(partition):
+        if self.host_id in now and self.host_id not in homes and self.ready(partition, replicas):
             return (*homes, self.host_id)
         return homes
 

@@ -208,6 +208,7 @@ class Forward:
         """Bring a key's state here from an owner that has all of `past`: of what concerns only the
         owners, this host cannot know that it lacks it. Raises `NotCommitted` when none answered."""
         plane = self._plane
+        plane.replica.retain(core.name, key, until)
         last: QuorateError | None = None
         for peer in plane.nearest(core.homes(key)):
             left_s = plane.left(until)

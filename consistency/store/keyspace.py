@@ -147,7 +147,7 @@ class Keyspace:
     def may_miss(self, key: str, past: Past) -> bool:
         """Whether something of the key that is in the past may not be here: see `StoreContext`."""
         partition = self.plane.replica.partition_of(self.name, key)
-        return self.plane.may_miss(partition, past.vector)
+        return self.plane.may_miss(partition, self.definition.replicas, past.vector)
 
     def covers(self, past: Past) -> bool:
         """Whether this host has everything a session wrote and saw that concerns it."""

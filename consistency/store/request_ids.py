@@ -49,7 +49,7 @@ def routes(store: str) -> dict[int, list[str]]:
     return found
 
 
-def made_before(deps: object, floor: int, replicas: int | None) -> Update:
+def made_before(deps: object, floor: int) -> Update:
     """In place of an update whose id was found: it is not to be made."""
     raise NotCommitted("the request id was forgotten just now: nothing was done this time")
 

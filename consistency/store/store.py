@@ -112,7 +112,7 @@ class Store(TypedKeys, Generic[V]):
         if not options and self._plain and self._parts.agreed and self._core.whole:
             if self._plane.group.broken is not None:
                 raise self._plane.group.broken
-            update = self._writer.put(self.name, key, data, None, self._core.floor(key), None)
+            update = self._writer.put(self.name, key, data, None, self._core.floor(key))
             return await self._receipt(update.seq, update.stamp, self._level)
         return await self._writes.put(key, data, self._wanted(key, await self._ready(options)))
 
@@ -204,7 +204,7 @@ class Store(TypedKeys, Generic[V]):
             floor = core.floor(key)
             if floor:
                 core.refuse_strong(key, kind)
-            update = self._writer.operate(self.name, key, kind, op, args, None, floor, None)
+            update = self._writer.operate(self.name, key, kind, op, args, None, floor)
             return await self._receipt(update.seq, update.stamp, self._crdt_level)
         asked = wanted(self._core, self._defaults, key, await self._ready(options), crdt=True)
         return await self._writes.operate(key, kind, op, args, asked)

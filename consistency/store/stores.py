@@ -189,7 +189,7 @@ class HostStores:
         if name in self._refused:
             raise self._refused[name]
         if name not in plane.catalog.agreed:
-            plane.replica.define(parts.core.definition)
+            plane.replica.define(parts.core.definition, agreed=False)
 
     async def _of_the_system(self, name: str, replicas: int, until: float) -> Keyspace:
         self.store(name, replicas=replicas, resolver="lww")
@@ -242,7 +242,7 @@ class HostStores:
                 )
             if not await parts.reads.synced(key, self.plane.clock.monotonic() + ASK_S):
                 raise NotCommitted(f"host {self.plane.host_id!r} has {key!r} in memory only as yet")
-            return self.plane.replica.export(parts.core.name, key)
+            return self.plane.replica.export_or_cut(parts.core.name, key)
         if method == wire.READ:
             return await self._read(parts, key, args[2:])
         return await self._write(parts, key, args[2:])

@@ -36,8 +36,8 @@ from quorate.core.errors import (
 )
 
 Vector = dict[int, int]
-Make = Callable[[Vector | None, int, int | None], Update]
-"""(deps, floor, replicas): makes the update in this host's replica."""
+Make = Callable[[Vector | None, int], Update]
+"""(deps, floor): makes the update in this host's replica."""
 Function = Callable[[Any], Any]
 
 CUT_OFF = (NoQuorum, NoLeader, NotLeader, Partitioned, Timeout)
@@ -69,13 +69,12 @@ class Writes:
 
     def _putting(self, key: str, value: bytes | None) -> Make:
         core = self._core
-        return lambda deps, floor, replicas: self._plane.replica.put(
+        return lambda deps, floor: self._plane.replica.put(
             core.name,
             key,
             value,
             deps=deps,
             floor=max(floor, core.floor(key)),
-            destinations=replicas,
         )
 
     async def update(self, key: str, function: Function, default: Any, wanted: Wanted) -> Receipt:
@@ -262,7 +261,7 @@ class Writes:
         core = self._core
         core.refuse_strong(key, kind)
 
-        def make(deps: Vector | None, floor: int, replicas: int | None) -> Update:
+        def make(deps: Vector | None, floor: int) -> Update:
             return self._plane.replica.operate(
                 core.name,
                 key,
@@ -271,7 +270,6 @@ class Writes:
                 args,
                 deps=deps,
                 floor=max(floor, core.floor(key)),
-                destinations=replicas,
             )
 
         return await self.local(key, make, ["op", kind, op, args], wanted)
@@ -331,7 +329,7 @@ class Writes:
         if done is None:
             if request_id:
                 self._requests.admit(self._core)
-            update = make(deps or None, past.stamp, wanted.replicas)
+            update = make(deps or None, past.stamp)
             done = Version(own, update.seq, update.stamp)
             if request_id:
                 self._requests.keep(self._core, key, request_id, done)

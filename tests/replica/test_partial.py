@@ -55,14 +55,6 @@ def test_a_new_owner_is_told_everything_that_is_kept() -> None:
     assert ("a", "c", 2) in [(s, t, m["epoch"]) for s, t, m in town.sent if m["k"] == "rescanned"]
 
 
-def test_fewer_hosts_can_be_asked_for() -> None:
-    town = Town("a", "b", "c", definitions=(StoreDef("s", replicas=2),))
-    key = next(k for k in map(str, range(99)) if town["a"].replica.owners("s", k) == ("a", "b"))
-    town["a"].put(key, 1, destinations=1)
-    town.pass_time(0.2)
-    assert holders_of(town, key) == {"a"}
-
-
 @pytest.mark.parametrize(
     "parts",
     [
@@ -168,7 +160,7 @@ def test_what_was_absorbed_before_a_crash_is_not_taken_for_collected() -> None:
     assert town["c"].replica.merger.collected
     wire = town["a"].replica.export("s", "n")
     town["c"].replica.forget("s", town["c"].replica.partition_of("s", "n"), lambda: None)
-    town["c"].replica.whole = lambda partition: False
+    town["c"].replica.whole = lambda partition, replicas: False
     town["c"].replica.flush()
     town.pass_time(0.1)
     town["c"].replica.absorb([["s", "n", wire]], lambda done: None)

@@ -303,7 +303,7 @@ def test_updates_of_one_key_in_one_turn_are_told_once() -> None:
     town.pass_time(0.1)
     replica = town["a"].replica
     for number in range(100):
-        town["a"].put("k", number, destinations=1 if number else None)
+        town["a"].put("k", number)
         replica.operate("s", "likes", "pn_counter", "increment", [1])
         replica.operate("s", "tags", "or_set", "add", [number])
     replica.operate("s", "tags", "or_set", "remove", [7])

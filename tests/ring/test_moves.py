@@ -40,7 +40,7 @@ def test_the_first_ring_is_ready_at_once() -> None:
     assert cluster.rings == [Ring.of(1, "abc")]
     host = cluster.hosts["a"]
     placement = Placement(cluster.rings[0])
-    assert all(host.mover.ready(partition) for partition in placement.owned("a", 2))
+    assert all(host.mover.ready(partition, 2) for partition in placement.owned("a", 2))
 
 
 def test_a_host_joins_and_gets_its_share_and_no_more() -> None:
@@ -253,9 +253,9 @@ def heard_means_complete(cluster: Cluster) -> bool:
             mine = host.replica.everything(STORE)
             held = host.replica.placement.held(name, cluster.replicas)
             for key, partition in lone.items():
-                if partition not in held or not host.mover.ready(partition):
+                if partition not in held or not host.mover.ready(partition, cluster.replicas):
                     continue
-                if "a" in host.mover.unheard(partition):
+                if "a" in host.mover.unheard(partition, cluster.replicas):
                     named.add(name + key)
                 elif name + key in named:
                     heard.add(name + key)
@@ -341,12 +341,12 @@ def test_partitions_are_not_ready_before_they_are_here() -> None:
     joiner = cluster.add("d")
     cluster.run(1.0)
     gained = joiner.replica.placement.gained("d", 2)
-    assert gained and not any(joiner.mover.ready(p) for p in gained)
+    assert gained and not any(joiner.mover.ready(p, 2) for p in gained)
     assert not joiner.mover.report().ready
     start = cluster.queue.now
     cluster.settle()
     assert cluster.queue.now - start > 1  # throttled
-    assert all(joiner.mover.ready(p) for p in gained)
+    assert all(joiner.mover.ready(p, 2) for p in gained)
 
 
 def test_when_no_former_owner_is_left_it_is_told_and_goes_on() -> None:
@@ -355,7 +355,7 @@ def test_when_no_former_owner_is_left_it_is_told_and_goes_on() -> None:
     cluster.kill("b")
     cluster.settle(200)
     assert any("no former owner" in p for h in cluster.hosts.values() for p in h.hooks.problems)
-    unheard = {x for h in "acde" for p in range(256) for x in cluster.hosts[h].mover.unheard(p)}
+    unheard = {x for h in "acde" for p in range(256) for x in cluster.hosts[h].mover.unheard(p, 1)}
     assert unheard == {"b"}
     lost = [key for key in cluster.written if not cluster.holders(key)]
     assert set(cluster.missing()) == set(lost)

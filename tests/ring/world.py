@@ -50,6 +50,15 @@ class LoggingReplica(SmallReplica):
     def buried(self) -> dict[int, int]:
         return {}
 
+    def in_use(self, store, partition):
+        return False
+
+    def load_absent(self):
+        return None
+
+    def save_absent(self, plain, done):
+        self.cluster.queue.after(0, done)
+
     def unpushed(self, host: str) -> int:
         acked = self.acked.get(host, set())
         return sum(host in self.to(key) for seq, _, key, _ in self.log if seq not in acked)
@@ -166,7 +175,7 @@ class Host:
             hooks=self.hooks,
             config=cluster.mover_config,
         )
-        self.replica.whole = self.mover.ready
+        self.replica.whole = lambda partition: self.mover.ready(partition, cluster.replicas)
         self.steward = RingSteward(name, self.life, cluster.steward_config)
         self.ring_delay_s = 0.0
         cluster.network.receive[name] = self._receive

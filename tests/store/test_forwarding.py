@@ -107,7 +107,7 @@ def forget_ring(host: Host) -> None:
     """As a host that has just started and has not heard who owns what."""
     plane = host.stores.desk.plane
     plane.placement = None
-    plane.ready = plane.replica.whole = lambda partition: False
+    plane.ready = plane.replica.whole = lambda partition, replicas: False
     for told in plane.on_placement:
         told()
 

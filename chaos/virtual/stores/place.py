@@ -66,7 +66,9 @@ class Place:
         """Hosts that were away when the key's partition came here."""
         host = self.machine.host
         assert host is not None
-        return host.stores.mover.unheard(self.data.partition_of(store, key))
+        return host.stores.mover.unheard(
+            self.data.partition_of(store, key), self.data.stores()[store]
+        )
 
     # --- its disk ---------------------------------------------------------------------------------
 

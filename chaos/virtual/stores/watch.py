@@ -106,7 +106,9 @@ class Watch:
         state = replica.read(store, key)
         if state is not None:
             return context_of(state)
-        complete = replica.owns(store, key) and replica.whole(replica.partition_of(store, key))
+        complete = replica.owns(store, key) and replica.merger.is_complete(
+            replica.key_states.store(store), key
+        )
         applied = replica.applied if complete else {}
         collected = self.collected()
         return {a: min(seq, applied[a]) for a, seq in collected.items() if a in applied}
