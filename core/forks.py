@@ -17,10 +17,14 @@ from __future__ import annotations
 import asyncio
 import os
 import select
+import selectors
 from contextlib import suppress
-from selectors import EVENT_READ, EVENT_WRITE, EpollSelector
-from typing import Protocol
+from selectors import EVENT_READ, EVENT_WRITE
+from typing import TYPE_CHECKING, Protocol
 from weakref import WeakSet
+
+if TYPE_CHECKING:
+    from selectors import EpollSelector
 
 
 class File(Protocol):
@@ -68,7 +72,8 @@ def tell_children(owner: Owner) -> None:
 def keep_loop_from_children(loop: asyncio.AbstractEventLoop) -> None:
     """A child that is forked from now on, and ends `loop`, ends a copy. (uvloop sees to it.)"""
     selector = getattr(loop, "_selector", None)
-    if isinstance(selector, EpollSelector):
+    # macOS and gevent have no epoll, and a child does not share their selectors.
+    if hasattr(selectors, "EpollSelector") and isinstance(selector, selectors.EpollSelector):
         _parent.selectors.add(selector)
 
 
