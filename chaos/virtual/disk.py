@@ -70,6 +70,11 @@ class MachineDisk:
             stores_state=deepcopy(self.stores_state),
         )
 
+    def with_stores_of(self, other: MachineDisk) -> MachineDisk:
+        """Return these files with the stores of `other` in place of their own."""
+        log, state = other.stores_log, other.stores_state
+        return replace(self, has_stores=other.has_stores, stores_log=log, stores_state=state)
+
     def wipe(self, rng: random.Random) -> None:
         """The folder was emptied: what comes into it is another one."""
         self.folder_id, self.mark = _fresh_id(rng), "first"
@@ -163,8 +168,11 @@ class VirtualFolder(DataFolder):
 
     def images(self) -> list[DiskImage]:
         """All that the disk holds now, store by store."""
-        own = [self.log.image(), self._places.engine.image()]
-        return own if self._stores is None else [*own, *self._stores.images()]
+        return [self.log.image(), self._places.engine.image(), *self.store_images()]
+
+    def store_images(self) -> list[DiskImage]:
+        """Return the durable log and state of the stores, if this process has opened them."""
+        return [] if self._stores is None else self._stores.images()
 
     def close(self, *, flush: bool) -> None:
         super().close(flush=flush)
@@ -191,22 +199,23 @@ class VirtualStores(StoreFolder):
     """Log and state of the stores on the same disk."""
 
     log: MemoryEngine  # type: ignore[assignment]
+    _engine: MemoryEngine  # type: ignore[assignment]
 
     def __init__(self, disk: MachineDisk, scheduler: Scheduler) -> None:
         self._disk = disk
         self.log = MemoryEngine(LOG_TABLES, scheduler, disk.model, image=disk.stores_log)
         self.mark = disk.mark
-        self._states = MemoryEngine(STATE_TABLES, scheduler, disk.model, image=disk.stores_state)
-        self.state = StateStore(self._states, scheduler, tables=STATE_TABLES, clean_records_max=0)
+        self._engine = MemoryEngine(STATE_TABLES, scheduler, disk.model, image=disk.stores_state)
+        self.state = StateStore(self._engine, scheduler, tables=STATE_TABLES, clean_records_max=0)
 
     def crash(self, rng: random.Random) -> None:
         self._disk.stores_log = self.log.crash(crash_policy(rng), rng)
-        self._disk.stores_state = self._states.crash(crash_policy(rng), rng)
+        self._disk.stores_state = self._engine.crash(crash_policy(rng), rng)
 
     def images(self) -> list[DiskImage]:
-        return [self.log.image(), self._states.image()]
+        return [self.log.image(), self._engine.image()]
 
     def close(self) -> None:
-        self._states.close()
+        self._engine.close()
         self.log.close()
-        self._disk.stores_log, self._disk.stores_state = self.log.image(), self._states.image()
+        self._disk.stores_log, self._disk.stores_state = self.log.image(), self._engine.image()

@@ -13,11 +13,13 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, Protocol
 
+from quorate.chaos.virtual.backups import VirtualCopies
 from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
 from quorate.chaos.virtual.links import Door, VirtualLinks
 from quorate.chaos.virtual.loop import LifeLoop
 from quorate.chaos.virtual.time import EventQueue, Hardware, Process
 from quorate.core.errors import StorageFailed, StorageFull
+from quorate.core.storage.disk_model import DiskImage
 from quorate.core.storage.faults import StorageFaults
 from quorate.hosts.agents.placement.placement import nothing_measured
 from quorate.hosts.config import Settings
@@ -65,6 +67,8 @@ class Machine:
     ) -> None:
         self.id = host_id
         self.settings = settings
+        self.next_start: dict[str, Any] = {}
+        """More settings, which apply until a host has started with them."""
         self._queue, self._door, self._news = queue, door, news
         self.rng = random.Random(f"machine {host_id} {seed}")
         self.disk = MachineDisk.fresh(self.rng)
@@ -101,6 +105,11 @@ class Machine:
         """For how long its process has run since it was started or went on."""
         return self._queue.now - self._awake_since if self.awake else 0.0
 
+    def store_images(self) -> list[DiskImage]:
+        """Return what the stores have on the disk now, whether or not a process runs."""
+        opened = [] if self.folder is None else self.folder.store_images()
+        return opened or [one for one in (self.disk.stores_log, self.disk.stores_state) if one]
+
     def start(self) -> None:
         """A new process on what the disk holds."""
         assert self.life is None, f"{self.id} runs already"
@@ -111,7 +120,7 @@ class Machine:
         )
         self.loop = LifeLoop(life, lambda text: self._news.on_trouble(self.id, text))
         self._loops.append(self.loop)
-        host = Host(self.id, data=PLACE / self.id, **self.settings)
+        host = Host(self.id, data=PLACE / self.id, **self.settings, **self.next_start)
         self.take(host, life)
         self.spawn(self._begin(host))
 
@@ -125,6 +134,7 @@ class Machine:
             fresh_bytes=random.Random(self.rng.random()).randbytes,
             open_mesh=self._open_links,
             open_folder=self._open_folder,
+            make_copies=lambda data, stores: VirtualCopies(self.disk.model, data, stores),
             make_probe=lambda: nothing_measured,
             make_waking=lambda _, on_woke: Waking(self, on_woke),
         )
@@ -138,6 +148,7 @@ class Machine:
         except Exception as error:
             self._news.on_trouble(self.id, f"cannot start: {type(error).__name__}: {error}")
             return
+        self.next_start = {}
         failure = await host.wait_stopped()
         if failure is not None:
             self._news.on_stopped(self, failure)

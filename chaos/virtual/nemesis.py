@@ -143,15 +143,22 @@ class Nemesis:
         machine.disk.wipe(machine.rng)
         self._on_disk(machine, "wiped")
 
-    def copy(self, machine: Machine) -> Callable[[], None]:
-        """The files of a machine on which nothing runs, copied; the returned call puts the copy in
-        their place."""
+    def copy(
+        self, machine: Machine, *, detectable: bool = True, stores_only: bool = False
+    ) -> Callable[[], None]:
+        """Copy the files of a stopped machine. The returned function puts the copy in their place.
+
+        Args:
+            detectable: Whether the host can tell the copy from the original files.
+            stores_only: Put back only the stores, and keep the group's log and state.
+        """
         files = machine.disk.copy()
-        files.mark = f"a copy of {self.world.now}"
+        if detectable:
+            files.mark = f"a copy of {self.world.now}"
         self._on_disk(machine, "copied")
 
         def put_back() -> None:
-            machine.disk = files
+            machine.disk = machine.disk.with_stores_of(files) if stores_only else files
             self._on_disk(machine, "put back")
 
         return put_back

@@ -75,7 +75,8 @@ class Weather:
 class Connection:
     """One life of a link."""
 
-    def __init__(self, decoder: Decoder) -> None:
+    def __init__(self, decoder: Decoder, generation: int = 0) -> None:
+        self.generation = generation
         self.decoder = decoder
         self.in_flight_bytes = 0
         self.last_arrival = 0.0
@@ -101,6 +102,8 @@ class Link:
         self.fault = Fault()
         self.connection: Connection | None = None
         self.lanes = network.make_lanes()
+        self.generation = 0
+        """Nothing arrives from a connection of an earlier generation."""
         self.redialling = False
         self.idle_since: float | None = None
         self.messages = 0
@@ -167,6 +170,11 @@ class Network:
         for link in self.of(host_id):
             self.cut(link, notice_s=self.rng.uniform(*self.weather.reset_notice_s))
 
+    def drop_in_flight(self, host_id: str) -> None:
+        """Drop all bytes on their way from or to a stopped host, as a long downtime would."""
+        for link in self.of(host_id):
+            link.generation += 1
+
     # --- sending --------------------------------------------------------------------------------
 
     def send(self, source: str, target: str, payload: bytes, *, bulk: bool = False) -> bool:
@@ -187,7 +195,7 @@ class Network:
         self.queue.after(at - self.queue.now, lambda: self._arrive(link, connection, data))
 
     def _arrive(self, link: Link, connection: Connection, data: bytes) -> None:
-        if connection.lost:
+        if connection.lost or connection.generation != link.generation:
             return
         if not connection.closed and (link.fault.blocked or connection.held):
             connection.held.append(data)
@@ -281,7 +289,7 @@ class Network:
             return
         decoder = Decoder(SIM_LIMITS)
         decoder.restrict(FROM_DIALLER, SIM_LIMITS.frame_bytes_max)
-        link.connection = Connection(decoder)
+        link.connection = Connection(decoder, link.generation)
         link.connection.last_arrival = self.queue.now
         life = source.life
         life.run(lambda: source.on_link(link.target, up=True))

@@ -1,0 +1,1 @@
+"""Recover, restore and in-place rollback, with every feature in use."""

@@ -1,0 +1,189 @@
+"""Runs in which a cluster that uses every feature is recovered, restored or rolled back.
+
+The other subjects assume that no acknowledged write is ever lost. This one knows which writes a
+disaster may lose (ledger.py), so it has the cluster to itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from quorate.chaos.virtual.disasters.audit import audit_group, audit_stores
+from quorate.chaos.virtual.disasters.ledger import Ledger, Position
+from quorate.chaos.virtual.disasters.procedures import Procedures, Steps
+from quorate.chaos.virtual.disasters.workload import CALL_S, Account, Workload
+from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.nemesis import Nemesis, Trouble
+from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.subject import Subject
+from quorate.chaos.virtual.troubles import USUAL
+from quorate.chaos.virtual.world import World
+from quorate.core.errors import QuorateError
+from quorate.hosts.host import Host
+
+Disaster = Callable[[Procedures], Steps]
+
+DISASTERS: dict[str, Disaster] = {
+    "recover": Procedures.recover,
+    "restore": Procedures.restore,
+    "disaster_rollback": partial(Procedures.rollback, how="detectable"),
+    "disaster_rollback_restored": partial(Procedures.rollback, how="restored"),
+    "disaster_rollback_stores": partial(Procedures.rollback, how="stores"),
+}
+WEIGHTS = (4, 4, 1, 1, 1)
+CLIENTS = 2
+"""On each host."""
+CALLS_PER_S = 24.0
+"""Of all clients together, while no call has to wait."""
+AUDIT_S = 5.0
+
+
+def plan_disasters(seed: int, seconds: float, kinds: tuple[str, ...] = ()) -> list[Trouble]:
+    """Draw one or two disasters for a run, or give times to the `kinds` that are named."""
+    rng = random.Random(f"disasters plan {seed}")
+    drawn = rng.choices(list(DISASTERS), WEIGHTS, k=rng.choice((1, 1, 2)))
+    times = sorted(rng.uniform(0.2, 0.6) * seconds for _ in kinds or drawn)
+    planned = zip(times, kinds or drawn, strict=True)
+    return [Trouble(at_s, kind, rng.getrandbits(32)) for at_s, kind in planned]
+
+
+class DisastersSubject(Subject):
+    """See the module's docstring."""
+
+    name = "disasters"
+    kinds = (*USUAL, "transfer", "compact")
+
+    def __init__(self, world: World, options: Options) -> None:
+        super().__init__(world, options)
+        self.troubles = {name: partial(self._strike, one) for name, one in DISASTERS.items()}
+        self._rng = random.Random(f"disasters {options.seed}")
+        self._ledger = Ledger(lambda: world.now, world.find)
+        self._workload = Workload(self._ledger, list(world.machines), self._committed, self._rng)
+        self._procedures: Procedures | None = None
+        self._queued: deque[Steps] = deque()
+        self._waits_for = ""
+        self._position: Position = (0, 0)
+        self._clients_stopped = False
+        self._healing = self._heal()
+
+    def settings(self) -> dict[str, Any]:
+        quick = {"heartbeat_s": 0.1, "election_min_s": 0.35, "election_max_s": 0.7}
+        return {**quick, "agent_lease_s": 1.0, "session_lease_s": 1.5, "timeout_s": CALL_S}
+
+    # --- disasters --------------------------------------------------------------------------------
+
+    def _strike(self, disaster: Disaster, nemesis: Nemesis, rng: random.Random) -> None:
+        if self._procedures is None:
+            self._procedures = Procedures(nemesis, self._ledger, rng)
+            self._procedures.on_new_group = self._on_new_group
+            self._queued.append(self._procedures.note_roles())
+        self._queued.append(disaster(self._procedures))
+
+    def look(self) -> None:
+        while self._queued:
+            self._waits_for = next(self._queued[0], "")
+            if self._waits_for:
+                return
+            self._queued.popleft()
+
+    def _committed(self) -> Position:
+        """Return the newest entry that a host of the current group is known to have applied."""
+        for machine in self.world.machines.values():
+            if machine.folder is not None and not self._is_outdated(machine):
+                state = machine.folder.state.machine
+                self._position = max(self._position, (state.applied_index, state.applied_term))
+        return self._position
+
+    def _on_new_group(self) -> None:
+        self._position = (0, 0)
+
+    def _is_outdated(self, machine: Machine) -> bool:
+        return self._procedures is not None and machine.id in self._procedures.outdated
+
+    def on_killed(self, machine: Machine) -> None:
+        self._committed()  # its answers may still be on their way
+
+    # --- clients ----------------------------------------------------------------------------------
+
+    def on_process(self, machine: Machine) -> None:
+        if not self._is_outdated(machine):
+            machine.spawn(self._program(machine))
+
+    async def _program(self, machine: Machine) -> None:
+        host = machine.host
+        assert host is not None
+        if host.state != "running":  # its disk is full or failing
+            return
+        host.agents.register(Account)
+        machine.spawn(self._workload.work(host))
+        for _ in range(CLIENTS):
+            machine.spawn(self._client(host))
+
+    async def _client(self, host: Host) -> None:
+        operations = self._workload.operations
+        pause_s = 2 * CLIENTS * len(self.world.machines) / CALLS_PER_S
+        while True:
+            await asyncio.sleep(self._rng.random() * pause_s)
+            if self._clients_stopped:
+                return
+            with suppress(QuorateError):
+                await operations[self._rng.choice(list(operations))](host, self._ledger.new_label())
+
+    # --- healing ----------------------------------------------------------------------------------
+
+    def missing(self) -> str:
+        return next(self._healing, "")
+
+    def _heal(self) -> Iterator[str]:
+        while self._queued:
+            yield f"the operator waits for {self._waits_for}"
+        self._clients_stopped = True
+        yield from self._on_every_host(self._use_every_feature)
+        yield from self._on_every_host(self._audit)
+
+    def _on_every_host(self, task: Callable[[Host, dict[str, str]], Any]) -> Iterator[str]:
+        """Run `task` on all hosts. Each removes its host from the problems when it is done."""
+        problems = {host: f"host {host} does not answer" for host in self.world.machines}
+        for machine in self.world.machines.values():
+            while machine.host is None or machine.host.state != "running":
+                yield f"host {machine.id} does not run"
+            machine.spawn(task(machine.host, problems))
+        while problems:
+            yield next(iter(problems.values()))
+
+    async def _use_every_feature(self, host: Host, problems: dict[str, str]) -> None:
+        for feature, operation in self._workload.operations.items():
+            while True:
+                try:
+                    await operation(host, self._ledger.new_label())
+                    break
+                except QuorateError as error:
+                    problems[host.id] = f"{feature} do not work on host {host.id}: {error!r}"
+                await asyncio.sleep(0.2)
+        del problems[host.id]
+
+    async def _audit(self, host: Host, problems: dict[str, str]) -> None:
+        while True:
+            try:
+                async with asyncio.timeout(AUDIT_S):
+                    found = [one async for one in audit_stores(host, self._ledger)]
+                    if host.id == min(self.world.machines):
+                        found += [one async for one in audit_group(host, self._ledger)]
+            except (QuorateError, TimeoutError) as error:
+                found = [f"host {host.id} cannot read the data back: {error!r}"]
+            if not found:
+                del problems[host.id]
+                return
+            problems[host.id] = "; ".join(found)
+            await asyncio.sleep(0.5)
+
+    def counts(self) -> dict[str, int]:
+        writes = self._ledger.writes
+        counts = {"answered": len(writes), "waived": sum(write.waived for write in writes)}
+        return counts | ({} if self._procedures is None else self._procedures.counts)
