@@ -57,7 +57,7 @@ class Early:
     def placed(self, strand: str) -> int:
         return rows.get(self._chores.group.machine, rows.key_of(rows.STRAND, strand), 0)
 
-    def put(self, row: Row, deps: dict[int, int] | None, floor: int, only: int | None) -> Update:
+    def put(self, row: Row, deps: dict[int, int] | None, floor: int) -> Update:
         """Nothing waits between taking a number and using it. Raises `Overloaded`."""
         name, number = self._chores.run, self._number + 1
         own = self.strands.get(name)
@@ -73,6 +73,14 @@ class Early:
         self._note(name, number, row)
         self._follow(name)
         return update
+
+    def is_placed(self, row: Row) -> bool:
+        """Return whether no message with this topic and ID waits here for its position."""
+        return not self._changed and not any(
+            (one.topic, one.id) == (row.topic, row.id) and number > self.placed(name)
+            for name, strand in self.strands.items()
+            for number, one in strand.stored.items()
+        )
 
     # --- for watches ------------------------------------------------------------------------------
 
