@@ -36,7 +36,9 @@ ReadPage = Callable[[str, int], Awaitable[Page[Record]]]
 
 
 class _Keeper:
-    def __init__(self, read: ReadPage) -> None:
+    def __init__(self, way: Way, read: ReadPage) -> None:
+        self._way = way
+        self._loaded_in = way.group_changes
         self._read = read
         self.lock = threading.Lock()
         self.values: dict[str, Any] = {}
@@ -48,7 +50,7 @@ class _Keeper:
 
     async def load(self) -> None:
         pages: list[Page[Record]] = []
-        after, limit = "", PAGE_KEYS
+        after, limit, group_changes = "", PAGE_KEYS, self._way.group_changes
         while after is not None:
             try:
                 pages.append(await self._read(after, limit))
@@ -60,14 +62,14 @@ class _Keeper:
         self._page_ends = [page.after for page in pages if page.after is not None]
         self._page_cursors = [page.cursor for page in pages]
         self.values = {row.key: row.value for page in pages for row in page}
-        self.cursor = pages[0].cursor
+        self.cursor, self._loaded_in = pages[0].cursor, group_changes
 
     async def keep(self, watch: Callable[[int], Watch]) -> None:
         try:
             while True:
                 with suppress(Compacted):
                     changes = watch(self.cursor)
-                    while True:
+                    while self._loaded_in == self._way.group_changes:
                         self._apply(await changes.take_page())
                         self.cursor = changes.cursor
                 try:
@@ -138,7 +140,7 @@ class Followed(Mapping[str, Any]):
 
 async def follow(way: Way, read: ReadPage, watch: Callable[[int], Watch]) -> Followed:
     """Returns when all keys are there. `watch(cursor)`: their changes."""
-    keeper = _Keeper(read)
+    keeper = _Keeper(way, read)
     await keeper.load()
     task = way.own_loop.create_task(keeper.keep(watch), "kv.follow")
 

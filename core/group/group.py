@@ -55,6 +55,9 @@ class MachineOwner(Protocol):
 class Group:
     """One host's end of the Raft group."""
 
+    group_changes = 0
+    """How often the group was replaced by a restored or wiped one. Only a client outlives that."""
+
     def __init__(
         self,
         *,

@@ -244,6 +244,12 @@ class Leases:
                 found[1].on_refused()
                 self._lose(found[0])
 
+    def lose_all(self, why: str) -> None:
+        """Report every lease as lost for this reason, and stop renewing it."""
+        for lease, hold in list(self._held.values()):
+            hold.lost = hold.lost or why
+            self._lose(lease)
+
     def on_leader(self) -> None:
         """A new leader: whoever waits for an answer of the old one asks again at once."""
         for _, hold in self._held.values():
@@ -347,9 +353,7 @@ class Leases:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        for lease, hold in list(self._held.values()):
-            hold.lost = hold.lost or "the host stopped"
-            self._lose(lease)
+        self.lose_all("the host stopped")
         await self.undoing.stop()
 
     def statistics(self) -> dict[str, object]:

@@ -27,22 +27,33 @@ class Numbers:
         self._block = block
         self._given: int = 0
         self._last: int = 0
+        self._fetched_in = way.group_changes
         self._fetching = asyncio.Lock()
 
     async def next(self, *, timeout: float | None = None) -> int:
         """A number from 1 on, higher than all that this handle gave. Raises `Unavailable` and
         `WrongType`; calling again is always safe."""
         self._way.own_loop.check()
-        if self._given == self._last:
+        if self._is_used_up():
             seconds = self._way.seconds(timeout)
             try:
                 async with asyncio.timeout(seconds), self._fetching:
-                    if self._given == self._last:
-                        self._last = await self._add(self._block, seconds)
-                        self._given = self._last - self._block
+                    while self._is_used_up():
+                        await self._fetch(seconds)
             except TimeoutError as error:
                 if isinstance(error, QuorateError):
                     raise
                 raise Timeout(f"the sequence got no numbers within {seconds:g} s") from None
         self._given += 1
         return self._given
+
+    def _is_used_up(self) -> bool:
+        """A restored group may give the rest of the block to somebody else."""
+        return self._given == self._last or self._fetched_in != self._way.group_changes
+
+    async def _fetch(self, seconds: float) -> None:
+        group_changes = self._way.group_changes
+        last = await self._add(self._block, seconds)
+        if self._fetched_in != self._way.group_changes and last - self._block < self._last:
+            last = await self._add(max(self._last - last, 0) + self._block, seconds)
+        self._given, self._last, self._fetched_in = last - self._block, last, group_changes

@@ -9,23 +9,26 @@ quiet one repeats that, so a client that has seen no event comes back at the rig
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, cast
 
 from aiohttp import web
 
-from quorate.core.errors import UsageError
+from quorate.core.errors import Compacted, Unavailable, UsageError
 from quorate.hosts.admin import asked
 from quorate.hosts.admin.asked import only, port_of
 from quorate.hosts.admin.events import CONTENT_TYPE, event_text, send_events
 from quorate.hosts.admin.operation import Operation, Parameter
-from quorate.hosts.admin.port import Change
+from quorate.hosts.admin.port import AdminPort, Change
 from quorate.hosts.admin.schemas import group as schemas
 from quorate.hosts.admin.schemas.words import (
     COUNT,
 )
 from quorate.hosts.admin.values import to_json
+
+CATCH_UP_S = 0.5
 
 
 def resume_point(last_id: str | None, from_revision: int | None) -> tuple[int | None, int]:
@@ -50,19 +53,35 @@ def change_text(change: Change, position: int) -> str:
 
 async def watch(request: web.Request) -> web.StreamResponse:
     only(request, "prefix", "from_revision")
-    start, skip = resume_point(
-        request.headers.get("Last-Event-ID"), asked.integer(request, "from_revision")
-    )
+    last_id = request.headers.get("Last-Event-ID")
+    start, skip = resume_point(last_id, asked.integer(request, "from_revision"))
     start = port_of(request).revision + 1 if start is None else start
     changes = port_of(request).kv_watch(request.query.get("prefix", ""), start)
-    return await send_events(request, _texts(changes, start, skip), "watching", f"{start}.{skip}")
+    seen = (start if skip else start - 1) if last_id else 0
+    texts = _texts(port_of(request), changes, seen, start, skip)
+    return await send_events(request, texts, "watching", f"{start}.{skip}")
+
+
+async def _catch_up(port: AdminPort, seen: int) -> None:
+    """Wait for this host to reach revision `seen`. Raises `Compacted` if the group never did."""
+    while port.revision < seen:
+        with suppress(Unavailable):
+            await port.kv_get("any key", "linearizable", CATCH_UP_S)
+            if port.revision < seen:
+                raise Compacted(
+                    f"Last-Event-ID names revision {seen}, but the cluster is at {port.revision}: "
+                    "it was wiped or replaced. Read the present state and watch from there"
+                )
+            return
+        await asyncio.sleep(CATCH_UP_S)
 
 
 async def _texts(
-    changes: AsyncIterator[Change], start: int, skip: int
+    port: AdminPort, changes: AsyncIterator[Change], seen: int, start: int, skip: int
 ) -> AsyncGenerator[str, None]:
     revision, position = start, 0
     async with aclosing(cast("Any", changes)):
+        await _catch_up(port, seen)
         async for change in changes:
             if change.kind == "quiet":
                 yield f"id: {change.revision}.0\n\n"

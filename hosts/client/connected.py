@@ -30,7 +30,7 @@ from quorate.hosts.client.agents import RemoteAgents
 from quorate.hosts.client.calls import RemoteCalls
 from quorate.hosts.client.dial import Dialler
 from quorate.hosts.client.face import Client
-from quorate.hosts.client.link import PULSE_S, Link
+from quorate.hosts.client.link import NEW_GROUP, PULSE_S, Link
 from quorate.hosts.client.refusing import refusal, refusing
 from quorate.hosts.client.runs import RemoteRuns
 from quorate.hosts.client.stores import RemoteSession, RemoteStore, RemoteTypedStore
@@ -82,6 +82,13 @@ class _Parts:
         self.calls = RemoteCalls(way, self.runs)
         self.agents = RemoteAgents(way, self.calls, self.owners)
         link.on_connected = lambda: (self.leases.on_leader(), self.owners.on_leader())
+        link.on_new_group = self._on_new_group
+
+    def _on_new_group(self) -> None:
+        # A restored group may still have these leases, but not what was done under them since.
+        self.leases.lose_all(NEW_GROUP)
+        self.owners.lose_all(NEW_GROUP)
+        self.guards.on_new_group()
 
     async def close(self) -> None:
         try:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import aiohttp
 
 from quorate.core import typed
-from quorate.core.errors import ConfigError, NotCommitted, QuorateError
+from quorate.core.errors import ConfigError, NotCommitted, QuorateError, UsageError
 from quorate.core.forks import keep_from_children
 from quorate.core.wire.address import join
 from quorate.hosts.client import frames
@@ -61,6 +61,24 @@ def addresses_of(hosts: object, *, tls: bool) -> list[Address]:
     return found
 
 
+class Identity(NamedTuple):
+    """The answer to `group.identity`."""
+
+    group: str = ""
+    """Empty while the host has no group, or while no host has told its group."""
+    first_revision: int = 0
+    went_back: bool = False
+
+
+def identity_of(told: object) -> Identity | None:
+    """Return a host's answer, or None if its release has no such call. Raises its other errors."""
+    if isinstance(told, UsageError):
+        return None
+    if isinstance(told, QuorateError):
+        raise told
+    return Identity(*typed.read(told, tuple[str, int, bool], "the identity of a group"))
+
+
 class Connection:
     """To one member."""
 
@@ -71,6 +89,15 @@ class Connection:
         self.serves = False
         """Whether it knew a leader and reached a majority, when it was asked last."""
         self.revision = self.applied_index = self.frames_heard = 0
+        self.identity: Identity | None = None
+        self.is_new_group = False
+        """Its group does not continue the history that this client has seen."""
+
+    async def ask(self, name: str, timeout_s: float, revision: int) -> object:
+        """Return the answer or error of a call that is made before the link uses it."""
+        body = pack((revision,), name)
+        await self.send(frames.Request(frames.CALL, 0, int(timeout_s * 1000), name, body))
+        return unpack((await self.receive()).body)
 
     async def send(self, frame: frames.Request) -> None:
         """Raises OSError."""
@@ -116,6 +143,8 @@ class Dialler:
         self.silence_s = silence_s
         self._http: aiohttp.ClientSession | None = None
         self._last: Connection | None = None
+        self.group = ""
+        """The ID of the group in use, once a host has told it."""
 
     async def find(self, revision: int, *, or_cut_off: bool = True) -> Connection:
         """Try each host, from the one behind the last. `revision`: what it should have seen.
@@ -136,6 +165,7 @@ class Dialler:
                     continue
                 if found.serves or content:
                     self._last = found
+                    self.group = (found.identity or Identity()).group or self.group
                     return found
                 await found.close()
         said = "; ".join(f"{at}: {str(why) or 'no answer'}" for at, why in failed.items())
@@ -169,17 +199,30 @@ class Dialler:
             server_hostname=address.name if address.tls else None,
             max_msg_size=frames.FRAME_BYTES_MAX,
         )
-        found, half_ms = Connection(address, ws), int(self.silence_s * 500)
+        found = Connection(address, ws)
         try:
-            body = pack((revision,), "pulse")
-            await found.send(frames.Request(frames.CALL, 0, half_ms, "pulse", body))
-            found.on_pulse(unpack((await found.receive()).body))
+            found.on_pulse(await found.ask("pulse", self.silence_s / 2, revision))
             if self._last is not None and found.cluster != self._last.cluster:
                 raise ConfigError(f"it is of cluster {found.cluster!r}, not {self._last.cluster!r}")
+            await self._identify(found, revision)
         except BaseException:
             await found.close()
             raise
         return found
+
+    async def _identify(self, found: Connection, revision: int) -> None:
+        """Find out whether the host belongs to a new group. Raises `NotCommitted` to skip it."""
+        step_s = self.silence_s / 8
+        told = found.identity = identity_of(await found.ask("group.identity", step_s, revision))
+        if told is None:
+            return
+        if self.group and not told.group:
+            raise NotCommitted("it is not a member of any group yet")
+        found.is_new_group = told.went_back or self.group not in ("", told.group)
+        if found.is_new_group:
+            found.on_pulse(await found.ask("pulse", step_s, 0))
+            if not found.serves:  # such as a lost host that turns up after a recovery
+                raise NotCommitted(f"it belongs to another group ({told.group}) without a leader")
 
     async def close(self) -> None:
         if self._last is not None:

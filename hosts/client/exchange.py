@@ -42,6 +42,8 @@ class Exchange:
         self.name = self.what = name
         self._changes = changes
         self._lasts = lasts
+        self.is_waiting = lasts and not changes
+        """It only waits for something, as a watch does."""
         self.until = link.loop.time() + timeout_s
         self._timer = link.loop.call_at(self.until, self._on_deadline)
         self.size_bytes = 0

@@ -11,13 +11,16 @@ import asyncio
 from contextlib import suppress
 from typing import Any, Self
 
-from quorate.core.errors import QuorateError, Unavailable
+from quorate.core.errors import Compacted, QuorateError, Unavailable
 from quorate.hosts.client.exchange import Exchange
-from quorate.hosts.client.link import AGAIN_S, Link
+from quorate.hosts.client.link import AGAIN_S, NEW_GROUP, Link
 
 
 class Following:
-    """An async iterator; the member stops sending when nobody holds it any more."""
+    """An async iterator; the member stops sending when nobody holds it any more.
+
+    Once the client has found a new group it raises `Compacted`, until `resume` is called.
+    """
 
     def __init__(self, link: Link, name: str, *args: Any, cursor: int = 0) -> None:
         self._link = link
@@ -25,6 +28,16 @@ class Following:
         self._args = args
         self._exchange: Exchange | None = None
         self.cursor: int = cursor
+        self._group_changes = link.group_changes
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the cursor belongs to a former group."""
+        return self._exchange is None and self._group_changes != self._link.group_changes
+
+    def resume(self, cursor: Any) -> None:
+        """Continue in the new group at `cursor`."""
+        self.cursor, self._group_changes = cursor, self._link.group_changes
 
     def __aiter__(self) -> Self:
         return self
@@ -33,6 +46,12 @@ class Following:
         link = self._link
         while True:
             link.check()
+            if self.is_outdated:
+                raise Compacted(
+                    f"{self._name}: {NEW_GROUP}, so what was delivered may no longer exist: read "
+                    "the present state and watch from there",
+                    link.first_revision + 1,
+                )
             if self._exchange is None:
                 made = link.make(self._name, link.timeout_s, lasts=True)
                 self._exchange = link.send(made, (*self._args, self.cursor))

@@ -29,12 +29,13 @@ from quorate.core.forks import keep_loop_from_children, tell_children
 from quorate.core.group.own_loop import OwnLoop
 from quorate.core.group.way import TIMEOUT_MAX_S
 from quorate.hosts.client import frames
-from quorate.hosts.client.dial import Connection, Dialler
+from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
 from quorate.hosts.client.exchange import Exchange
 from quorate.hosts.client.values import pack
 
 log = logging.getLogger("quorate.client")
 
+NEW_GROUP: Final = "the cluster was restored, recovered or wiped"
 PULSE_S: Final = 0.5
 CUT_OFF_PULSES: Final = 3
 """After so many in which its member did not serve, a client looks for one that does."""
@@ -62,6 +63,11 @@ class Link:
         """The newest that any member told of."""
         self.closed = self.forked = False
         self.on_connected: Callable[[], object] = lambda: None
+        self.group_changes = 0
+        """How often the cluster was found to be restored, recovered or wiped."""
+        self.first_revision = 0
+        """The revision at which the group began that was found last."""
+        self.on_new_group: Callable[[], object] = lambda: None
         self._open: dict[int, Exchange] = {}
         self._open_bytes = self._number = self._connections = 0
         self._unsent: OrderedDict[int, bytes] = OrderedDict()
@@ -174,10 +180,25 @@ class Link:
 
     def _become_connected(self, found: Connection) -> None:
         self.connection, self.trouble = found, ""
+        if found.is_new_group:
+            self._change_group(found)
         self.revision = max(self.revision, found.revision)
         self._connections += 1
         log.info("connected to host %r at %s", found.host_id, found.address)
         self.on_connected()
+
+    def _change_group(self, found: Connection) -> None:
+        """Forget the old group before anything is sent to the new one."""
+        log.warning(
+            "host %r belongs to a new group: %s. Watches raise Compacted, and leases, locks and "
+            "leaderships of this client are lost",
+            *(found.host_id, NEW_GROUP),
+        )
+        self.group_changes += 1
+        self.revision, self.first_revision = 0, (found.identity or Identity()).first_revision
+        for exchange in [one for one in self._open.values() if one.is_waiting]:
+            exchange.break_off(NEW_GROUP)  # it may carry a cursor of the old group
+        self.on_new_group()
 
     def _become_lost(self, lost: Connection, why: object) -> None:
         self.connection, self.trouble = None, f"host {lost.host_id!r} was lost: {why}"
@@ -244,6 +265,10 @@ class Link:
                 silent_s = silent_s + PULSE_S if heard == connection.frames_heard else 0.0
             with suppress(Overloaded):
                 connection.on_pulse(pulse.answer.result())
+            if not self._dialler.group and connection.identity is not None:
+                with suppress(Unavailable):  # the host had no group when the client connected
+                    told = identity_of(await self.read("group.identity", PULSE_S, 0))
+                    self._dialler.group = (told or Identity()).group
             cut_off = 0 if connection.serves else cut_off + 1
             if cut_off >= CUT_OFF_PULSES:
                 cut_off = 0
@@ -266,6 +291,7 @@ class Link:
             "calls": len(self._open),
             "calls_bytes": self._open_bytes,
             "connections_total": self._connections,
+            "group_changes_total": self.group_changes,
         }
 
 

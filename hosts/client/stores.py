@@ -19,7 +19,8 @@ from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past, check_shape
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.core import typed
-from quorate.core.errors import Timeout, Unavailable, UsageError
+from quorate.core.errors import ForgedToken, StaleReplica, Timeout, Unavailable, UsageError
+from quorate.hosts.client.link import NEW_GROUP
 from quorate.hosts.client.refusing import refuses_the_rest
 from quorate.hosts.client.way import RemoteWay
 
@@ -44,6 +45,7 @@ class RemoteSession(Session):
     def __init__(self, way: RemoteWay, token: bytes | None) -> None:
         self._way = way
         self._token = b"" if token is None else check_shape(token)
+        self._group_changes = way.group_changes
         self._turn = asyncio.Lock()
         self._closed = False
         self._on_close = []
@@ -69,10 +71,26 @@ class RemoteSession(Session):
         except TimeoutError:
             raise Timeout("earlier calls of the session took until the deadline") from None
         try:
+            await self._check_group(until - now())
             answer, self._token = await send(max(0.0, until - now()), self._token)
+        except ForgedToken:  # the call may have waited for the connection to the new group
+            await self._check_group(until - now())
+            raise
         finally:
             self._turn.release()
         return answer
+
+    async def _check_group(self, left_s: float) -> None:
+        """If the token is from a former group, replace it and raise `StaleReplica`."""
+        group_changes, had_token = self._way.group_changes, bool(self._token)
+        if had_token and self._group_changes != group_changes:
+            _, self._token = await self._way.link.read("session", max(0.0, left_s), b"")
+            self._group_changes = group_changes
+            raise StaleReplica(
+                f"{NEW_GROUP}, so what this session wrote or saw may be lost. This call did "
+                "nothing; the session has been reset and can be used again"
+            )
+        self._group_changes = group_changes
 
     def __repr__(self) -> str:
         return "<Session of a client>"

@@ -11,12 +11,13 @@ from typing import Any, cast
 
 from quorate.consistency.store.receipts import Receipt
 from quorate.core import tracing
-from quorate.core.errors import UsageError
+from quorate.core.errors import Compacted, UsageError
 from quorate.hosts.agents.model.published import check_word
 from quorate.hosts.agents.topics import rows
 from quorate.hosts.agents.topics.topic import Topic, TopicWatch, check_options
 from quorate.hosts.agents.topics.watching import Reader, place_of
 from quorate.hosts.client.following import Following
+from quorate.hosts.client.link import NEW_GROUP, Link
 from quorate.hosts.client.refusing import refusal
 from quorate.hosts.client.stores import Minted, RemoteSession
 from quorate.hosts.client.way import RemoteWay
@@ -29,14 +30,17 @@ class RemoteTopic(Topic[Any]):
         self.name = check_word(name, "topic")
         self._way, self._kind = way, kind
         self._options = check_options(name, options)
+        self._told_in = -1
+        """The client's `group_changes` when the options arrived: a new group may lack them."""
 
     @property
     def _where(self) -> tuple[str, dict[str, float]]:
-        return self.name, self._options
+        return self.name, {} if self._told_in == self._way.group_changes else self._options
 
     async def _answer(self, asked: Awaitable[Any]) -> Any:
+        group_changes = self._way.group_changes
         answer = await asked
-        self._options = {}
+        self._told_in = group_changes
         return answer
 
     async def publish(self, subject: str, value: Any, **update: Any) -> Receipt:
@@ -68,7 +72,7 @@ class RemoteTopic(Topic[Any]):
         cursor = rows.behind(link.revision) if after is None else after
         place_of(cursor)
         following = Following(link, "topic.watch", *asked, cursor=cast(Any, cursor))
-        return TopicWatch(RemoteReader(following), self._kind)
+        return TopicWatch(RemoteReader(link, following), self._kind)
 
     async def info(self, *, timeout: float | None = None) -> dict[str, Any]:
         seconds = self._way.seconds(timeout)
@@ -85,7 +89,8 @@ class RemoteTopic(Topic[Any]):
 class RemoteReader(Reader):
     """Its rows come from a member, and now and then a cursor alone."""
 
-    def __init__(self, following: Following) -> None:
+    def __init__(self, link: Link, following: Following) -> None:
+        self._link = link
         self._following = following
 
     @property
@@ -94,5 +99,16 @@ class RemoteReader(Reader):
 
     async def next(self) -> rows.Row:
         while True:
-            if (data := await anext(self._following)) is not None:
+            try:
+                data = await anext(self._following)
+            except Compacted:
+                if not self._following.is_outdated:
+                    raise
+                began = rows.behind(self._link.first_revision)
+                self._following.resume(self.cursor if place_of(self.cursor)[0] <= began else began)
+                raise Compacted(
+                    f"{NEW_GROUP}, so messages may be lost; the watch goes on, and delivers every "
+                    "message of the new cluster"
+                ) from None
+            if data is not None:
                 return rows.decode_row(data)

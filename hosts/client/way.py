@@ -53,6 +53,10 @@ class RemoteWay:
     def applied_index(self) -> int:
         return 0 if self.link.connection is None else self.link.connection.applied_index
 
+    @property
+    def group_changes(self) -> int:
+        return self.link.group_changes
+
     def new_id(self) -> int:
         return self.rng.getrandbits(ID_BITS) or 1
 

@@ -44,6 +44,10 @@ class Errand(ABC):
         self._untold = self._untold | options
         return True
 
+    def forget_told(self) -> None:
+        """Send the options again at the next use."""
+        self._untold = dict(self._named)
+
     def _options(self, found: dict[str, Row]) -> Options:
         kept: Options = found[OPTIONS].fields[0] if OPTIONS in found else {}
         return kept | self._untold

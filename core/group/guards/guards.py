@@ -46,6 +46,11 @@ class Guards:
         circuit.name_options(options)
         return circuit
 
+    def on_new_group(self) -> None:
+        """The cluster was restored or wiped, and may lack the options of the guards in use."""
+        for errand in (*self._purses.values(), *self._circuits.values()):
+            errand.forget_told()
+
     def _check(self) -> None:
         self.way.own_loop.check()
         if self.stopped or self.way.stopped:

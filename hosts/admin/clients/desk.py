@@ -15,7 +15,7 @@ from typing import Any, Final
 from quorate.core import codec, tracing
 from quorate.core.codec import Malformed
 from quorate.core.errors import Forbidden, OutcomeUnknown, Overloaded, QuorateError, UsageError
-from quorate.hosts.admin.clients import agents, group, jobs, runs, stores, topics
+from quorate.hosts.admin.clients import agents, group, identity, jobs, runs, stores, topics
 from quorate.hosts.admin.clients.call import Call, checked
 from quorate.hosts.admin.served_host import ServedHost
 from quorate.hosts.client import frames
@@ -26,6 +26,7 @@ log = logging.getLogger("quorate.admin")
 
 CALLS: Final = {
     **group.CALLS,
+    **identity.CALLS,
     **agents.CALLS,
     **jobs.CALLS,
     **runs.CALLS,

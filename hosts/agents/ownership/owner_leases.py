@@ -169,6 +169,9 @@ class OwnerLeases:
     def on_leases_gone(self, gone: list[int]) -> None:
         self._leases.on_gone(gone)
 
+    def lose_all(self, why: str) -> None:
+        self._leases.lose_all(why)
+
     def on_leader(self) -> None:
         self._leases.on_leader()
 

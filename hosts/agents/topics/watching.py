@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import re
+from contextlib import suppress
 from typing import Final
 
-from quorate.core.errors import Compacted, UsageError
+from quorate.core.errors import Compacted, Unavailable, UsageError
 from quorate.core.group.signal import Advance
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.agents.topics import rows
@@ -64,7 +65,7 @@ class Reader:
             if self._position < log.last:
                 await asyncio.sleep(0)
             elif self._position > rows.behind(self._group.machine.revision):
-                await asyncio.sleep(BEHIND_S)  # what is early here was read on another host
+                await self._catch_up()  # what is early here was read on another host
             elif (row := self._next_early()) is not None:
                 return row
             else:
@@ -73,6 +74,20 @@ class Reader:
                     await self._news.wait()
                 finally:
                     self._position, self._waiter = max(self._position, waiter.end()), None
+
+    async def _catch_up(self) -> None:
+        """Wait for this host to reach the cursor. Raises `Compacted` if the group never did."""
+        await asyncio.sleep(BEHIND_S)
+        if self._position <= rows.behind(self._group.machine.revision):
+            return
+        with suppress(Unavailable):
+            machine = await self._group.read_point("linearizable", None)
+            if self._position > rows.behind(machine.revision):
+                cursor, self._position, self._ahead = self._position, 0, {}
+                raise Compacted(
+                    f"topic {self._topic!r}: cursor {cursor} is from another cluster, or from "
+                    "before this one was wiped; the watch goes on with the oldest message"
+                )
 
     def _next_placed(self, log: Log) -> Row | None:
         before, self._position = self._position, max(self._position, log.floor, 1)
