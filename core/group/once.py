@@ -96,6 +96,11 @@ def behind(members: Iterable[str], about: Callable[[str], About]) -> list[str]:
     return [host for host in members if not knows_commands(about(host))]
 
 
+def _first_value(answer: Any, request_id: str) -> Any:
+    _, _, (_, kept, _) = results.raise_for(answer, f"request {request_id!r}")
+    return codec.decode_value(kept[0])
+
+
 class Named:
     """Changes under a request id, on any way to the group."""
 
@@ -172,8 +177,7 @@ class Named:
         _, _, answer = await self.propose(
             thing, commands.txn((), ways), len(data) + len(thing), timeout, request_id
         )
-        _, _, (_, kept, _) = results.raise_for(answer, f"request {request_id!r}")
-        return codec.decode_value(kept[0])
+        return _first_value(answer, request_id)
 
     async def _attempt(
         self, once: Command, size_bytes: int, request_id: str, left_s: float
@@ -240,6 +244,11 @@ class Once(Named):
     def is_done(self, thing: str, request_id: str) -> bool:
         """Whether this host's copy of the state knows the request."""
         return self._group.machine.knows_request(key_of(thing, request_id))
+
+    def known_first(self, thing: str, request_id: str) -> Any | None:
+        """Return what `first` stored, from this host's copy of the state; None if it is unknown."""
+        answer = self._group.machine.request_answer(key_of(thing, request_id))
+        return None if answer is None else _first_value(answer, request_id)
 
     async def begin(self, left_s: float) -> None:
         """Have the log say that all members understand request ids, if it does not yet."""

@@ -7,8 +7,9 @@ Whether that state is fresh enough is not decided here (`core/group` waits for a
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Literal
+from typing import Any, Literal
 
+from quorate.core import codec
 from quorate.core.machine.agent_reads import AgentReads
 from quorate.core.machine.attachments import Attachments
 from quorate.core.machine.commands import COMMAND_VERSION
@@ -187,6 +188,11 @@ class MachineReads(AgentReads):
     def knows_request(self, request: bytes) -> bool:
         """Whether a command was done under this request id."""
         return self._request_ids.find(request) is not None
+
+    def request_answer(self, request: bytes) -> Any | None:
+        """Return the answer that is stored under a request ID, or None if the ID is unknown."""
+        found = self._request_ids.find(request)
+        return None if found is None else codec.loads(found)[-1]
 
     @property
     def requests_size_bytes(self) -> int:

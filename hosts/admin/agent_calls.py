@@ -94,5 +94,6 @@ OPERATIONS = (
         schemas.ANSWER,
         statuses=(200, 202),
         events=schemas.PIECES,
+        needs_majority=False,
     ),
 )

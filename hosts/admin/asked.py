@@ -27,6 +27,8 @@ CODINGS = ("identity", "gzip", "x-gzip", "deflate")
 
 PORT: web.AppKey[AdminPort] = web.AppKey("port")
 OPERATION: web.RequestKey[Operation] = web.RequestKey("operation")
+SPENT_S: web.RequestKey[float] = web.RequestKey("spent_s")
+"""How much of the request's timeout was used before its handler started."""
 TYPES: dict[str, tuple[type, ...]] = {
     "string": (str,),
     "integer": (int,),
@@ -46,7 +48,7 @@ def timeout_s(request: web.Request) -> float:
     """The deadline of this call: `?timeout=` or the header `Request-Timeout`, in seconds."""
     text = request.query.get("timeout") or request.headers.get("Request-Timeout")
     if text is None:
-        return TIMEOUT_DEFAULT_S
+        text = str(TIMEOUT_DEFAULT_S)
     try:
         seconds = float(text)
     except ValueError:
@@ -55,7 +57,7 @@ def timeout_s(request: web.Request) -> float:
         raise UsageError(
             f"timeout={text!r}: want seconds, more than 0 and at most {TIMEOUT_MAX_S:g}"
         )
-    return seconds
+    return max(seconds - request.get(SPENT_S, 0.0), seconds / 10)
 
 
 def wants_events(request: web.Request) -> bool:

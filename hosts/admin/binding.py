@@ -22,6 +22,7 @@ from quorate.core.machine.records import ElectionRecord, LockRecord
 from quorate.core.wire.address import is_wildcard, parse
 from quorate.hosts.admin.agents_binding import AgentsOfHost
 from quorate.hosts.admin.clients.desk import Desk
+from quorate.hosts.admin.fingerprints import Fingerprints
 from quorate.hosts.admin.port import Change, Compare, Level, Receipt, Record
 from quorate.hosts.admin.server import AdminServer, start_server
 from quorate.hosts.admin.stores_binding import StoresOfHost
@@ -48,6 +49,7 @@ LIST_BYTES_MAX = 4 << 20
 
 async def start_admin(host: ServedHost, address: str, token: str | None, **options: Any) -> Admin:
     """Serve `host` at `address`. `options` and errors: see `start_server`."""
+    options["fingerprints"] = Fingerprints(lambda: host.group)
     server = await start_server(HostPort(host), address, token, **options)
     return Admin(host, server)
 

@@ -19,6 +19,7 @@ from urllib.parse import unquote
 from aiohttp import web
 
 from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
+from quorate.hosts.admin import idempotency
 from quorate.hosts.admin.answers import refuse
 from quorate.hosts.admin.asked import CODINGS, OPERATION, PORT, coding, timeout_s, wants_events
 from quorate.hosts.admin.guests import Guests
@@ -106,14 +107,12 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
         request: web.Request, handler: Next, operation: Operation | None
     ) -> web.StreamResponse:
         try:
-            if (
-                operation is None
-                or operation.stream
-                or (operation.events and wants_events(request))
-            ):
+            if operation is None:
                 return await handler(request)
+            if operation.stream or (operation.events and wants_events(request)):
+                return await idempotency.checked(request, operation, handler)
             async with asyncio.timeout(timeout_s(request) + GRACE_S):
-                return await handler(request)
+                return await idempotency.checked(request, operation, handler)
         except web.HTTPException as error:
             return _http_problem(error)
         except QuorateError as error:

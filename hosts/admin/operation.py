@@ -27,6 +27,8 @@ JSON, EVENTS, BINARY = "application/json", "text/event-stream", "application/oct
 TIMEOUT_MAX_S = 3600.0
 LIST_ITEMS_MAX = 1000
 SAFE = frozenset({"GET", "HEAD", "OPTIONS"})
+WAITING = frozenset({"timeout", "wait_for", "durable"})
+"""Query parameters that say what a request waits for. A retry may change them."""
 PARAMETER = re.compile(r"\{(\w+)(\+?)\}")
 SEGMENTS = {"": "[^/]+", "+": r"[\s\S]+"}
 
@@ -71,6 +73,8 @@ class Operation:
     """Changes nothing that somebody may want to know of later: no line in the log."""
     role: Role | None = None
     """Who may ask, where it is not `read` for GET and `operate` for all else."""
+    needs_majority: bool = True
+    """False if it can change something on a host that reaches no majority."""
 
     @property
     def needs(self) -> Role:
@@ -94,6 +98,12 @@ class Operation:
         return self.method not in SAFE and not self.quiet
 
     @property
+    def compares_requests(self) -> bool:
+        """Whether two requests to one path can differ, so that a reused key must be refused."""
+        query = {one.name for one in self.parameters if one.where == "query"}
+        return self.order and (self.body is not None or bool(query - WAITING))
+
+    @property
     def taken(self) -> tuple[Parameter, ...]:
         """All that a request may say beside its body: whoever changes something may say it
         again."""
@@ -111,7 +121,10 @@ TIMEOUT = Parameter(
     "timeout", "Deadline in seconds", schema={**SECONDS, "maximum": TIMEOUT_MAX_S}, default=5
 )
 ONCE = Parameter(
-    "Idempotency-Key", "The request id: done once", "header", {**WORD, "maxLength": 256}
+    "Idempotency-Key",
+    "The request ID: a repeated request happens once; a different one gets status 422",
+    "header",
+    {**WORD, "maxLength": 256},
 )
 LEVEL = Parameter(
     "level", "local: at once and possibly stale", schema=choice("linearizable", "local")

@@ -45,8 +45,10 @@ from quorate.hosts.admin import (
 )
 from quorate.hosts.admin.answers import name_server, ok
 from quorate.hosts.admin.clients import door
+from quorate.hosts.admin.fingerprints import Fingerprints
 from quorate.hosts.admin.gate import GUESTS, guard, is_loopback
 from quorate.hosts.admin.guests import Guests
+from quorate.hosts.admin.idempotency import FINGERPRINTS
 from quorate.hosts.admin.listener import Listener, bind, descriptors_for
 from quorate.hosts.admin.operation import Operation
 from quorate.hosts.admin.port import AdminPort
@@ -95,12 +97,14 @@ def application(
     tokens: Mapping[Role, str],
     connections_max: int = CONNECTIONS_MAX,
     certificates: Certificates | None = None,
+    fingerprints: Fingerprints | None = None,
 ) -> web.Application:
     """All routes behind the gate; no socket yet."""
     named = {operation.identifier: operation for operation in OPERATIONS}
     app = web.Application(middlewares=[guard(tokens, named)], client_max_size=asked.BODY_BYTES_MAX)
     app.on_response_prepare.extend((name_trace, name_server))
     app[asked.PORT] = port
+    app[FINGERPRINTS] = fingerprints or Fingerprints()
     trace = app[TRACE] = Trace()
     guests = app[GUESTS] = Guests(connections_max, monotonic)
     files = {} if certificates is None else {"certificates": certificates}
@@ -172,9 +176,11 @@ async def start_server(
     tokens: Mapping[str, str] | None = None,
     connections_max: int = CONNECTIONS_MAX,
     tls: ServerTls | None = None,
+    fingerprints: Fingerprints | None = None,
 ) -> AdminServer:
     """Serve `port` at `address` (port 0: any free one), to `connections_max` clients at once, or as
     many as the process has descriptors for. `token`: that of `admin`; `tokens`: by role.
+    `fingerprints` remembers idempotency keys; by default only this server knows them.
 
     Raises `ConfigError` for an address that cannot be used, for one beyond loopback without a
     token, and for TLS files that cannot be used.
@@ -187,7 +193,7 @@ async def start_server(
             "give one (--admin-token-file), or listen on 127.0.0.1"
         )
     certificates = None if tls is None else Certificates(tls, host_id="", clock=SystemClock())
-    app = application(port, by_role, descriptors_for(connections_max), certificates)
+    app = application(port, by_role, descriptors_for(connections_max), certificates, fingerprints)
     runner = web.AppRunner(
         app,
         access_log=None,

@@ -233,6 +233,7 @@ OPERATIONS = (
         ),
         VALUE,
         schemas.RECEIPT,
+        needs_majority=False,
     ),
     Operation(
         "DELETE",
@@ -241,6 +242,7 @@ OPERATIONS = (
         "Delete a key of a store",
         (STORE, KEY, *WRITE),
         gives=schemas.RECEIPT,
+        needs_majority=False,
     ),
     Operation(
         "POST",

@@ -117,6 +117,7 @@ OPERATIONS = (
         ONE + HOW,
         schemas.PUBLISH,
         schemas.PUBLISHED,
+        needs_majority=False,
     ),
     Operation(
         "GET",

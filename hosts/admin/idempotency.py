@@ -1,0 +1,95 @@
+"""Refuses a request whose `Idempotency-Key` was used for a different request (status 422).
+
+The handlers make a repeated request happen once. This check runs before all of them, so that a
+request with other contents is not mistaken for a repetition.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from hashlib import blake2b
+from time import monotonic
+from typing import Final
+
+from aiohttp import web
+
+from quorate.core.errors import NotFound, UsageError
+from quorate.hosts.admin import asked
+from quorate.hosts.admin.answers import refuse
+from quorate.hosts.admin.fingerprints import Claim, Fingerprints
+from quorate.hosts.admin.operation import BINARY, WAITING, Operation
+from quorate.hosts.admin.problems import plain
+from quorate.hosts.admin.values import parse
+
+FINGERPRINTS: web.AppKey[Fingerprints] = web.AppKey("fingerprints")
+FINGERPRINT_BYTES: Final = 16
+CONDITIONS: Final = ("If-Match", "If-None-Match")
+
+
+async def checked(
+    request: web.Request,
+    operation: Operation,
+    handler: Callable[[web.Request], Awaitable[web.StreamResponse]],
+) -> web.StreamResponse:
+    """Run `handler`, unless the request's key is bound to a different request.
+
+    Raises:
+        QuorateError: What the handler raises, or the key could not be recorded.
+    """
+    key = asked.request_id(request)
+    if key is None or not operation.compares_requests:
+        return await handler(request)
+    fingerprints, digest = request.app[FINGERPRINTS], await fingerprint(request, operation)
+    claims: list[Claim] = []
+    timeout_s, began = asked.timeout_s(request), monotonic()
+    for scope in _scopes(request, operation):
+        claim = await fingerprints.claim(
+            scope, key, digest, timeout_s, needs_majority=operation.needs_majority
+        )
+        if not claim.matches:
+            await _release(fingerprints, claims)
+            detail = (
+                f"Idempotency-Key {key!r:.80} was already used for a different request, and "
+                "nothing was done: repeat the first request unchanged, or use a new key"
+            )
+            return refuse(plain(422, "IdempotencyKeyReused", detail))
+        claims.append(claim)
+    request[asked.SPENT_S] = monotonic() - began
+    try:
+        return await handler(request)
+    except (UsageError, NotFound) as error:
+        if error.outcome == "not_applied":
+            await _release(fingerprints, claims)
+        raise
+
+
+async def fingerprint(request: web.Request, operation: Operation) -> bytes:
+    """Return a digest of what a request asks for.
+
+    How long it waits, the coding of its body, and the layout of its JSON are left out.
+    """
+    body = b"" if operation.body is None else await asked.body(request)
+    is_raw = request.headers.get("Content-Type", "").lower().startswith(BINARY)
+    if operation.body is not None and not is_raw:
+        with suppress(UsageError, RecursionError):  # the handler reports malformed JSON
+            body = json.dumps(parse(body or b"{}"), sort_keys=True).encode()
+    query = sorted(pair for pair in request.query.items() if pair[0] not in WAITING)
+    conditions = [request.headers.getall(name, []) for name in CONDITIONS]
+    head = json.dumps([request.method, request.path, query, conditions, is_raw and bool(body)])
+    return blake2b(head.encode() + body, digest_size=FINGERPRINT_BYTES).digest()
+
+
+def _scopes(request: web.Request, operation: Operation) -> list[str]:
+    """A key belongs to its path. Conditional writes are transactions, which share their IDs."""
+    scopes = [json.dumps([request.path, *request.match_info.values()])]
+    given = {*request.query, *(name for name in CONDITIONS if name in request.headers)}
+    if operation.conditional and given - WAITING:
+        scopes.append("transaction")
+    return scopes
+
+
+async def _release(fingerprints: Fingerprints, claims: list[Claim]) -> None:
+    for claim in claims:
+        await fingerprints.release(claim)
