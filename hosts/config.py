@@ -59,6 +59,9 @@ class Settings:
     found: bool = False
     """Found a new group without the hosts of `peers` that do not answer. If one of them holds data
     of the cluster, there are two clusters from then on, and hosts of one refuse the other's."""
+    restored: bool = False
+    """The data folder was put back from a volume snapshot or a disk image, which the host cannot
+    detect. It has no vote until it has caught up. Set it for one start only."""
     dial: Mapping[str, str] = field(default_factory=dict[str, str])
     """Addresses to dial instead of the members' own, per peer: a proxy or an address translation
     in between."""

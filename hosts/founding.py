@@ -25,7 +25,7 @@ from quorate.hosts.config import Settings
 from quorate.hosts.diverged import has_set_aside
 from quorate.hosts.folder import DataFolder
 from quorate.hosts.reporter import listed
-from quorate.hosts.waiting import About, waits_for
+from quorate.hosts.waiting import About, waits_for, waits_for_copies
 
 FOUND = "found"
 AHEAD_AFTER_S = 3.0
@@ -162,6 +162,8 @@ class Founding:
         """What keeps this host from serving or from voting, in words; None for nothing."""
         if self._mesh is None or not self._configuration.members:
             return self._waits_for or None
+        if leader is None and (copies := self.waits_for_copies()):
+            return copies
         journal = self._journal
         return waits_for(
             self._host_id,
@@ -170,6 +172,16 @@ class Founding:
             self._about,
             leader=leader,
             doubt=journal.doubt,
+        )
+
+    def waits_for_copies(self) -> str | None:
+        """Explain why no leader can be elected, if copied data folders are the reason."""
+        if self._driver is None or self._driver.engine.leader is not None:
+            return None
+        journal = self._journal
+        copies = self._driver.engine.peers_in_doubt | ({self._host_id} if journal.doubt else set())
+        return waits_for_copies(
+            self._host_id, journal.folder_id, self._configuration, self._about, copies
         )
 
     # --- founding ---------------------------------------------------------------------------------

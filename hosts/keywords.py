@@ -23,6 +23,7 @@ class HostSettings(TypedDict, total=False):
     founders: int
     join: bool
     found: bool
+    restored: bool
     dial: Mapping[str, str]
     secret: str | None
     tls: TlsFiles | Mapping[str, str] | None

@@ -7,7 +7,7 @@ a data folder.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from quorate.core.raft.members import Configuration
 
@@ -36,9 +36,37 @@ def waits_for(
     return None
 
 
-def _for_a_majority(
-    me: str, folder: str, configuration: Configuration, about: Callable[[str], About | None]
+def waits_for_copies(
+    me: str,
+    folder: str,
+    configuration: Configuration,
+    about: Callable[[str], About | None],
+    copies: Collection[str],
 ) -> str | None:
+    """Explain why no leader can be elected while the folders of `copies` may be outdated.
+
+    The first sentence gives the reason, and the rest gives the remedy.
+    Returns None if the voters that are present can elect one, or if none of them is a copy.
+    """
+    away, lost = _missing_voters(me, folder, configuration, about)
+    present = set(configuration.voters) - {*away, *lost}
+    copied = sorted(present.intersection(copies))
+    if not copied or not (away or lost) or len(present) - len(copied) >= configuration.quorum:
+        return None
+    names = ", ".join(copied)
+    subject = f"folders of {names} are copies" if copied[1:] else f"folder of {names} is a copy"
+    return (
+        f"the data {subject} and may lack acknowledged writes, so an election needs all voters or "
+        f"{configuration.quorum} with their original folders. Start {', '.join(away + lost)} with "
+        "the existing data. If that data is lost for good, run `quorate recover` on the newest "
+        "folder"
+    )
+
+
+def _missing_voters(
+    me: str, folder: str, configuration: Configuration, about: Callable[[str], About | None]
+) -> tuple[list[str], list[str]]:
+    """The voters that cannot be reached, and those that came back with another folder."""
     away: list[str] = []
     lost: list[str] = []
     for voter in configuration.voters:
@@ -47,6 +75,13 @@ def _for_a_majority(
             away.append(voter)
         elif not configuration.names(voter, str(told.get("folder", ""))):
             lost.append(voter)
+    return away, lost
+
+
+def _for_a_majority(
+    me: str, folder: str, configuration: Configuration, about: Callable[[str], About | None]
+) -> str | None:
+    away, lost = _missing_voters(me, folder, configuration, about)
     if len(configuration.voters) - len(away) - len(lost) >= configuration.quorum:
         return None  # they are about to elect a leader
     parts = [f"{', '.join(away)} cannot be reached"] if away else []

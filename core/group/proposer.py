@@ -56,6 +56,7 @@ class Proposer:
     make_waiter: Callable[[], Waiter]
     leader: str | None = None
     no_leader_since: float = 0.0
+    why_no_leader: Callable[[], str | None] = lambda: None
     quorum_reachable: bool = True
     storage_full: bool = False
     """This host's own disk is full."""
@@ -385,7 +386,8 @@ class Proposer:
     def _no_leader_error(self) -> QuorateError:
         if self.storage_full:
             return ending_error(Ending.STORAGE_FULL)
-        return ending_error(Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM)
+        ending = Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM
+        return ending_error(ending, detail=self.why_no_leader() or "")
 
     def statistics(self) -> dict[str, object]:
         """Counters since the start and the present depth."""

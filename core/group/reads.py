@@ -77,6 +77,7 @@ class Reads:
         self._leader: str | None = None
         self._no_leader_since = clock.monotonic()
         self.quorum_reachable = True
+        self.why_no_leader: Callable[[], str | None] = lambda: None
         self._closed: Ending | None = None
         self._reads_total = 0
         self._rounds_total = 0
@@ -141,7 +142,7 @@ class Reads:
             ending = Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM
             for read in list(self._waiting):
                 self._leave(read)
-                self._end(read, ending_error(ending))
+                self._end(read, ending_error(ending, detail=self.why_no_leader() or ""))
         self._flush()
         return bool(self._waiting or self._rounds)
 

@@ -33,6 +33,8 @@ class ElectionRules(FollowerRules):
         self._pre_votes: set[str] = set()
         self._votes: set[str] = set()
         self._doubters: set[str] = set()
+        self.peers_in_doubt: set[str] = set()
+        """Voters that reported a possibly outdated folder since the last leader was known."""
         super().__init__(**options)  # pyright: ignore[reportArgumentType]
 
     # --- standing ---------------------------------------------------------------------------------
@@ -84,6 +86,7 @@ class ElectionRules(FollowerRules):
 
     def _follow(self, leader: str, term: int) -> None:
         super()._follow(leader, term)
+        self.peers_in_doubt.clear()
         self._pre_votes = set()  # a late answer must not depose the leader that came meanwhile
 
     def _ask(self, kind: str, term: int) -> None:
@@ -142,6 +145,7 @@ class ElectionRules(FollowerRules):
 
     def _win(self) -> None:
         """Become leader through the base, which appends the no-op of the new term."""
+        self.peers_in_doubt.clear()
         self._SyncObj__onBecomeLeader()  # pyright: ignore[reportAttributeAccessIssue]
 
     # --- voting -----------------------------------------------------------------------------------
@@ -176,6 +180,10 @@ class ElectionRules(FollowerRules):
         self._send(peer, {**reply, **said, "doubt": bool(self.journal.doubt)})
 
     def _on_pre_vote_reply(self, peer: str, message: Message) -> None:
+        if message.get("doubt") and self.leader is None:
+            self.peers_in_doubt.add(peer)
+        else:
+            self.peers_in_doubt.discard(peer)
         if message["term"] > self.term:
             self._step_down(message["term"])
         elif (

@@ -1,7 +1,8 @@
 """What tells a file from its copy: the number of its inode, and when that was made.
 
-The law of this file: a copy is noticed wherever files are copied. An image of a whole disk that is
-put back has the same marks: its age shows only to those who remember what it acknowledged.
+The law of this file: a copy into new files is noticed; `seal.py` notices one over the old files. An
+image of a whole disk that is put back has the same marks: its age shows only to those who remember
+what it acknowledged.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ _BIRTH_AT = 80
 
 def file_mark(path: Path) -> str:
     """The mark of a file that is there; without the birth where the system does not tell it."""
-    return f"{path.stat().st_ino:x}.{_born_ns(path):x}"
+    return f"{path.stat().st_ino:x}.{born_ns(path):x}"
 
 
-def _born_ns(path: Path) -> int:
+def born_ns(path: Path) -> int:
     """When the inode was made, in nanoseconds; 0 when nobody knows."""
     known = getattr(path.stat(), "st_birthtime", None)
     if known is not None:

@@ -166,6 +166,12 @@ def _host(commands: Subparsers) -> None:
         help="found the cluster without those of --peer that do not answer: if one of them holds "
         "the cluster's data, there are two clusters from then on",
     )
+    host.add_argument(
+        "--restored",
+        action="store_true",
+        help="the data folder was put back from a volume snapshot or a disk image: do not vote "
+        "until caught up (for one start only)",
+    )
     host.add_argument("--cluster", help="the cluster's name; hosts of another one are refused")
     secret = host.add_mutually_exclusive_group()
     secret.add_argument("--secret", help="shared secret, for loopback (visible to `ps`)")

@@ -27,7 +27,7 @@ def gather(args: argparse.Namespace) -> dict[str, Any]:
         given = getattr(args, name)
         if given is not None:
             values[name] = given
-    for name in ("join", "found"):
+    for name in ("join", "found", "restored"):
         if getattr(args, name):
             values[name] = True
     if args.secret_file:

@@ -27,6 +27,7 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "disk": _disk(runtime),
         "stores_full": stores.is_open and stores.replica.log.full,
         "store_peers": peers,
+        "waits_for_copies": runtime.founding.waits_for_copies(),
     }
 
 

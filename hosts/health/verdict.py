@@ -130,6 +130,8 @@ def _of_the_group(found: Findings) -> Iterator[Found]:
     voters, able = found.voters, _able(found)
     needed = len(voters) // 2 + 1
     effect = "strong reads and writes, locks and starts of agents fail"
+    reports = (found.own, *found.reports.values())
+    copies = next(filter(None, (report.get("waits_for_copies") for report in reports)), "")
     if len(able) < needed:
         missing = sorted(set(voters) - set(able))
         some = "" if needed - len(able) == len(missing) else f"at least {needed - len(able)} of "
@@ -143,7 +145,10 @@ def _of_the_group(found: Findings) -> Iterator[Found]:
                 " If the others run, this side is cut off: ask one of them. Only if they are lost "
                 "for good: `quorate recover`."
             )
-        yield Found("no_quorum", able, what, remedy, effect)
+        yield Found("no_quorum", able, what, remedy, copies or effect)
+    elif found.leader is None and copies:
+        why, _, remedy = copies.partition(". ")
+        yield Found("no_leader", [], f"the cluster has no leader because {why}", f"{remedy}.")
     elif found.leader is None:
         remedy = "An election takes some seconds. If it lasts, read the logs of the voters."
         why = found.own["waits_for"] or effect

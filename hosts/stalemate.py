@@ -1,0 +1,60 @@
+"""Logs that this host's folder is a copy, and that copied folders prevent an election."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from quorate.core.clock import Timer
+from quorate.core.raft.driver import RaftDriver
+from quorate.hosts.chronicle import Chronicle
+from quorate.hosts.folder import RESTORED
+from quorate.hosts.founding import SAY_AFTER_S, Founding
+
+
+class Stalemate:
+    """Checks every few seconds, while no leader is known, whether copies are the reason."""
+
+    def __init__(
+        self,
+        founding: Founding,
+        chronicle: Chronicle,
+        call_later: Callable[[float, Callable[[], None]], Timer],
+    ) -> None:
+        self._founding, self._chronicle = founding, chronicle
+        self._call_later = call_later
+        self._timer: Timer | None = None
+        self._logged: str | None = None
+        self._stopped = False
+
+    def start(self, driver: RaftDriver) -> None:
+        """Log what is known of this folder, and begin to check."""
+        if doubt := driver.journal.doubt:
+            text = f"{doubt}; this host has no vote until it has caught up"
+            if doubt == RESTORED:
+                text += ". Remove the setting before the next start"
+            self._chronicle.tell("group.notice", text, "warning")
+        self.on_leader(driver.engine.leader)
+
+    def on_leader(self, leader: str | None) -> None:
+        """Begin to check when the leader is lost, and end when one is known."""
+        self._cancel()
+        self._logged = None
+        if leader is None and not self._stopped:
+            self._timer = self._call_later(SAY_AFTER_S, self._check)
+
+    def stop(self) -> None:
+        """Check no more. Safe to call twice."""
+        self._stopped = True
+        self._cancel()
+
+    def _cancel(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _check(self) -> None:
+        self._timer = self._call_later(SAY_AFTER_S, self._check)
+        why = self._founding.waits_for_copies()
+        if why is not None and why != self._logged:
+            self._chronicle.tell("group.notice", f"no leader can be elected: {why}", "warning")
+        self._logged = why
