@@ -21,7 +21,7 @@ def open_log(folder):
 
 
 def write(log):
-    time.sleep(TICK_S)
+    time.sleep(TICK_S)  # tidy-ok: the file system has its own clock
     log.writer().put("meta", b"data", os.urandom(8))
     log.commit_blocking()
 
@@ -39,7 +39,7 @@ def run(folder, *, crash=False, copy_to=None, sealed=True):
     if sealed and not crash:
         seal.renew(running=False)
     log.close()
-    time.sleep(TICK_S)
+    time.sleep(TICK_S)  # tidy-ok: the file system has its own clock
     return seal.overwritten, seal.mark
 
 
