@@ -19,17 +19,21 @@ from dataclasses import asdict, replace
 from itertools import chain, count, islice
 from typing import Any
 
-from quorate.chaos.virtual.catalogue import PLANTS, SUBJECTS, subject_of
+from quorate.chaos.virtual.catalogue import PLANTS, subject_of
+from quorate.chaos.virtual.coverage import REQUIRED, never_reached
+from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration
 from quorate.chaos.virtual.options import SECONDS
 from quorate.chaos.virtual.reduce import reduce
 from quorate.chaos.virtual.run import Report
 from quorate.chaos.virtual.seeds import Done, Task, known_seeds, run_seeds
+from quorate.chaos.virtual.world import HOST_IDS
 from quorate.core.errors import UsageError
 
 FINDINGS_TOLD_MAX = 6
 LINE_EVERY_S = 10.0
 """Where the last line cannot be written anew."""
 CODES = {"held": 0, "broken": 1, "unknown": 3}
+NEVER_REACHED = 4
 INTERRUPTED = 130
 
 
@@ -42,7 +46,7 @@ def virtual(args: argparse.Namespace) -> int:
 
 
 def _task(args: argparse.Namespace) -> Task:
-    plant, subjects = args.plant, tuple(args.subject or ())
+    plant, subjects = args.plant, tuple(args.subject or (MIXED,))
     if plant is not None:
         if plant not in PLANTS:
             known = ", ".join(sorted(PLANTS))
@@ -52,7 +56,14 @@ def _task(args: argparse.Namespace) -> Task:
         subject_of(name)
     if args.only is not None and args.seed is None:
         raise UsageError("--only names troubles of one run: say which with --seed")
-    return Task(subjects or tuple(SUBJECTS), args.seconds, plant, args.hosts, _numbers(args.only))
+    if args.hosts is not None and not 1 <= args.hosts <= len(HOST_IDS):
+        raise UsageError(f"--hosts must be 1 to {len(HOST_IDS)}, not {args.hosts}")
+    features = None if args.features is None else tuple(args.features.split(","))
+    if features is not None:
+        if MIXED not in subjects:
+            raise UsageError(f"--features applies to the subject {MIXED}, not to {subjects[0]}")
+        draw_configuration(0, features=features)  # refuses unknown names before any run
+    return Task(subjects, args.seconds, plant, args.hosts, _numbers(args.only), features)
 
 
 def _numbers(text: str | None) -> tuple[int, ...] | None:
@@ -113,8 +124,13 @@ def _many(task: Task, args: argparse.Namespace) -> int:
         except KeyboardInterrupt:
             interrupted = True
     failed = [report for report in reports if report.verdict != "held"]
+    # Other options narrow the draw, so that some situations cannot occur.
+    is_default = task == Task((MIXED,))
+    unreached = never_reached(progress.reached, len(reports)) if is_default else []
     if args.json:
-        print(json.dumps(progress.summary() | {"failed": [_row(task, one) for one in failed]}))
+        rows = [_row(task, one) for one in failed]
+        coverage = {"coverage": progress.reached, "never_reached": unreached}
+        print(json.dumps(progress.summary() | coverage | {"failed": rows}))
     else:
         if failed:
             _explain(task, failed[0])
@@ -122,13 +138,27 @@ def _many(task: Task, args: argparse.Namespace) -> int:
             _tell(task, report, story=False)
         for name, value in progress.summary().items():
             print(f"{name:26} {value}")
-    return INTERRUPTED if interrupted else _code(task, reports)
+        if MIXED in task.subjects:
+            _tell_coverage(reports, unreached)
+    if interrupted:
+        return INTERRUPTED
+    return _code(task, reports) or (NEVER_REACHED if unreached else 0)
+
+
+def _tell_coverage(reports: list[Report], unreached: list[str]) -> None:
+    print(f"{'rare situations':40} {'times':>7} {'seeds':>7}")
+    for name in dict.fromkeys(chain(REQUIRED, *(report.coverage for report in reports))):
+        counts = [report.coverage[name] for report in reports if name in report.coverage]
+        print(f"  {name:38} {sum(counts):7} {len(counts):7}")
+    if unreached:
+        print(f"never reached in {len(reports)} seeds, so not tested: {', '.join(unreached)}")
 
 
 def _row(task: Task, report: Report) -> dict[str, Any]:
     return {
         "seed": report.seed,
         "subject": task.subject(report.seed),
+        "configuration": report.configuration,
         "verdict": report.verdict,
         "findings": report.findings,
         "replay": replay_command(task, report.seed),
@@ -146,6 +176,7 @@ class _Progress:
         self._verdicts: Counter[str] = Counter()
         self._counts: Counter[str] = Counter()
         self._troubles: Counter[str] = Counter()
+        self.reached: Counter[str] = Counter()
         self._virtual_s = self._processor_s = self._heal_s = 0.0
 
     def __enter__(self) -> _Progress:
@@ -164,6 +195,7 @@ class _Progress:
         self._verdicts[report.verdict] += 1
         self._counts.update(report.counts)
         self._troubles.update(report.troubles)
+        self.reached.update(report.coverage)
         self._virtual_s += report.virtual_s
         self._processor_s += done.processor_s
         self._heal_s = max(self._heal_s, report.heal_s)
@@ -217,6 +249,8 @@ def replay_command(task: Task, seed: int) -> str:
         words += ["--seconds", f"{task.seconds:g}"]
     if task.hosts is not None:
         words += ["--hosts", str(task.hosts)]
+    if task.features is not None:
+        words += ["--features", ",".join(task.features)]
     if task.only is not None:
         words += ["--only", ",".join(map(str, task.only))]
     return shlex.join([*words, "--transcript"])
@@ -243,6 +277,8 @@ def _tell(task: Task, report: Report, *, story: bool = True) -> None:
     if story:
         for line in report.story:
             print("   ", line)
+    if report.configuration:
+        print("configuration:", report.configuration)
     counts = ", ".join(f"{value} {name}" for name, value in report.counts.items())
     print(
         f"seed {report.seed}, {task.subject(report.seed)}: {report.verdict}; "

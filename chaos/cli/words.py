@@ -96,7 +96,8 @@ def _virtual(commands: Subparsers) -> None:
         metavar="SECONDS",
         help="further seeds until so much time has passed; alone: until Ctrl-C",
     )
-    virtual.add_argument("--subject", action="append", help="what runs are about (all, in turn)")
+    virtual.add_argument("--subject", action="append", help="what runs are about (mixed)")
+    virtual.add_argument("--features", metavar="A,B", help="of a mixed run (as the seed says)")
     virtual.add_argument("--seconds", type=float, default=5.0, help="of trouble, virtual (5)")
     virtual.add_argument("--hosts", type=int, help="how many (as the seed says)")
     virtual.add_argument("--plant", help="a known fault, which must be found")

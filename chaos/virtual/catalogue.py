@@ -16,6 +16,8 @@ from quorate.chaos.virtual.jobs import plants as jobs
 from quorate.chaos.virtual.jobs.subject import JobsSubject
 from quorate.chaos.virtual.messages import plants as messages
 from quorate.chaos.virtual.messages.subject import MessagesSubject
+from quorate.chaos.virtual.mixed import plants as mixed
+from quorate.chaos.virtual.mixed.subject import MixedSubject
 from quorate.chaos.virtual.plant import Plant
 from quorate.chaos.virtual.runs import plants as runs
 from quorate.chaos.virtual.runs.subject import RunsSubject
@@ -28,6 +30,7 @@ from quorate.core.errors import UsageError
 from quorate.core.loading import load_class
 
 SUBJECTS: dict[str, type[Subject]] = {
+    MixedSubject.name: MixedSubject,
     GroupSubject.name: GroupSubject,
     LimitsSubject.name: LimitsSubject,
     BarriersSubject.name: BarriersSubject,
@@ -42,7 +45,7 @@ SUBJECTS: dict[str, type[Subject]] = {
 """By name."""
 PLANTS: dict[str, Plant] = {
     plant.name: plant
-    for subject in (group, stores, agents, messages, runs, topics, jobs, coordination)
+    for subject in (group, stores, agents, messages, runs, topics, jobs, coordination, mixed)
     for plant in subject.PLANTS
 }
 """By name."""

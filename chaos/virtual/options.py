@@ -28,3 +28,9 @@ class Options:
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any])
     more: Mapping[str, Any] = field(default_factory=dict[str, Any])
     """What only a subject wants to know."""
+    learners: int = 0
+    """How many of the hosts do not vote."""
+    slowdown: float = 1.0
+    """Clients wait this many times as long between their calls."""
+    configuration: str = ""
+    """The drawn configuration, as it is printed with the run."""

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
+from quorate.chaos.virtual import learners
 from quorate.chaos.virtual.heap import collected_once
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.membership import Operator
@@ -44,6 +45,9 @@ class Report:
     counts: dict[str, int] = field(default_factory=dict[str, int])
     troubles: dict[str, int] = field(default_factory=dict[str, int])
     story: list[str] = field(default_factory=list[str])
+    configuration: str = ""
+    coverage: dict[str, int] = field(default_factory=dict[str, int])
+    """How often each rare situation was reached."""
 
 
 class Run:
@@ -67,7 +71,9 @@ class Run:
             echo=echo,
             **options.settings,
         )
+        self._learners = learners.configure(self.world, options.learners)
         self.subjects = [make(self.world, options) for make in subjects]
+        self._healing = list(self.subjects)
         for subject in self.subjects:
             for machine in self.world.machines.values():
                 machine.settings.update(subject.settings())
@@ -119,11 +125,15 @@ class Run:
     def _begin(self) -> None:
         world = self.world
         world.transcript.note("seed", self.options.seed, "hosts", "".join(world.machines))
+        if self.options.configuration:
+            world.transcript.note("configuration:", self.options.configuration)
         for machine in world.machines.values():
             self.nemesis.start(machine)
         if not world.go_until(lambda: world.leader() is not None, BEGIN_S):
             world.find(f"no leader {BEGIN_S:g} s after the start")
             return
+        for machine in self._learners:
+            learners.admit(world, machine)
         for subject in self.subjects:
             subject.begin()
         self._look()
@@ -141,7 +151,10 @@ class Run:
         members = self.operator.missing(self.nemesis)
         if members:
             return members
-        return "; ".join(filter(None, (subject.missing() for subject in self.subjects)))
+        # A subject that has healed is not asked again: the others keep the cluster busy.
+        missing = [(subject, subject.missing()) for subject in self._healing]
+        self._healing = [subject for subject, text in missing if text]
+        return "; ".join(text for _, text in missing if text)
 
     def _heal(self) -> None:
         began = self.world.now
@@ -175,4 +188,6 @@ class Run:
             counts=counts,
             troubles=dict(sorted(self.nemesis.counts.items())),
             story=[] if verdict == "held" else world.transcript.last(),
+            configuration=self.options.configuration,
+            coverage=dict(sorted(world.coverage.items())),
         )

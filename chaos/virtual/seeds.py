@@ -20,8 +20,10 @@ from typing import Any
 
 from quorate.chaos.virtual.catalogue import PLANTS, subject_of
 from quorate.chaos.virtual.draw import draw
+from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration, draw_options
 from quorate.chaos.virtual.options import SECONDS, Options
 from quorate.chaos.virtual.run import Report, Run
+from quorate.chaos.virtual.troubles import possible
 
 AHEAD = 4
 """So many runs for each process wait for their turn."""
@@ -31,26 +33,34 @@ KNOWN = Path(__file__).with_name("seeds.txt")
 @dataclass(frozen=True, slots=True)
 class Task:
     """What every seed is run for. `subjects`: by name or as module:Class; seeds take turns with
-    them. `only`: which troubles of the plan happen, by their numbers (all)."""
+    them. `only`: which troubles of the plan happen, by their numbers (all). `features`: those
+    of the subject `mixed`, instead of the drawn ones."""
 
     subjects: tuple[str, ...]
     seconds: float = SECONDS
     plant: str | None = None
     hosts: int | None = None
     only: tuple[int, ...] | None = None
+    features: tuple[str, ...] | None = None
 
     def subject(self, seed: int) -> str:
         return self.subjects[seed % len(self.subjects)]
 
     def options(self, seed: int) -> Options:
         """The run of `seed`, expanded."""
-        kinds = subject_of(self.subject(seed)).kinds
-        more: dict[str, Any] = {"seconds": self.seconds, "kinds": kinds}
-        if self.hosts is not None:
-            more["hosts"] = self.hosts
+        subject = self.subject(seed)
+        more: dict[str, Any] = {"seconds": self.seconds}
         if self.plant is not None:
             more |= PLANTS[self.plant].world
-        options = draw(seed, (self.subject(seed),), **more)
+        if subject == MIXED:
+            configuration = draw_configuration(seed, self.hosts, self.features)
+            options = draw_options(seed, configuration, **more)
+        else:
+            kinds = subject_of(subject).kinds
+            if self.hosts is not None:
+                more = {"hosts": self.hosts} | more
+                kinds = possible(kinds, self.hosts)
+            options = draw(seed, (subject,), **({"kinds": kinds} | more))
         if self.only is None:
             return options
         troubles = tuple(options.troubles[at] for at in self.only if at < len(options.troubles))

@@ -181,7 +181,8 @@ def reset(nemesis: Nemesis, dice: random.Random) -> None:
 
 
 def slow(nemesis: Nemesis, dice: random.Random) -> None:
-    links = dice.sample(list(nemesis.world.network.links.values()), dice.randint(1, 3))
+    links = list(nemesis.world.network.links.values())
+    links = dice.sample(links, dice.randint(1, min(3, len(links))))
     slow_s = dice.choice((0.05, 0.3, 1.0))
     for link in links:
         link.fault.slow_s = slow_s
@@ -316,3 +317,8 @@ LOSSES: dict[str, Kind] = {"wipe": wipe, "put_back": put_back}
 """What a host had told may be gone: a subject says that it knows of that (`Subject.kinds`)."""
 KINDS: dict[str, Kind] = {**USUAL, **LOSSES}
 """By the words of a plan."""
+
+
+def possible(kinds: Sequence[str], hosts: int) -> tuple[str, ...]:
+    """Omit the faults that need more hosts: one host has no links, and no copy of its disk."""
+    return tuple(kind for kind in kinds if hosts > 1 or kind not in (*LINKS, *LOSSES))

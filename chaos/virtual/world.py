@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import random
+from collections import Counter
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Any
@@ -43,6 +44,7 @@ class World:
         self.queue = queue or EventQueue()
         self.transcript = Transcript(lambda: self.queue.now, echo)
         self.findings: list[str] = []
+        self.coverage: Counter[str] = Counter()
         self.network = MeshNetwork(
             self.queue,
             random.Random(f"network {seed}"),
@@ -106,6 +108,10 @@ class World:
         """Something was not as it must be. The first finding ends the run."""
         self.transcript.note("FOUND:", text)
         self.findings.append(text)
+
+    def reached(self, situation: str) -> None:
+        """Count a rare situation (see coverage.py)."""
+        self.coverage[situation] += 1
 
     def on_trouble(self, host_id: str, text: str) -> None:
         self.find(f"{host_id}: {text}")

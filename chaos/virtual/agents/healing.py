@@ -76,7 +76,7 @@ class Healing:
         return list(self._world.machines.values())
 
     def _living(self) -> list[str]:
-        return sorted(self._witness.present)
+        return sorted(self._witness.present.keys() & self._programs.names)
 
     # --- everything works again -------------------------------------------------------------------
 
@@ -139,7 +139,7 @@ class Healing:
 
     def _send(self, name: str) -> None:
         rng, machines, programs = self._rng, self._machines, self._programs
-        for machine in rng.sample(machines, 2):
+        for machine in rng.sample(machines, min(2, len(machines))):
             for _ in range(rng.randint(1, 3)):
                 post = programs.tell if rng.random() < 0.5 else programs.ask
                 self._sent.append(post(machine, name, {"strong": rng.random() < 0.5}))

@@ -294,6 +294,7 @@ class Programs:
 
         async def move(host: Machine, call: AgentCall) -> Any:
             place = await agents_of(host).move(name, to, strategy, timeout=timeout_s)
+            self._world.reached("agent moved")
             return [place.host, place.epoch]
 
         return self.do(host, "move", name, move, {"to": to, "strategy": strategy})

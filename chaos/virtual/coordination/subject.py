@@ -49,7 +49,8 @@ class _Callers(Subject):
         host, caller = machine.host, f"{machine.id}/{next(self._numbers)}"
         assert host is not None
         while self._unserved or not self._calm:
-            await asyncio.sleep(self._dice.random() * self._dice.choice((0.02, 0.1, 0.4)))
+            pause_s = self._dice.random() * self._dice.choice((0.02, 0.1, 0.4))
+            await asyncio.sleep(pause_s * self.options.slowdown)
             with suppress(Unavailable, Held, LockLost, LeaseExpired):
                 await self._call(host, caller)
                 self._answered += 1

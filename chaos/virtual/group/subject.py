@@ -51,6 +51,7 @@ class GroupSubject(Subject):
         rng = random.Random(f"{self.name} {options.seed}")
         load = options.more.get("load")
         drawn = draw_load(rng)
+        drawn = replace(drawn, writes_per_s=drawn.writes_per_s / options.slowdown)
         self.callers = Callers(world, self.history, replace(drawn, **load) if load else drawn)
         self._raft = draw_raft(rng)
         self._counted_at = 0.0
@@ -58,16 +59,13 @@ class GroupSubject(Subject):
         self._fresh: dict[str, Op] = {}
         self._quiet_since: float | None = None
         self._quiet_term = 0
+        self._last_index = 0
 
     def _on_finding(self) -> None:
         self.world.findings.append(self.watch.findings[-1])
 
     def changes(self) -> tuple[Change, ...]:
-        return (
-            *telling(self.watch, self.history),
-            (adapters, "RaftConfig", partial(adapters.RaftConfig, **self._raft)),
-            (disk, "Journal", partial(disk.Journal, cache_bytes_max=self._raft["cache_bytes_max"])),
-        )
+        return (*telling(self.watch, self.history), *small_raft(self._raft))
 
     # --- while it runs ----------------------------------------------------------------------------
 
@@ -133,9 +131,18 @@ class GroupSubject(Subject):
         hosts: list[Any] = [machine.host for machine in machines]
         if any(op.outcome == "pending" for op in self.history.ops):
             return "some call has not ended"
-        if len({host.machine.digest for host in hosts}) > 1:
+        if not self._caught_up(hosts):
             return "some host has not caught up"
         return self._has_unrest(max(host.group.term for host in hosts))
+
+    def _caught_up(self, hosts: list[Any]) -> bool:
+        """Beside other subjects the log never stands still, so the hosts get an index to reach. The
+        watch compares their states entry by entry."""
+        if len(self.options.subjects) == 1:
+            return len({host.machine.digest for host in hosts}) == 1
+        applied = [host.machine.applied_index for host in hosts]
+        self._last_index = self._last_index or max(applied)
+        return min(applied) >= self._last_index
 
     def _has_written(self, machine: Machine) -> bool:
         """Every host's caller writes until one of its writes was acknowledged."""
@@ -189,6 +196,14 @@ def draw_raft(rng: random.Random) -> dict[str, Any]:
         "disk_stall_max_s": 3.0,
         "staging_lag_entries_max": 20,
     }
+
+
+def small_raft(limits: dict[str, Any]) -> tuple[Change, ...]:
+    """Make every host use the limits that `draw_raft` gave."""
+    return (
+        (adapters, "RaftConfig", partial(adapters.RaftConfig, **limits)),
+        (disk, "Journal", partial(disk.Journal, cache_bytes_max=limits["cache_bytes_max"])),
+    )
 
 
 def _contents(machine: Machine) -> dict[str, tuple[str, int, int]]:

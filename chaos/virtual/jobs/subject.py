@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import random
 from contextlib import suppress
+from math import ceil
 from typing import Any
 
 from quorate.chaos.virtual.jobs.judge import Take, judge
@@ -50,7 +51,7 @@ class JobsSubject(Subject):
         assert machine.host is not None
         queue: Queue[Any] = machine.host.queue("work", retry=ENDLESS)
         machine.spawn(self._putter(queue))
-        for _ in range(TAKERS):
+        for _ in range(ceil(TAKERS / self.options.slowdown)):
             machine.spawn(self._taker(queue))
 
     async def _putter(self, queue: Queue[Any]) -> None:
@@ -60,7 +61,7 @@ class JobsSubject(Subject):
             with suppress(QuorateError):
                 job = await queue.put(None, delay=dice.choice((0, 0, 0.1)), request_id=again)
                 self._put.append(job.id)
-            await asyncio.sleep(dice.random() * 0.2)
+            await asyncio.sleep(dice.random() * 0.2 * self.options.slowdown)
 
     async def _taker(self, queue: Queue[Any]) -> None:
         while True:

@@ -27,6 +27,7 @@ from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.state.keys import NAMESPACE, Keys, scope_of
 
 CLERKS = 200
+FEWEST_CLERKS = 10
 PROGRAMS = 4
 """On each host."""
 TARGETS_MAX = 3
@@ -42,7 +43,8 @@ class MessagesSubject(Subject):
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)
         self._dice = random.Random(f"messages {options.seed}")
-        self.names = [f"clerk:{number}" for number in range(options.more.get("clerks", CLERKS))]
+        clerks = options.more.get("clerks", max(FEWEST_CLERKS, int(CLERKS / options.slowdown**2)))
+        self.names = [f"clerk:{number}" for number in range(clerks)]
         self._requests = count(1)
         self.answered: dict[int, str] = {}
         self._moves = 0
@@ -87,6 +89,8 @@ class MessagesSubject(Subject):
                 await self._request(agents, name, targets)
             except QuorateError:
                 await asyncio.sleep(dice.random() * 0.2)
+            if self.options.slowdown > 1:
+                await asyncio.sleep(dice.random() * 0.4 * self.options.slowdown)
 
     async def _request(self, agents: Agents, name: str, targets: list[str]) -> None:
         request = next(self._requests)
@@ -155,7 +159,7 @@ class MessagesSubject(Subject):
             keys = Keys(record.name, scope_of(record.name, record.life, kept=False))
             row = state.kv_get(keys.full(BOOK), NAMESPACE)
             data = None if row is None else read_stamped(row.value)[1]
-            if data is not None:
+            if data is not None and record.name in self.names:
                 books[record.name] = codec.decode_value(data)
         return books
 

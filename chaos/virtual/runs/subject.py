@@ -101,10 +101,11 @@ class RunsSubject(Subject):
                 if dice.random() < 0.3:
                     await host.agents.move(name, dice.choice(list(self.world.machines)))
                     self._moves += 1
+                    self.world.reached("agent moved")
                 await self._start(host, name)
             except QuorateError:
                 pass
-            await asyncio.sleep(dice.random() * 0.2)
+            await asyncio.sleep(dice.random() * 0.2 * self.options.slowdown)
 
     async def _start(self, host: Host, name: str) -> None:
         job = Job(

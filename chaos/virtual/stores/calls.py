@@ -73,6 +73,10 @@ class Call:
     achieved_durable: bool = False
     seen: Seen | None = None
     served_by: str = ""
+    on_owner: bool = True
+    """Whether the calling host owned the key when the call began."""
+    degraded: bool = False
+    """Whether a strong call fell back to the local plane."""
 
     @property
     def writes(self) -> bool:

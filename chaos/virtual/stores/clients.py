@@ -14,7 +14,7 @@ from typing import Any
 
 from quorate.chaos.virtual.stores.calls import Call, Calls, Kind, Level
 from quorate.chaos.virtual.stores.host_calls import HostCalls
-from quorate.chaos.virtual.stores.settings import TEXT_ITEM_CHARS, TEXT_ITEMS, Load
+from quorate.chaos.virtual.stores.settings import LEDGER, TEXT_ITEM_CHARS, TEXT_ITEMS, Load
 from quorate.chaos.virtual.time import EventQueue
 from quorate.chaos.virtual.transcript import Transcript
 
@@ -62,6 +62,9 @@ class Client:
         ]
         if load.texts:
             self._menu.append((self._insert_text, 1))
+        self._ledger = 0
+        if load.audit:
+            self._menu.append((self._append, 10))
 
     def start(self) -> None:
         self._queue.after(self._rng.expovariate(self._load.calls_per_s), self._next)
@@ -98,6 +101,8 @@ class Client:
         self._transcript.trace(self.name, call.id, call.outcome, call.reason)
         if self.busy is call:
             self.busy = None
+            if call.key.startswith(LEDGER) and call.outcome == "unknown":
+                self._ledger += 1  # that update may still arrive, as a second writer
             self.token = token or self.token
 
     # --- what it does ---------------------------------------------------------------------------
@@ -136,7 +141,8 @@ class Client:
         if dice < 0.1 and call.level == "eventual":
             call.durable = False
         elif dice < 0.25:
-            call.wait_for = self._rng.choice((2, 3))
+            replicas = next(one.replicas for one in self._load.stores if one.name == call.store)
+            call.wait_for = min(self._rng.choice((2, 3)), replicas, len(self._hosts))
         return call
 
     def _delete(self) -> Call:
@@ -152,6 +158,12 @@ class Client:
         if self._rng.random() < 0.3:
             return self._call("get", "session", "merged", self._key("u"))
         call = self._call("update", self._level(), "merged", self._key("u"))
+        call.value = call.own = call.id
+        return call
+
+    def _append(self) -> Call:
+        key = f"{LEDGER} {self.name}.{self._session}.{self._ledger}"
+        call = self._call("update", "session", self._rng.choice(("last", "sib")), key)
         call.value = call.own = call.id
         return call
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorate.chaos.virtual.stores.place import Place
-from quorate.chaos.virtual.stores.settings import STORES
 from quorate.chaos.virtual.stores.watch import Watch
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.ring.placement import PARTITIONS, Placement
@@ -40,7 +39,7 @@ def differs(watch: Watch, members: set[str]) -> str:
             if host.running and host is not peer and host.data.unpushed(peer.id):
                 return f"{host.id} has updates that {peer.id} lacks"
     placement = Placement(ring)
-    for store in STORES:
+    for store in watch.stores:
         for one, other in _pairs(hosts):
             if len(hosts) <= store.replicas:
                 shared = frozenset(range(PARTITIONS))
@@ -82,6 +81,16 @@ def _alive(host: Place, store: str, key: str) -> object:
     return state.entries if isinstance(state, RegisterState) else state.crdt.essence()
 
 
+def strays(watch: Watch) -> str:
+    """Name a key that a non-owner still holds. The owners may not have it yet."""
+    for host in owners_of_data(watch):
+        for store in watch.stores:
+            for key in host.data.keys(store.name):
+                if not host.data.owns(store.name, key):
+                    return f"{host.id} has not handed over {store.name}/{key}"
+    return ""
+
+
 def open_calls(watch: Watch) -> str:
     """A call that has not ended."""
     pending = [call for call in watch.calls.all if call.outcome == "pending"]
@@ -91,7 +100,7 @@ def open_calls(watch: Watch) -> str:
 def keys_left(watch: Watch) -> Iterator[tuple[Place, str, str]]:
     """Every (store, key) that is there, each with one of its owners."""
     hosts = owners_of_data(watch)
-    for store in STORES:
+    for store in watch.stores:
         keys = {key for host in hosts for key in host.data.keys(store.name)}
         for number, key in enumerate(sorted(keys)):
             owners = hosts[0].data.owners(store.name, key)
@@ -102,7 +111,7 @@ def untidy(watch: Watch) -> str:
     """What should have been collected or trimmed."""
     living = {host.data.actor for host in watch.opened() if host.running}
     for host in owners_of_data(watch):
-        for store in STORES:
+        for store in watch.stores:
             for key in host.data.keys(store.name):
                 if host.data.pinned(store.name, key):
                     continue  # it hides a strong value

@@ -61,12 +61,13 @@ class HostCalls:
         assert host is not None
         if found[0] is not host:
             opened: dict[str, SeeingStore] = {}
-            for kind in settings.STORES:
+            for kind in self._watch.stores:
                 merges = kind.resolver == "merge"
                 store = host.store(
                     kind.name,
                     replicas=kind.replicas,
                     resolver=kind.resolver,
+                    on_partition=kind.on_partition,
                     merge=settings.merge_of(host.id) if merges else None,
                     merge_samples=settings.SAMPLES if merges else None,
                 )
@@ -88,6 +89,7 @@ class HostCalls:
         assert host is not None
         try:
             store = self.open_stores()[call.store]
+            call.on_owner = self.place.data.owns(call.store, call.key)
             session = host.session(token) if call.level in ("session", "strong") else None
             await self._handlers()[call.kind](store, call, session)
             if session is not None:
@@ -181,7 +183,7 @@ class HostCalls:
         if session is not None:
             options["session"] = session
         answer = await store.seen(call.key, options)
-        view, host = answer.view, answer.host
+        view, host, call.degraded = answer.view, answer.host, answer.degraded
         value = None if view.value is None else codec.decode_value(view.value)
         siblings = [codec.decode_value(one) for one in view.siblings]
         context = self._watch.seen(self._watch.places[host].data, call.store, call.key)
@@ -197,4 +199,4 @@ class HostCalls:
         if version.actor == GROUP:
             call.index, call.strong_version = receipt.index or 0, version.seq
         else:
-            call.dot = version[:2]
+            call.dot, call.degraded = version[:2], call.level == "strong"

@@ -14,7 +14,7 @@ from quorate.chaos.virtual.stores import settings
 from quorate.chaos.virtual.stores.calls import Call, Made
 from quorate.chaos.virtual.stores.place import Place
 from quorate.chaos.virtual.stores.record import Record, at_rest, operation_of, update_of
-from quorate.chaos.virtual.stores.settings import TEXT_ITEMS
+from quorate.chaos.virtual.stores.settings import LEDGER, TEXT_ITEMS
 from quorate.chaos.virtual.stores.watch import Watch
 from quorate.consistency.check import convergence, linear, session, staleness
 from quorate.consistency.check.history import History, Operation
@@ -40,7 +40,7 @@ def told(what: str, verdict: Verdict) -> list[str]:
 def judge(watch: Watch) -> list[str]:
     """Everything that is wrong with the calls of a run."""
     record = Record(watch.calls, watch.strong_writes())
-    return [*_sessions(record), *_bounded(record), *_strong(record)]
+    return [*_sessions(record), *_bounded(record), *_strong(record), *_ledgers(record)]
 
 
 def _sessions(record: Record) -> list[str]:
@@ -77,6 +77,8 @@ def _strong(record: Record) -> list[str]:
     promoted = record.promoted()
 
     def wanted(call: Call) -> Operation | None:
+        if call.degraded:
+            return None
         if call.kind == "strong_get":
             return operation_of(call, "read", None, result=call.seen and call.seen.value)
         if call.kind == "strong_put":
@@ -86,6 +88,24 @@ def _strong(record: Record) -> list[str]:
         return None
 
     return told("strong", linear.check(Register(), record.history(wanted)))
+
+
+def _ledgers(record: Record) -> list[str]:
+    """When one session alone updates a key, each update sees all the acknowledged ones before."""
+    found: list[str] = []
+    acknowledged: dict[str, set[int]] = {}
+    for call in record.calls.all:
+        if not call.key.startswith(LEDGER) or call.kind != "update" or call.outcome != "ok":
+            continue
+        before = acknowledged.setdefault(call.name, set())
+        lost = before.difference(call.value)
+        if lost and not any(made.excused for made in record.made(call.name)):
+            found.append(
+                f"lost value: update {call.id} of {call.name} on {call.host} wrote {call.value}, "
+                f"without the acknowledged {sorted(lost)}"
+            )
+        before.add(call.own)
+    return found
 
 
 # --- when it came to rest -------------------------------------------------------------------------

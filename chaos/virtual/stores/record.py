@@ -106,7 +106,11 @@ class Record:
     def promoted(self) -> dict[int, Any]:
         """What promotions wrote, by call: what is in the strong log, and no call put there."""
         found: dict[int, Any] = {}
-        put = {str(call.value) for call in self.calls.all if call.kind == "strong_put"}
+        put = {
+            str(call.value)
+            for call in self.calls.all
+            if call.kind == "strong_put" and (call.name, str(call.value)) not in self._by_value
+        }  # a degraded write reaches the strong log only by promotion
         for name, writes in self._strong.items():
             rest = [write for write in writes if str(write.value) not in put]
             calls = [call for call in self.calls.all if call.kind == "promote"]

@@ -20,6 +20,7 @@ from quorate.consistency.merkle.session import ExchangeConfig
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.ring.site import MoverConfig
 from quorate.consistency.ring.steward import StewardConfig
+from quorate.consistency.store.levels import OnPartition
 from quorate.hosts import store_parts, stores
 
 Resolver = Literal["lww", "siblings", "merge"]
@@ -30,6 +31,9 @@ MESSAGE_BYTES_MAX = 16 << 10
 TEXT_ITEMS = 20
 TEXT_ITEM_CHARS = 1 << 10
 """Of a long insert."""
+RETAINED_RECORDS = ReplicaConfig().retained_records_max
+LEDGER = "ledger"
+"""The prefix of keys that one session alone updates."""
 SAMPLES = [[1, 2], [2, 3], [4]]
 
 
@@ -40,6 +44,7 @@ class StoreKind:
     name: str
     resolver: Resolver
     replicas: int
+    on_partition: OnPartition = "continue"
 
 
 STORES = (
@@ -65,6 +70,11 @@ class Load:
     """Keys into which texts are inserted that are longer than a message; 0 in most runs."""
     dead_after_s: float
     """A host that was not heard for so long is taken out of the ring: its keys move."""
+    stores: tuple[StoreKind, ...]
+    retained_records: int
+    """How many records a host's log keeps for an absent owner."""
+    audit: bool
+    """Whether clients keep ledgers, and every key is updated on a non-owner at the end."""
 
 
 def load_of(options: Options) -> Load:
@@ -77,6 +87,9 @@ def load_of(options: Options) -> Load:
         "flush_keys": rng.choice((20, 200, 30_000)),
         "texts": rng.choice((0, 0, 0, 0, 1, 2)),
         "dead_after_s": rng.choice((2.0, 60.0)),
+        "stores": STORES,
+        "retained_records": RETAINED_RECORDS,
+        "audit": False,
     }
     return Load(**{name: more.get(name, value) for name, value in drawn.items()})
 
@@ -103,6 +116,7 @@ def small(options: Options, load: Load) -> tuple[Change, ...]:
         flush_keys=load.flush_keys,
         flush_s=2.0,
         gather_s=0.004,
+        retained_records_max=load.retained_records,
         cache_keys_max=CACHED_KEYS,
         batch_bytes_max=8 << 10,
         part_bytes=2 << 10,

@@ -15,6 +15,7 @@ from quorate.chaos.virtual.nemesis import OnDisk
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.plant import Change
 from quorate.chaos.virtual.stores import endings, judge
+from quorate.chaos.virtual.stores.audit import Audit
 from quorate.chaos.virtual.stores.calls import Call, Calls, Dot
 from quorate.chaos.virtual.stores.clients import DEADLINE_S, Client
 from quorate.chaos.virtual.stores.host_calls import HostCalls
@@ -43,7 +44,7 @@ class StoresSubject(Subject):
         self.load = load_of(options)
         self.calls = Calls()
         places = {host_id: Place(machine) for host_id, machine in world.machines.items()}
-        self.watch = Watch(self.calls, places, lambda: world.now, world.find)
+        self.watch = Watch(self.calls, places, lambda: world.now, world.find, self.load)
         self.hosts = {host_id: HostCalls(place, self.watch) for host_id, place in places.items()}
         self._ids = count(1)
         self.clients = [
@@ -116,8 +117,17 @@ class StoresSubject(Subject):
             return
         # What a caller had asked of another host may come late, and is over by then.
         quiet_at = world.now + world.network.weather.ghost_delay_s + DEADLINE_S
+        audit = Audit(world, watch, self.hosts)
+        if self.load.audit:
+            audit.leave_tombstones()
         while world.now < quiet_at:
             yield "late messages"
+        if self.load.audit:
+            yield from self._until(self._differs, CONVERGE_S, "replicas differ before the audit")
+            audit.update_all()
+            yield from self._until(audit.pending, CONVERGE_S, "calls are open")
+            yield from self._until(self._differs, CONVERGE_S, "replicas differ after the audit")
+            audit.check()
         self._delete_everything()
         yield from self._until(lambda: endings.untidy(watch), TIDY_S, "not everything is collected")
 
@@ -133,7 +143,8 @@ class StoresSubject(Subject):
         if leader is None or leader.host is None:
             return "nobody leads"
         members = {member.id for member in leader.host.configuration.members}
-        return endings.differs(self.watch, members)
+        found = endings.differs(self.watch, members)
+        return found or (endings.strays(self.watch) if self.load.audit else "")
 
     def _delete_everything(self) -> None:
         now = self.world.now
@@ -157,7 +168,21 @@ class StoresSubject(Subject):
     def judge(self) -> list[str]:
         return judge.judge(self.watch)
 
+    def _count_situations(self) -> None:
+        for call in self.calls.all:
+            if call.reason.startswith("Partitioned"):
+                self.world.reached("write paused by a partition")
+            if call.outcome != "ok":
+                continue
+            if call.degraded and call.writes:
+                self.world.reached("strong write degraded")
+            if not call.on_owner and call.kind == "update":
+                self.world.reached("update on a non-owner")
+            if not call.on_owner and call.kind == "operate":
+                self.world.reached("CRDT update on a non-owner")
+
     def counts(self) -> dict[str, int]:
+        self._count_situations()
         acked = sum(made.acked for made in self.calls.made.values())
         reads = sum(call.kind == "get" and call.outcome == "ok" for call in self.calls.all)
         return {

@@ -14,6 +14,7 @@ from typing import Any
 from quorate.chaos.virtual.stores.calls import Call, Calls, Dot, Made, Vector
 from quorate.chaos.virtual.stores.place import Place
 from quorate.chaos.virtual.stores.record import StrongWritten
+from quorate.chaos.virtual.stores.settings import RETAINED_RECORDS, Load
 from quorate.consistency.merkle.messages import STATE_DEPTH
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.definitions import Conflict
@@ -70,7 +71,10 @@ class Watch:
         places: Mapping[str, Place],
         now: Callable[[], float],
         find: Callable[[str], object],
+        load: Load,
     ) -> None:
+        self.stores = load.stores
+        self._log_overflows = load.retained_records < RETAINED_RECORDS
         self.calls, self.places = calls, places
         self.now, self.find = now, find
         self.known: dict[str, Known] = {}
@@ -324,7 +328,7 @@ class Watch:
         """What left the log of its maker is on the disk of every owner, or was. (While the first
         ring stands: later owners get whole partitions.)"""
         replica = host.data
-        if self.ring.epoch != 1 or replica.ring is None:
+        if self.ring.epoch != 1 or replica.ring is None or self._log_overflows:
             return
         actor = replica.actor
         kept = [record.prev for record in replica.log.own if record.actor == actor]

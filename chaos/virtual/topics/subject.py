@@ -70,7 +70,7 @@ class TopicsSubject(Subject):
         while True:
             with suppress(QuorateError):
                 await act(host, name)
-            await asyncio.sleep(self._dice.random() * PAUSE_S)
+            await asyncio.sleep(self._dice.random() * PAUSE_S * self.options.slowdown)
 
     async def _send(self, host: Host, name: str) -> None:
         if self._calm_at:

@@ -1,0 +1,42 @@
+"""What every run with a drawn configuration has, whichever features it runs: small limits, the
+invariants of agents and locks, and the counters of rare situations."""
+
+from __future__ import annotations
+
+import random
+
+from quorate.chaos.virtual.group.subject import GroupSubject, draw_raft, small_raft
+from quorate.chaos.virtual.guard import Guard
+from quorate.chaos.virtual.mixed.configuration import MIXED
+from quorate.chaos.virtual.mixed.probes import probes
+from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.plant import Change
+from quorate.chaos.virtual.stores.settings import load_of, small
+from quorate.chaos.virtual.stores.subject import StoresSubject
+from quorate.chaos.virtual.subject import Subject
+from quorate.chaos.virtual.world import World
+
+
+class MixedSubject(Subject):
+    """Has no clients of its own: the subjects of the drawn features run beside it."""
+
+    name = MIXED
+
+    def __init__(self, world: World, options: Options) -> None:
+        super().__init__(world, options)
+        self._guard = Guard(world)
+
+    def settings(self) -> dict[str, float]:
+        return {"store_dead_after_s": load_of(self.options).dead_after_s}
+
+    def changes(self) -> tuple[Change, ...]:
+        options = self.options
+        changes = [*self._guard.changes(), *probes(self.world)]
+        if GroupSubject.name not in options.subjects:
+            changes += small_raft(draw_raft(random.Random(f"{self.name} {options.seed}")))
+        if StoresSubject.name not in options.subjects:
+            changes += small(options, load_of(options))
+        return tuple(changes)
+
+    def begin(self) -> None:
+        self._guard.begin()
