@@ -6,6 +6,7 @@ The law: each function says what is still missing, or ""; nothing here waits.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 
 from quorate.chaos.virtual.stores.place import Place
 from quorate.chaos.virtual.stores.watch import Watch
@@ -13,6 +14,7 @@ from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.ring.placement import PARTITIONS, Placement
 
 LOG_RECORDS_KEPT_MAX = 8
+_placement = lru_cache(maxsize=1)(Placement)
 
 
 def owners_of_data(watch: Watch) -> list[Place]:
@@ -38,7 +40,7 @@ def differs(watch: Watch, members: set[str]) -> str:
         for peer in hosts:
             if host.running and host is not peer and host.data.unpushed(peer.id):
                 return f"{host.id} has updates that {peer.id} lacks"
-    placement = Placement(ring)
+    placement = _placement(ring)
     for store in watch.stores:
         for one, other in _pairs(hosts):
             if len(hosts) <= store.replicas:

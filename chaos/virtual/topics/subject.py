@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import count
 from typing import Any
 
 from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.nemesis import OnDisk
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.topics import programs
@@ -43,6 +45,9 @@ class TopicsSubject(Subject):
         self._worked: set[str] = set()
         self._ending: dict[str, Any] = {"log": [], "sums": {}, "busy": True}
         self._calm_at = 0.0
+        self._healed = False
+        self._eventual: defaultdict[str, list[str]] = defaultdict(list)
+        """By host, the messages that were acknowledged from its disk alone."""
 
     def settings(self) -> dict[str, Any]:
         return {
@@ -67,7 +72,7 @@ class TopicsSubject(Subject):
 
     async def _again(self, act: Callable[[Host, str], Awaitable[None]], host: Host) -> None:
         name = f"{host.id}{next(self._numbers)}"
-        while True:
+        while not self._healed:
             with suppress(QuorateError):
                 await act(host, name)
             await asyncio.sleep(self._dice.random() * PAUSE_S * self.options.slowdown)
@@ -80,6 +85,8 @@ class TopicsSubject(Subject):
         try:
             await programs.send(host, value)
             self._sent[value] = "ok"
+            if value.startswith("eventual"):
+                self._eventual[host.id].append(value)
         except QuorateError as error:
             if isinstance(error, AgentError) or error.outcome == "not_applied":
                 self._sent[value] = "fail"
@@ -103,7 +110,16 @@ class TopicsSubject(Subject):
     def calm(self) -> None:
         self._calm_at = self.world.now
 
+    def on_disk(self, machine: Machine, what: OnDisk) -> None:
+        if what != "copied":
+            self._sent |= dict.fromkeys(self._eventual.pop(machine.id, ()), "unknown")
+
     def missing(self) -> str:
+        waiting = self._waiting()
+        self._healed = not waiting
+        return waiting
+
+    def _waiting(self) -> str:
         if self._ending["busy"]:
             return "messages wait for their position, the group or a handler"
         log = set(self._ending["log"])
