@@ -12,6 +12,11 @@ from typing import Any
 
 from quorate.consistency.events.port import LogPort
 
+POLL_S = 0.25
+"""A host is not told of changes to keys that it does not own, so it asks this often."""
+RECHECK_S = 5.0
+"""A host that owns every key may stop owning them during a wait."""
+
 
 class News:
     """Something under a prefix changed in this host's copy of the store."""
@@ -41,12 +46,17 @@ class News:
 
     async def wait(self, other: Callable[[], Awaitable[None]]) -> None:
         """Until this, or the other thing, happens."""
+        timeout_s = RECHECK_S if self._port.is_whole() else POLL_S
         both: list[asyncio.Future[Any]] = [
             asyncio.ensure_future(self._event.wait()),
             asyncio.ensure_future(other()),
         ]
         try:
-            await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
+            done, _ = await asyncio.wait(
+                both, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED
+            )
+            if not done:
+                self._event.set()
         finally:
             for one in both:
                 one.cancel()

@@ -79,10 +79,8 @@ async def appended_apart(size, options):
                 assert sorted(values(await log.read())) == wanted
                 assert sorted(values(await paged(log))) == wanted
                 assert await log.rebuild(count, 0) == 4
-                if size == 3:
+                if host in watchers:
                     assert sorted(followed[host, case]) == wanted
-                elif host in watchers:
-                    assert followed[host, case].count("paid") <= 1
         finally:
             for task in tasks:
                 task.cancel()
