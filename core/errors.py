@@ -115,6 +115,15 @@ class NameTaken(Held):
     registration."""
 
 
+class SessionLost(Refused):
+    """Updates that a store session wrote or read were lost with a removed host or a replaced disk.
+
+    The call did nothing, and the session continues without those updates. `session_token` is the
+    session's token without them, for callers that keep only the token."""
+
+    session_token = b""
+
+
 class Siblings(Refused):
     """A key has several concurrent values and no single one can be told. `values`: all of them, the
     newest first. Read them with `siblings`, write one value in their place."""

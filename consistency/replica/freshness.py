@@ -90,6 +90,13 @@ class Freshness:
     def lag(self, hosts: Iterable[str], since: float) -> int | None:
         """How many updates of `hosts`, by positions no older than monotonic time `since`, are not
         here; None when one of them did not answer since."""
+        furthest = self.heads(hosts, since)
+        if furthest is None:
+            return None
+        return sum(max(0, seq - self._seen.get(actor, 0)) for actor, seq in furthest.items())
+
+    def heads(self, hosts: Iterable[str], since: float) -> Vector | None:
+        """Return how far the updates of `hosts` go; None unless all answered after `since`."""
         furthest: Vector = {}
         for host in hosts:
             member = self._members.get(host)
@@ -97,7 +104,7 @@ class Freshness:
                 return None
             for actor, seq in member.heads.items():
                 furthest[actor] = max(seq, furthest.get(actor, 0))
-        return sum(max(0, seq - self._seen.get(actor, 0)) for actor, seq in furthest.items())
+        return furthest
 
     def forget(self, host: str) -> None:
         """It is no member any more."""

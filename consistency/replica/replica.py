@@ -88,13 +88,13 @@ class StoreReplica(ReplicaParts):
         """Who may make updates: freshness is measured against all of them."""
         for host in set(self.key_owners.members) - set(hosts):
             self.freshness.forget(host)
+            self.knowledge.reports.pop(host, None)  # who has its updates now answers for them
         self.key_owners.members = tuple(hosts)
         self._look_at_ring()
 
     def _look_at_ring(self) -> None:
-        key_owners = self.key_owners
-        key_owners.look()
-        self.outgoing.wanted = None if key_owners.everywhere else key_owners.goes_to
+        self.key_owners.look()
+        self.outgoing.wanted = None if self.key_owners.everywhere else self.key_owners.goes_to
 
     def partition_of(self, store: str, key: str) -> int:
         return self.key_states.store(store).point(key) >> 24

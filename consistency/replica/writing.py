@@ -22,6 +22,8 @@ from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.splitting import update_parts
 from quorate.consistency.replica.states import (
+    BESIDE_LOGS,
+    GROUP,
     CrdtState,
     RegisterState,
     Vector,
@@ -57,6 +59,16 @@ class Update(NamedTuple):
 _new_update = maker(Update)
 
 
+def register_over(state: CrdtState) -> RegisterState:
+    """Return an empty register that has seen all of a CRDT, and so replaces it on every host."""
+    context = state.crdt.context
+    seen = {actor: context.high(actor) for actor in context.actors() if actor < BESIDE_LOGS}
+    deps = {actor: seq for actor, seq in state.deps.items() if actor != GROUP}
+    register = RegisterState([], joined(seen, deps))
+    register.digest = state.digest
+    return register
+
+
 class Writer:
     """The own updates of one replica."""
 
@@ -80,6 +92,8 @@ class Writer:
         """The last sequence in a log record."""
         self.check_caller: Callable[[], object] = lambda: None
         """Raises where an update must not be made from: on another loop, in another thread."""
+        self.is_hidden: Callable[[str, str], bool] = lambda store, key: False
+        """(store, key): whether a strong record hides the key's CRDT, which a write then ends."""
         self.closed: QuorateError | None = None
         self.clock_error: QuorateError | None = None
         self.leaving: QuorateError | None = None
@@ -137,7 +151,9 @@ class Writer:
                 )
             state = self._merger.new_register(held, key)
         elif not isinstance(state, RegisterState):
-            raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a register")
+            if not self.is_hidden(store, key):
+                raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a register")
+            state = register_over(state)
         for entry in state.entries:
             if entry.stamp > floor:
                 floor = entry.stamp
@@ -172,6 +188,9 @@ class Writer:
             state = self._merger.new_crdt(kind)
         if isinstance(state, RegisterState) or state.kind != kind:
             raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {kind}")
+        if self.is_hidden(store, key) and op != "reset" and not state.is_dead:
+            # Reads show a deleted key, so the operation must not bring the old content back.
+            self.operate(store, key, kind, "reset", [], deps, floor)
         crdt = state.crdt
         stamp = self._hlc.now(max(floor, state.stamp))
         seq = self.head + crdt.dots_needed(op, args)
@@ -248,7 +267,7 @@ class Writer:
         """A register gets a tombstone; a CRDT is reset (what was seen here goes)."""
         held = self._store(store)
         state = held.load(check_key(key))
-        if isinstance(state, CrdtState):
+        if isinstance(state, CrdtState) and not self.is_hidden(store, key):
             return self.operate(store, key, state.kind, "reset", [], deps, floor)
         return self.put(store, key, None, deps, floor)
 

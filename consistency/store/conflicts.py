@@ -33,7 +33,7 @@ class ConflictEntry(NamedTuple):
     losers: list[Any]
     """What was overwritten (or is kept beside the winner)."""
     reason: str
-    """concurrent, siblings, or type (the key was used as two types)."""
+    """concurrent, siblings, type (key used as two types), or hidden (by a strong write)."""
 
 
 class Conflicts:

@@ -18,6 +18,7 @@ from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
 from quorate.consistency.store.catalog import NAMESPACE, Catalog
+from quorate.consistency.store.hidden import HiddenValues
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.waits import DurableQueue, HeldQueue, News
 from quorate.consistency.strong import StrongPlane
@@ -83,6 +84,7 @@ class StoreContext(ReplicaHooks):
         loop = group.own_loop
         kv = KV(group, NAMESPACE)
         self.strong = StrongPlane(group, self._new_stamp)
+        self.hidden = HiddenValues(self)
         self.durable = DurableQueue(loop.create_future, group.clock, group.deadlines)
         self.held = HeldQueue(loop.create_future, group.clock, group.deadlines)
         self.news = News(loop.create_future, group.clock, group.deadlines)
@@ -120,6 +122,7 @@ class StoreContext(ReplicaHooks):
     def attach(self, replica: StoreReplica) -> None:
         self._replica = replica
         replica.pinned = self._pinned
+        replica.writer.is_hidden = self.hidden.before_write
         replica.writer.check_caller = self.group.own_loop.check
         self.placement = replica.placement
 
@@ -282,6 +285,8 @@ class StoreContext(ReplicaHooks):
     def on_changed(self, store: str, key: str) -> None:
         if self.watcher is not None:
             self.watcher.on_changed(store, key)
+        if self.strong.has_any(store) and self._replica is not None:
+            self.hidden.on_changed(store, key)
         listeners = self._listeners.get(store)
         if listeners:
             for listener in listeners.of(key):

@@ -38,6 +38,9 @@ LONG = "store.long"
 """One of the others, whose arguments are to be fetched in parts."""
 METHODS = (READ, WRITE, FETCH, KEYS)
 NO_PAST = Past({})
+GATHER_ATTEMPT_S = 2.0
+"""After this time an owner is asked again, unless its link is found to be down."""
+GATHER_BACKOFF_S = 0.05
 PLAIN_LEVELS_MAX = 16
 """A message has 32 levels; those of the question are among them."""
 CALL_LEVELS = MAP_DEPTH_MAX + 2
@@ -211,10 +214,8 @@ class Forward:
         plane.replica.retain(core.name, key, until)
         last: QuorateError | None = None
         for peer in plane.nearest(core.homes(key)):
-            left_s = plane.left(until)
-            args = [core.name, key, _flat(past), past.strong, past.stamp, int(left_s * 900)]
             try:
-                wire = await self.ask(peer, FETCH, args, left_s)
+                wire = await self._state_at(peer, core, key, past, plane.left(until))
             except Unavailable as error:
                 last = error
                 continue
@@ -225,6 +226,43 @@ class Forward:
             f"{core.what(key)}: none of its owners {', '.join(core.homes(key))} could be asked "
             f"for its present value{'' if last is None else f' ({last})'}; nothing was changed"
         )
+
+    async def gather(self, core: Keyspace, key: str, until: float, past: Past = NO_PAST) -> None:
+        """Join the key's state from every reachable owner, once each has all of `past`.
+
+        Raises:
+            NotCommitted: No owner is reachable, or one that stayed reachable did not answer.
+        """
+        plane = self._plane
+        plane.replica.retain(core.name, key, until)
+        asked = {plane.host_id} if core.is_home(key) else set[str]()
+        last: QuorateError | None = None
+        while peers := [peer for peer in plane.nearest(core.homes(key)) if peer not in asked]:
+            wait_s = min(plane.left(until), GATHER_ATTEMPT_S)
+            if not wait_s:
+                break
+            try:
+                wire = await self._state_at(peers[0], core, key, past, wait_s)
+            except Unavailable as error:
+                last = error
+                await plane.news.wait(min(until, plane.clock.monotonic() + GATHER_BACKOFF_S))
+                plane.check()
+                continue
+            if wire is not None:
+                await self._absorb(core, key, wire, until)
+            asked.add(peers[0])
+        if peers or not asked:
+            raise NotCommitted(
+                f"{core.what(key)}: its owners {', '.join(peers or core.homes(key))} could not be "
+                f"asked for its present value{'' if last is None else f' ({last})'}; nothing was "
+                "changed"
+            )
+
+    async def _state_at(
+        self, peer: str, core: Keyspace, key: str, past: Past, timeout_s: float
+    ) -> Any:
+        args = [core.name, key, _flat(past), past.strong, past.stamp, int(timeout_s * 900)]
+        return await self.ask(peer, FETCH, args, timeout_s)
 
     async def _absorb(self, core: Keyspace, key: str, wire: Any, until: float) -> None:
         """Join a state that was fetched; on this disk by `until`, however slow that is. Raises

@@ -56,6 +56,13 @@ class Wanted(NamedTuple):
     request_id: str = ""
     retry: Retry | None = None
     """How the whole request is tried; None within one try, and where there is no id."""
+    from_newest: bool = False
+    """Whether a strong update starts from the newest value of any level."""
+
+    @property
+    def after(self) -> Past:
+        """What the update comes after."""
+        return self.past if self.session is None else self.session.past
 
 
 class Keyspace:
@@ -119,7 +126,17 @@ class Keyspace:
         state = replica.read(self.name, key)
         if state is None and replica.unread.rows:
             replica.unread.check(self.name, key)
-        return view_of(state, self.record(key), self.merger, self.among)
+        record = self.record(key)
+        if record.version and isinstance(state, CrdtState):
+            self.plane.hidden.hides(self.name, key, state)  # reports it
+        return view_of(state, record, self.merger, self.among)
+
+    def crdt(self, key: str) -> CrdtState | None:
+        """Return the key's CRDT on this host, unless a strong record hides it."""
+        state = self.plane.replica.read(self.name, check_key(key))
+        if isinstance(state, CrdtState) and not self.plane.hidden.hides(self.name, key, state):
+            return state
+        return None
 
     def floor(self, key: str) -> int:
         """The stamp that a local update must exceed so as not to hide behind a strong one."""
@@ -159,8 +176,8 @@ class Keyspace:
 
     def refuse_crdt(self, key: str, doing: str) -> None:
         """Raises `WrongType` if the key holds a CRDT here."""
-        state = self.plane.replica.read(self.name, check_key(key))
-        if isinstance(state, CrdtState) and not state.is_dead:
+        state = self.crdt(key)
+        if state is not None and not state.is_dead:
             raise WrongType(
                 f"{self.what(key)} is a {state.kind}: {doing} is for plain values; use its typed "
                 "handle"
@@ -168,11 +185,7 @@ class Keyspace:
 
     def refuse_strong(self, key: str, kind: str) -> None:
         """Raises `WrongType` if the group holds a plain value under the key."""
-        record = self.record(key)
-        if record.value is None:
-            return
-        state = self.plane.replica.read(self.name, key)
-        if state is None or isinstance(state, RegisterState):
+        if self.record(key).value is not None:
             raise WrongType(
                 f"{self.what(key)} holds a strongly written plain value, not a {kind}: delete it "
                 "first or use another key"

@@ -35,6 +35,14 @@ class Bounded(NamedTuple):
 
 
 ReadLevel = ReadLevelName | Bounded
+StartFrom = Literal["strong", "newest"]
+
+
+def starts_from_newest(start_from: object) -> bool:
+    """Return whether `start_from=` is "newest". Raises `UsageError` for an unknown value."""
+    if start_from not in ("strong", "newest"):
+        raise UsageError(f"start_from must be 'strong' or 'newest', not {start_from!r:.60}")
+    return start_from == "newest"
 
 
 def bounded(*, ms: float | None = None, versions: int | None = None) -> Bounded:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from quorate.consistency.replica.states import CrdtState, RegisterEntry, RegisterState
+from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.consistency.store.forward import Forward
 from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel
@@ -162,8 +162,8 @@ class Reads:
 
     async def _linearizable(self, key: str, on_partition: OnPartition, until: float) -> Seen:
         core, plane = self._core, self._plane
-        state = plane.replica.read(core.name, key)
-        if isinstance(state, CrdtState) and core.record(key).value is None:
+        state = core.crdt(key)
+        if state is not None:
             raise UsageError(
                 f"{core.what(key)} is a {state.kind}, which has no linearizable read; use local, "
                 "session or bounded(ms=)"

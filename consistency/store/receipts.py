@@ -90,7 +90,8 @@ class Entry(NamedTuple):
     level: str
     """The level that was asked for."""
     degraded: bool
-    """A linearizable read that was answered locally because this host is cut off."""
+    """A linearizable read that was answered locally because this host is cut off, or a bounded
+    read whose bound does not cover the writes of unreachable hosts."""
     siblings: tuple[Any, ...]
     """All concurrent values, the newest first; one or none where nothing is in conflict."""
     host: str

@@ -102,6 +102,11 @@ class RequestIds:
         kept = state.entries[-1].value
         return None if kept is None else Version(*codec.loads(kept))
 
+    def known(self, core: Keyspace, key: str, request_id: str) -> bool:
+        """Return whether this host has the ID, without creating the store of IDs."""
+        exists = f"{STORE}{core.definition.replicas}" in self._plane.replica.key_states.stores
+        return exists and self.peek(core, key, request_id) is not None
+
     def admit(self, core: Keyspace) -> None:
         """An update and its id follow, to be one batch. Raises what refuses them."""
         name = f"{STORE}{core.definition.replicas}"

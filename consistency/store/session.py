@@ -1,8 +1,9 @@
 """A session: what one client wrote and saw, so that it never goes back in time on any host.
 
-The law of this file: a session only grows. It holds no connection and no lease: it is a past, which
-travels as a token. Whether a host covers it is decided where it reads (`reads.py`). Whatever is to
-end with it (the agents it owns) asks to be told when it is closed.
+The law of this file: a session only grows, unless its updates are lost for good (`members.py`).
+It holds no connection and no lease: it is a past, which travels as a token. Whether a host covers
+it is decided where it reads (`reads.py`). Whatever is to end with it (the agents it owns) asks to
+be told when it is closed.
 """
 
 from __future__ import annotations
@@ -140,6 +141,10 @@ class Session:
         self._vector = mine
         self._strong = max(self._strong, strong)
         self._stamp = max(self._stamp, stamp)
+
+    def rewind(self, surviving: Mapping[int, int]) -> None:
+        """Stop waiting for updates beyond these sequence numbers, which were lost for good."""
+        self._vector = {actor: seq for actor, seq in {**self._vector, **surviving}.items() if seq}
 
     def covered(self, by: object, past: Past) -> None:
         """All of the past is on the disk of the replica behind `by`."""

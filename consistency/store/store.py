@@ -18,8 +18,9 @@ from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.keyspace import Among, Keyspace, check_key
-from quorate.consistency.store.levels import UpdateLevel
+from quorate.consistency.store.levels import StartFrom, UpdateLevel, starts_from_newest
 from quorate.consistency.store.listing import Listing
+from quorate.consistency.store.members import check_session, needs_check
 from quorate.consistency.store.options import (
     Defaults,
     ReadOptions,
@@ -131,21 +132,27 @@ class Store(TypedKeys, Generic[V]):
         fn: Callable[[Any], Any],
         *,
         default: Any = None,
+        start_from: StartFrom = "strong",
         **options: Unpack[UpdateOptions],
     ) -> Receipt:
         """Read, apply `fn` (a plain function; `default` where there is no value), write.
 
         strong: linearizable, tried again when others write, until the deadline. Other levels:
         nothing comes in between on this host; an update elsewhere at the same time is a
-        conflict, which the store's resolver resolves."""
+        conflict, which the store's resolver resolves.
+
+        `start_from`: what a strong update reads. "strong" is the last strong write; a newer write
+        of another level goes to the conflict feed. "newest" is the newest on any reachable owner.
+        """
         wanted = self._wanted(check_key(key), await self._ready(options))
+        wanted = wanted._replace(from_newest=starts_from_newest(start_from))
         return await self._writes.update(key, fn, default, wanted)
 
     async def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Receipt:
         """Delete a plain value, or everything seen here of a CRDT."""
         options = await self._ready(options)
-        state = self._replica.read(self.name, check_key(key))
-        if state is None or isinstance(state, RegisterState):
+        state = self._core.crdt(key)
+        if state is None:
             return await self._writes.put(key, None, self._wanted(key, options))
         return await self.operate(key, state.kind, "reset", [], **options)
 
@@ -357,13 +364,13 @@ class Store(TypedKeys, Generic[V]):
         """Wait for what the group says of store and session: the options, with the time left."""
         self._plane.check()
         session = options.get("session")
-        unread = isinstance(session, Session) and not session.is_read
-        if self._parts.agreed and not unread:
+        pending = isinstance(session, Session) and needs_check(self._plane, session)
+        if self._parts.agreed and not pending:
             return options
         until = self._plane.until(options.get("timeout"))
         await self._parts.ready(until)
-        if unread:
-            await session.ready(self._plane.left(until))
+        if pending:
+            await check_session(self._plane, session, until)
         return {**options, "timeout": self._plane.left(until)}
 
     def _wanted(self, key: str, options: Any) -> Any:

@@ -116,12 +116,16 @@ def view_of(
     if state is None:
         return strong_view(record)
     if isinstance(state, CrdtState):
-        return strong_view(record) if _hides(record, state.stamp) else _crdt_view(state, among)
+        return strong_view(record) if hides_crdt(record, state) else _crdt_view(state, among)
     return _register_view(state, record, merge)
 
 
-def _hides(record: StrongRecord, stamp: int) -> bool:
-    return record.version > 0 and record.stamp >= stamp
+def hides_crdt(record: StrongRecord, state: CrdtState) -> bool:
+    """Return whether a key that has both is a plain key.
+
+    A strong value always wins, because every host knows it and only owners know the CRDT. A strong
+    delete wins until the CRDT is updated again."""
+    return record.value is not None or (record.version > 0 and record.stamp >= state.stamp)
 
 
 def _crdt_view(state: CrdtState, among: Sequence[bytes] | None) -> View:

@@ -8,7 +8,8 @@ not made may be tried elsewhere: at another owner, or, where the store says so, 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 from quorate.consistency.replica.states import GROUP
@@ -18,8 +19,9 @@ from quorate.consistency.store.keyspace import Keyspace, Wanted
 from quorate.consistency.store.options import refuse_local_options
 from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.request_ids import RequestIds, made_before
+from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.strong import StrongWrite
+from quorate.consistency.strong import StrongWrite, thing_of
 from quorate.core import codec
 from quorate.core.errors import (
     NoLeader,
@@ -28,7 +30,6 @@ from quorate.core.errors import (
     NotLeader,
     OutcomeUnknown,
     Partitioned,
-    Refused,
     Siblings,
     StaleReplica,
     Timeout,
@@ -54,6 +55,18 @@ class Writes:
         self._requests, self._request = requests, requests.request
         self._forward = forward
         self._plane = core.plane
+        self._group = StrongWrites(core, forward)
+
+    def made_locally(self, key: str, request_id: str) -> bool:
+        """Return whether this host knows a session, eventual or CRDT update with this ID."""
+        return bool(request_id) and self._requests.known(self._core, key, request_id)
+
+    def _refuse_strong_id(self, key: str, wanted: Wanted) -> None:
+        """Raises `UsageError` if a strong write of the key was made under the request ID."""
+        if wanted.request_id and wanted.level != "strong":
+            once, name = self._plane.group.once, self._core.name
+            if any(once.is_done(thing_of(name, key, n), wanted.request_id) for n in (-1, 0)):
+                raise _used_at_another_level(self._core.what(key), wanted.request_id, "'strong'")
 
     # --- plain values -----------------------------------------------------------------------------
 
@@ -63,8 +76,9 @@ class Writes:
             return await self._request(wanted, lambda one: self.put(key, value, one))
         if wanted.level == "strong":
             return await self._strong(
-                key, wanted, lambda left: self._strong_put(key, value, wanted, left), value, None
+                key, wanted, partial(self._group.put, key, value), value, None
             )
+        self._refuse_strong_id(key, wanted)
         return await self.local(key, self._putting(key, value), ["put", value], wanted)
 
     def _putting(self, key: str, value: bytes | None) -> Make:
@@ -91,16 +105,7 @@ class Writes:
                 present = default if value is None else codec.read_value(value, core.what(key))
                 return codec.encode_value(applied(function, present, core.what(key)))
 
-            def try_strong(left_s: float) -> Any:
-                return self._plane.strong.update(
-                    core.name,
-                    key,
-                    change,
-                    floor=lambda: self._strong_floor(key, wanted),
-                    timeout_s=left_s,
-                    request_id=wanted.request_id,
-                )
-
+            try_strong = partial(self._group.update, key, change)
             return await self._strong(key, wanted, try_strong, None, (function, default))
         return await self._update_locally(key, function, default, wanted)
 
@@ -109,10 +114,11 @@ class Writes:
     ) -> Receipt:
         core = self._core
         core.refuse_crdt(key, "update")
+        self._refuse_strong_id(key, wanted)
         core.refuse_cut_off(wanted.on_partition, key)
         if not core.is_home(key):
-            await self._forward.fetch(core, key, wanted.until, _past_of(wanted))
-        await self.caught_up(key, _past_of(wanted), wanted.until)
+            await self._forward.fetch(core, key, wanted.until, wanted.after)
+        await self.caught_up(key, wanted.after, wanted.until)
         if wanted.request_id and await self._requests.find(core, key, wanted) is not None:
             return await self.make_here(key, made_before, wanted)
         view = core.view(key)
@@ -127,29 +133,11 @@ class Writes:
 
     # --- the strong level -------------------------------------------------------------------------
 
-    def _strong_floor(self, key: str, wanted: Wanted) -> int:
-        """A strong write is later than all that this host and the session have seen of the key."""
-        state = self._plane.replica.read(self._core.name, key)
-        stamp = 0 if wanted.session is None else wanted.session.past.stamp
-        return max(stamp, 0 if state is None else state.stamp)
-
-    async def _strong_put(
-        self, key: str, value: bytes | None, wanted: Wanted, left_s: float
-    ) -> StrongWrite:
-        return await self._plane.strong.put(
-            self._core.name,
-            key,
-            value,
-            floor=self._strong_floor(key, wanted),
-            timeout_s=left_s,
-            request_id=wanted.request_id,
-        )
-
     async def _strong(
         self,
         key: str,
         wanted: Wanted,
-        attempt: Callable[[float], Any],
+        attempt: Callable[[Wanted], Awaitable[StrongWrite]],
         value: bytes | None,
         function: tuple[Function, Any] | None,
     ) -> Receipt:
@@ -161,10 +149,12 @@ class Writes:
         degraded = wanted.on_partition == "degraded"
         if degraded and wanted.request_id and await self._requests.find(core, key, wanted):
             return await self.make_here(key, made_before, wanted)
+        if self.made_locally(key, wanted.request_id):
+            raise _used_at_another_level(core.what(key), wanted.request_id, "a weaker level")
         try:
             core.refuse_without_majority(key)
-            left_s = plane.left(wanted.until)
-            write = await attempt(left_s * STRONG_SHARE_RATIO if degraded else left_s)
+            share = plane.clock.monotonic() + plane.left(wanted.until) * STRONG_SHARE_RATIO
+            write = await attempt(wanted._replace(until=share) if degraded else wanted)
             return self._strong_receipt(wanted, write)
         except CUT_OFF as error:
             if not degraded or error.outcome != "not_applied":
@@ -200,53 +190,13 @@ class Writes:
         core.refuse_crdt(key, "cas")
         core.refuse_cut_off(wanted.on_partition, key)
         core.refuse_without_majority(key)
-        write = await self._plane.strong.cas(
-            core.name,
-            key,
-            value,
-            version=version,
-            floor=self._strong_floor(key, wanted),
-            timeout_s=self._plane.left(wanted.until),
-            request_id=wanted.request_id,
-        )
+        write = await self._group.cas(key, value, version, wanted)
         return self._strong_receipt(wanted, write)
 
     async def promote(self, key: str, wanted: Wanted) -> Receipt:
         """Write strongly what a local read shows, unless the group has something newer."""
-        core, plane = self._core, self._plane
-        core.refuse_without_majority(key)
-        if not core.is_home(key):
-            await self._forward.fetch(core, key, wanted.until, _past_of(wanted))
-        while True:
-            core.refuse_crdt(key, "promote")
-            record = await plane.strong.read(core.name, key, plane.left(wanted.until))
-            view = core.view(key)
-            if view.conflict:
-                raise Siblings(
-                    f"{core.what(key)}: {view.conflict}; put one value before it is promoted",
-                    [codec.show_value(value, core.what(key)) for value in view.siblings],
-                )
-            if view.version is None or view.version.actor == GROUP:
-                write = StrongWrite(
-                    plane.group.term, plane.strong.applied_index, record.version, record.stamp
-                )
-                return self._strong_receipt(wanted, write)
-            try:
-                write = await plane.strong.put(
-                    core.name,
-                    key,
-                    view.value,
-                    floor=max(view.stamp, self._strong_floor(key, wanted)),
-                    version=record.version,
-                    timeout_s=plane.left(wanted.until),
-                )
-                return self._strong_receipt(wanted, write)
-            except Refused:
-                if not plane.left(wanted.until):
-                    raise NotCommitted(
-                        f"{core.what(key)}: others wrote first until the deadline; nothing was "
-                        "changed"
-                    ) from None
+        self._core.refuse_without_majority(key)
+        return self._strong_receipt(wanted, await self._group.promote(key, wanted))
 
     # --- CRDTs ------------------------------------------------------------------------------------
 
@@ -301,7 +251,7 @@ class Writes:
             receipt = await self._forward.write(core, key, call, wanted)
             if receipt is not None:
                 return receipt
-        await self.caught_up(key, _past_of(wanted), wanted.until)
+        await self.caught_up(key, wanted.after, wanted.until)
         return await self.make_here(key, make, wanted)
 
     async def caught_up(self, key: str, past: Past, until: float) -> None:
@@ -316,7 +266,7 @@ class Writes:
 
     async def make_here(self, key: str, make: Make, wanted: Wanted) -> Receipt:
         plane, session = self._plane, wanted.session
-        past = _past_of(wanted)
+        past = wanted.after
         if not wanted.durable:
             await plane.may_be_volatile(wanted.until)
         own = plane.replica.actor  # what it made before is implied by the sequence
@@ -378,9 +328,11 @@ class Writes:
         return tuple(holders())
 
 
-def _past_of(wanted: Wanted) -> Past:
-    """What an update comes after."""
-    return wanted.past if wanted.session is None else wanted.session.past
+def _used_at_another_level(what: str, request_id: str, level: str) -> UsageError:
+    return UsageError(
+        f"{what}: request ID {request_id!r} was already used at {level}; nothing was written. "
+        "Repeat the call at that level, or use a new ID"
+    )
 
 
 def applied(function: Function, present: Any, what: str) -> Any:

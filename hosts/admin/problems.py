@@ -8,6 +8,7 @@ that a new error has its parent's row until it gets its own. A problem always ha
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Mapping
 from typing import Any
 
@@ -77,6 +78,8 @@ def problem(error: QuorateError, leader: Mapping[str, Any] | None = None) -> dic
         body["request_id"] = error.request_id
     if isinstance(error, errors.RunStarted):
         body["run"] = error.run
+    if isinstance(error, errors.SessionLost) and error.session_token:
+        body["session_token"] = base64.urlsafe_b64encode(error.session_token).decode("ascii")
     known = _leader_of(error)
     hint = leader or ({"host": known} if known else None)
     if hint is not None and isinstance(error, errors.Unavailable):

@@ -19,7 +19,14 @@ from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past, check_shape
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.core import typed
-from quorate.core.errors import ForgedToken, StaleReplica, Timeout, Unavailable, UsageError
+from quorate.core.errors import (
+    ForgedToken,
+    SessionLost,
+    StaleReplica,
+    Timeout,
+    Unavailable,
+    UsageError,
+)
 from quorate.hosts.client.link import NEW_GROUP
 from quorate.hosts.client.refusing import refuses_the_rest
 from quorate.hosts.client.way import RemoteWay
@@ -73,6 +80,9 @@ class RemoteSession(Session):
         try:
             await self._check_group(until - now())
             answer, self._token = await send(max(0.0, until - now()), self._token)
+        except SessionLost as error:
+            self._token = error.session_token or self._token
+            raise
         except ForgedToken:  # the call may have waited for the connection to the new group
             await self._check_group(until - now())
             raise

@@ -33,7 +33,15 @@ RECORDS: Final[dict[str, Any]] = {
         *(Bounded, Entry, Version, Past, records.LockRecord),
     )
 }
-DETAILS: Final = ("outcome", "holder", "values", "oldest_revision", "leader", "data")
+DETAILS: Final = (
+    "outcome",
+    "holder",
+    "values",
+    "oldest_revision",
+    "leader",
+    "data",
+    "session_token",
+)
 """Attributes of errors that travel beside what hosts tell each other."""
 PARTS_DEPTH_MAX: Final = 12
 """What lies deeper is a plain value."""

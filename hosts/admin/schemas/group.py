@@ -103,5 +103,6 @@ PROBLEM = answer(
     outcome=choice("not_applied", "unknown", "applied"),
     leader=Maybe(answer("LeaderHint", host=TEXT, admin=Maybe(TEXT))),
     **maybe(present=or_null(RECORD), oldest_revision=WHOLE, request_id=TEXT, run=TEXT, ready=FLAG),
+    **maybe(session_token=TEXT),
     **maybe(**HEALTH["properties"]),
 )

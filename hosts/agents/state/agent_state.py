@@ -15,6 +15,7 @@ from quorate.consistency.layers.cached import Cache
 from quorate.consistency.layers.views import Layer, persistent, shared
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.keyspace import Among
+from quorate.consistency.store.levels import StartFrom, starts_from_newest
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import Parts
 from quorate.consistency.store.typed_keys import TypedKeys
@@ -116,10 +117,12 @@ class AgentState(TypedKeys):
         fn: Callable[[Any], Any],
         *,
         default: Any = None,
+        start_from: StartFrom = "strong",
         **options: Unpack[WriteOptions],
     ) -> TurnReceipt:
         """Read, apply `fn` (a plain function; `default` where there is no value), write. Nobody
-        comes in between: the turn is the only one. Raises like `put`."""
+        comes in between: the turn is the only one. `start_from`: as for `Store.update`. Raises like
+        `put`."""
         full = self._keys.full(key)
         buffer = self._writing(key)
         wanted = asked(options, self._level(), key, crdt=False)
@@ -128,11 +131,14 @@ class AgentState(TypedKeys):
         until = self._plane.until(options.get("timeout"))
         await self._reads.bring(full, until)
         self._reads.refuse_crdt(full)
-        level = "linearizable" if wanted.level == "strong" else "local"
+        strong_only = not starts_from_newest(start_from) and wanted.level == "strong"
+        level = "linearizable" if strong_only else "local"
         view = await self._reads.view(full, level, buffer, None, until)
         what = self._keys.what(full)
-        value = applied(fn, decoded(view, default, what), what)
-        return buffer.put(full, codec.encode_value(value), wanted)
+        data = codec.encode_value(applied(fn, decoded(view, default, what), what))
+        if strong_only:
+            self._reads.report_hidden(full, buffer, view.value, data)
+        return buffer.put(full, data, wanted)
 
     async def cas(self, key: str, value: Any, *, version: int) -> TurnReceipt:
         """Write strongly, only if the key has this version: `seq` of the `Version` that a
@@ -151,6 +157,7 @@ class AgentState(TypedKeys):
         if version != present:
             found = f"{self._keys.what(full)} has version {present}, not {version}"
             raise CompareFailed(f"{found}; nothing was written", present)
+        self._reads.report_hidden(full, buffer, view.value, data)
         return buffer.put(full, data, Asked("strong"))
 
     async def operate(

@@ -17,6 +17,7 @@ from quorate.consistency.store.reads import Reads
 from quorate.consistency.store.receipts import Version
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.views import REGISTER, View, strong_view
+from quorate.consistency.strong import StrongRecord
 from quorate.core import codec
 from quorate.core.errors import Unavailable, WrongType
 from quorate.hosts.agents.state.buffer import TurnBuffer
@@ -132,15 +133,25 @@ class StateReads:
             out_of_reach[error] = progress.holder.name
             raise
 
+    def report_hidden(self, key: str, buffer: TurnBuffer, read: bytes | None, value: bytes) -> None:
+        """Report it if a strong write of `value` read `read` although a newer value exists."""
+        core = self._core
+        record = core.record(key)
+        found, newest = buffer.shown(key)
+        view = written(newest, record.version + 1) if found else core.view(key)
+        if view.value != read:
+            stamp = self._plane.replica.hlc.now(view.stamp)
+            new = StrongRecord(stamp, value, record.version + 1)
+            self._plane.hidden.report_ignored(core.name, key, view, new)
+
     def state_of(self, key: str, kind: str) -> CrdtState | None:
         """The CRDT as this host has it. Raises `WrongType` for what is none of this kind."""
         core = self._core
         state = self._plane.replica.read(core.name, key)
+        core.refuse_strong(key, kind)
         if state is None:
-            core.refuse_strong(key, kind)
             return None
         if isinstance(state, RegisterState):
-            core.refuse_strong(key, kind)
             raise WrongType(f"{self._progress.keys.what(key)} is a register, not a {kind}")
         if state.kind != kind:
             raise WrongType(f"{self._progress.keys.what(key)} is a {state.kind}, not a {kind}")
@@ -148,8 +159,8 @@ class StateReads:
 
     def refuse_crdt(self, key: str) -> None:
         """Raises `WrongType` if the key holds a CRDT."""
-        state = self._plane.replica.read(self._core.name, key)
-        if isinstance(state, CrdtState):
+        state = self._core.crdt(key)
+        if state is not None:
             raise WrongType(
                 f"{self._progress.keys.what(key)} is a {state.kind}: plain writes are not for it; "
                 "use its typed handle"

@@ -13,12 +13,13 @@ from typing import Any, Final
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import options as store_options
 from quorate.consistency.store.keyspace import Wanted
+from quorate.consistency.store.members import check_session, needs_check
 from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.store import Parts
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.tokens import Past
 from quorate.core import tracing
-from quorate.core.errors import NoQuorum, UsageError
+from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
 from quorate.core.machine import results
 from quorate.hosts.agents.model.published import check_word
 from quorate.hosts.agents.model.turn import Turn, current_turn
@@ -32,6 +33,11 @@ OPTIONS: Final = ("consistency", "session", "wait_for", "durable", "timeout", "r
 DEFAULTS: Final = store_options.Defaults()
 ROW_BYTES: Final = 256
 """Beside the value, about."""
+
+
+def _thing_of(row: Row) -> str:
+    """What the group files the request IDs of a topic under."""
+    return f"topic\0{row.topic}"
 
 
 class Publisher:
@@ -73,18 +79,49 @@ class Publisher:
         turn = self._open_turn()
         if turn is not None:
             return self._with_commit(turn, row, wanted)
-        if wanted.session is not None and not wanted.session.is_read:
-            await wanted.session.ready(plane.left(wanted.until))
-        way = self._strongly if wanted.level == "strong" else self._here
+        if wanted.session is not None and needs_check(plane, wanted.session):
+            await check_session(plane, wanted.session, wanted.until)
         if wanted.retry is None:
-            return await way(row, wanted)
+            return await (self._strongly if wanted.level == "strong" else self._here)(row, wanted)
         id_ = wanted.request_id or row.id
 
         def attempt(left_s: float) -> Awaitable[Receipt]:
-            return way(row._replace(id=id_), wanted._replace(request_id=id_))
+            return self._once(row._replace(id=id_), wanted._replace(request_id=id_))
 
         return await self._group.once.again(
             attempt, timeout=plane.left(wanted.until), request_id=id_, retry=wanted.retry
+        )
+
+    async def _once(self, row: Row, wanted: Wanted) -> Receipt:
+        """Publish under a request ID, which an earlier call may have used at the other level."""
+        store = self._store
+        if self._group.once.is_done(_thing_of(row), wanted.request_id):
+            again = Wanted("strong", wanted.until, wanted.session, request_id=wanted.request_id)
+            return (await self._strongly(row, again))._replace(asked=wanted.level)
+        if wanted.level != "strong":
+            return await self._here(row, wanted)
+        if store.writes.made_locally(row.topic, wanted.request_id):
+            return await self._when_placed(row, wanted)
+        return await self._strongly(row, wanted)
+
+    async def _when_placed(self, row: Row, wanted: Wanted) -> Receipt:
+        """Wait until a message that was published without the group has its position in it."""
+        core, group = self._store.core, self._group
+        plane = core.plane
+        store_options.refuse_local_options(core.what(row.topic), wanted)
+        first = await self._here(row, wanted)
+        if not await plane.news.until(partial(self._early.is_placed, row), wanted.until):
+            raise OutcomeUnknown(
+                f"{core.what(row.topic)}: message {row.id!r} was published before at a weaker "
+                "level and had not reached a majority by the deadline; retry with the same ID"
+            )
+        index = plane.strong.applied_index
+        if wanted.session is not None:
+            wanted.session.saw({}, index, 0)
+        held, past = plane.world.strong_holders(index), Past({}, index, 0)
+        return Receipt(
+            *("strong", "strong", first.version, group.term, index, held),
+            *(True, plane.epoch, past, plane.keyring),
         )
 
     def _open_turn(self) -> Turn | None:
@@ -125,7 +162,7 @@ class Publisher:
         sent = (row.put(self._chores.unique()), len(row.value) + ROW_BYTES)
         left_s = plane.left(wanted.until)
         if wanted.request_id:
-            thing = f"topic\0{row.topic}"
+            thing = _thing_of(row)
             index, term, answer = await group.once.propose(thing, *sent, left_s, wanted.request_id)
         else:
             index, term, answer = await group.propose(*sent, left_s)

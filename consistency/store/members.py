@@ -1,0 +1,100 @@
+"""Asks the members how far their updates go, and repairs sessions whose updates nobody has."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from quorate.consistency.replica.states import Vector, joined
+from quorate.consistency.store.context import StoreContext
+from quorate.consistency.store.session import Session
+from quorate.core.errors import SessionLost, Unavailable
+
+PROBE_AGAIN_S: Final = 0.1
+ASKING_RATIO: Final = 0.5
+"""The share of a call's timeout that the search for a session's updates may take."""
+
+
+async def heads_of(
+    plane: StoreContext, hosts: Callable[[], Sequence[str]], until: float
+) -> Vector | None:
+    """Return how far the updates of this host and of `hosts()` go now; None at the deadline."""
+    replica, started = plane.replica, plane.clock.monotonic()
+    while (heads := replica.freshness.heads(hosts(), started)) is None:
+        now = plane.clock.monotonic()
+        if now >= until:
+            return None
+        if replica.freshness.last_probe_at < max(started, now - PROBE_AGAIN_S):
+            replica.probe()
+        await plane.news.wait(min(until, now + PROBE_AGAIN_S))
+        plane.check()
+    return joined(heads, replica.announcements.heads())
+
+
+def needs_check(plane: StoreContext, session: Session) -> bool:
+    """Return whether `check_session` has anything to do; cheap enough for every call."""
+    return not session.is_read or bool(_may_be_lost(plane, session))
+
+
+async def check_session(plane: StoreContext, session: Session, until: float) -> None:
+    """Read the session's token and check that its updates still exist.
+
+    Raises:
+        SessionLost: Some do not. They were removed from the session, which is usable again.
+        ForgedToken: The token is not from this cluster.
+    """
+    if not session.is_read:
+        await session.ready(plane.left(until))
+    await _drop_lost_writes(plane, session, until)
+
+
+def _may_be_lost(plane: StoreContext, session: Session) -> list[int]:
+    """Return the actors whose updates the session waits for and that no member claims."""
+    replica = plane.replica
+    seen, reports = replica.knowledge.seen, replica.knowledge.reports
+    return [
+        actor
+        for actor, seq in session.vector.items()
+        if seq > seen.get(actor, 0)
+        and not any(actor in reports[host].heads for host in _others(plane) if host in reports)
+    ]
+
+
+async def _drop_lost_writes(plane: StoreContext, session: Session, until: float) -> None:
+    """Remove from a session the updates that no member has. Does nothing unless all answer."""
+    suspects = _may_be_lost(plane, session)
+    if not suspects or plane.world.cut_off():
+        return
+    wanted = {actor: session.vector[actor] for actor in suspects}
+    until = plane.clock.monotonic() + plane.left(until) * ASKING_RATIO
+    try:  # the writer may be a member that this host has not heard of yet
+        await plane.group.read_point("linearizable", plane.left(until))
+    except Unavailable:
+        return
+    if not all(map(plane.world.is_up, _others(plane))):
+        return
+    surviving = await heads_of(plane, lambda: _others(plane), until)
+    if surviving is None:
+        return
+    knowledge = plane.replica.knowledge
+    surviving = joined(surviving, knowledge.seen)
+    for host in knowledge.reports.keys() & _others(plane):
+        surviving = joined(surviving, knowledge.reports[host].vector)
+    lost = [a for a, seq in wanted.items() if surviving.get(a, 0) < seq == session.vector.get(a)]
+    if not lost:
+        return
+    session.rewind({actor: surviving.get(actor, 0) for actor in lost})
+    hosts = ", ".join(sorted({knowledge.actors.get(actor, "unknown") for actor in lost}))
+    error = SessionLost(
+        f"this session wrote or read updates that were lost with a removed host or a replaced disk "
+        f"(host: {hosts}). This call did nothing. The session now continues without those "
+        "updates: check your last writes and repeat them. wait_for=2 prevents this loss"
+    )
+    with suppress(Unavailable):
+        error.session_token = session.token
+    raise error
+
+
+def _others(plane: StoreContext) -> list[str]:
+    return [host for host in plane.replica.key_owners.members if host != plane.host_id]
