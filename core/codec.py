@@ -155,7 +155,7 @@ def encode_value(value: object, *, depth_max: int = VALUE_DEPTH_MAX) -> bytes:
     """Encode a user's value: None, bool, int (up to 4096 bits), float, str, bytes, bytearray (comes
     back as bytes), list, tuple (comes back as a list), dict, datetime with a time zone, date,
     Decimal, UUID. An instance of a subclass comes back as what it is underneath. A dataclass, an
-    enum's member, a set, a model comes back as what it is made of (see `typed.py`).
+    enum's member, a set, a model comes back as what it is made of (see `core/typed`).
 
     Raises UsageError naming the type and the place for anything else, for cycles, deep nesting and
     more than a million items.
@@ -188,7 +188,7 @@ def _plain(value: object, depth_max: int) -> object:
     try:
         made = as_plain(value)
     except (TypeError, ValueError) as error:
-        raise UsageError(f"the value cannot be made of plain ones: {error}") from error
+        raise UsageError(f"the value cannot be stored or sent: {error}") from error
     check_value(made, depth_max)
     return made
 

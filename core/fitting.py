@@ -37,6 +37,7 @@ _LEVELS: Final[dict[type, int]] = {
 """How many levels a value of this type takes by itself at most: the reader counts tags."""
 _KEYS: Final = SCALARS | {int, date, UUID}
 """Keys of these types that differ still differ when they are read."""
+_BUILT_IN: Final = (str, bytes, int, float, list, tuple, dict, date, Decimal, UUID)
 _PLAIN_INT_BITS: Final = 64
 _NO_LEVELS: Final = 1 << 10
 _MINUTE: Final = timedelta(minutes=1)
@@ -123,19 +124,17 @@ def _is_odd_number(item: Decimal) -> bool:
 
 def parts_of(item: object) -> list[tuple[str, object]] | None:
     """What a value of a type that programs declare is made of, each part with its place; None for
-    every other value. `typed.py` makes plain ones of them."""
+    every other value. `core/typed` makes plain ones of them."""
     if isinstance(item, Enum):
         return [(".value", item.value)]
     if isinstance(item, set | frozenset):
         return [("{...}", child) for child in cast("set[object]", item)]
     kind = type(item)
     if is_dataclass(kind):
-        names = [field.name for field in fields(kind)]
-    elif is_model(kind):
-        names = list(cast("dict[str, object]", cast("Any", kind).model_fields))
-    else:
-        return [] if kind is timedelta or kind is time else None
-    return [(f".{name}", getattr(item, name)) for name in names]
+        names = [field.name for field in fields(kind) if hasattr(item, field.name)]
+        return [(f".{name}", getattr(item, name)) for name in names]
+    # The parts of Pydantic's values are checked after Pydantic has serialised them.
+    return [] if kind is timedelta or kind is time or is_pydantic(kind) else None
 
 
 def is_model(kind: type[Any]) -> bool:
@@ -143,9 +142,19 @@ def is_model(kind: type[Any]) -> bool:
     return hasattr(kind, "model_validate") and hasattr(kind, "model_fields")
 
 
+def is_pydantic(kind: type[Any]) -> bool:
+    """Whether Pydantic serialises its values: a model, or a type such as `HttpUrl`."""
+    return hasattr(kind, "__get_pydantic_core_schema__") and not issubclass(kind, _BUILT_IN)
+
+
+def is_plain(value: object) -> bool:
+    """Whether a value certainly fits and holds nothing of a declared type."""
+    return type(value) in SCALARS or fits(value, VALUE_DEPTH_MAX)
+
+
 def check_value(value: object, depth_max: int = VALUE_DEPTH_MAX) -> bool:
     """The careful look: raises UsageError for the first thing that does not fit, and says where.
-    Returns whether all of it is plain: what a program declared is to be made so (`typed.py`)."""
+    Returns whether all of it is plain: what a program declared is to be made so (`core/typed`)."""
     plain = True
     level: list[tuple[object, str]] = [(value, "value")]
     items = 0

@@ -11,7 +11,7 @@ from typing import Any
 
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.store import Store
-from quorate.core import codec, typed
+from quorate.core import typed
 
 
 class TypedStore(Store[Any]):
@@ -23,11 +23,13 @@ class TypedStore(Store[Any]):
         self.events = self._untyped.events  # their rows are no values of the program
 
     def _made(self, key: str, value: Any) -> Any:
-        return typed.read(value, self._kind, f"store {self.name!r}, key {key!r:.60}")
+        return typed.read(value, self._kind, self._describe(key))
+
+    def _describe(self, key: str) -> str:
+        return f"store {self.name!r}, key {key!r:.60}"
 
     def _checked(self, key: str, value: Any) -> Any:
-        if type(value) is not self._kind:
-            self._made(key, codec.decode_value(codec.encode_value(value)))
+        typed.check(value, self._kind, self._describe(key))
         return value
 
     async def put(self, key: str, value: Any, **options: Any) -> Receipt:

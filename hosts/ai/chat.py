@@ -8,14 +8,22 @@ whole exchanges in the order of their questions, and nothing of an answer that f
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Hashable, Mapping, Sequence
+import inspect
+from collections.abc import AsyncIterator, Hashable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, Union, cast
 
 import pydantic_ai
-from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolDenied
+from pydantic_ai import (
+    DeferredToolRequests,
+    DeferredToolResults,
+    NativeOutput,
+    PromptedOutput,
+    ToolDenied,
+    ToolOutput,
+)
 from pydantic_ai.models import Model
 from pydantic_ai.usage import RunUsage, UsageLimits
 
@@ -31,6 +39,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.retry import Retry
+from quorate.core.typed.scopes import function_hints
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.model.durable import Manner, durable, fitting_id, request_id
 from quorate.hosts.agents.model.hooks import options, shared
@@ -58,9 +67,26 @@ SUMMARISE: Final = (
 )
 
 
-def _reply_reader(cls: type[Chat]) -> Callable[[Any], Reply]:
-    read = typed.reader(cls.output) if isinstance(cls.output, Hashable) else None
-    return lambda plain: Reply(plain[0] if read is None else read(plain[0]), Usage(*plain[1]))
+def _reply_reader(cls: type[Chat]) -> typed.Reader:
+    read = typed.reader(_output_type(cls.output))
+    return typed.Reader.of(
+        lambda plain: Reply(plain[0] if read is None else read(plain[0]), Usage(*plain[1]))
+    )
+
+
+def _output_type(output: Any) -> Any:
+    """Return the annotation for what Pydantic AI takes as `output_type`."""
+    if isinstance(output, list | tuple):
+        members: Any = tuple(map(_output_type, cast("Sequence[Any]", output)))
+        return Union[members] if members else Any  # noqa: UP007  # pyright: ignore
+    if isinstance(output, ToolOutput):
+        return _output_type(cast("Any", output).output)
+    if isinstance(output, NativeOutput | PromptedOutput):
+        return _output_type(cast("Any", output).outputs)
+    if inspect.isroutine(output):
+        hint = function_hints(output).get("return")
+        return Any if hint is None else hint.evaluated().annotation
+    return output if isinstance(output, Hashable) else Any
 
 
 def _this_run() -> str:

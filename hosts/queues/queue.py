@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeVar, Unpack
 
-from quorate.core import codec, tracing, typed
+from quorate.core import tracing, typed
 from quorate.core.errors import UsageError
 from quorate.core.group.once import Change
 from quorate.core.pages import Page, Pages
@@ -89,7 +89,7 @@ class Queue(Generic[T]):
         what, named = f"a job of queue {self.name!r}", change.get("request_id")
         data, how = encoded(value, what), (priority, delay, tracing.capture())
         if self._home.type is not object:
-            typed.read(codec.decode_value(data), self._home.type, what)
+            typed.check(value, self._home.type, what)
         if named is None:
             named = f"{int(self._way.clock.wall() * 1000):011x}{self._way.rng.getrandbits(64):016x}"
         id_ = change["request_id"] = checks.job_id(named)

@@ -11,7 +11,7 @@ import asyncio
 import inspect
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, get_type_hints
+from typing import Any, Final
 
 from quorate.core import tracing, typed
 from quorate.core.errors import (
@@ -21,6 +21,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.retry import Retry, retry_of
+from quorate.core.typed.scopes import function_hints
 from quorate.hosts.agents.model.durable import request_id
 from quorate.hosts.agents.model.failures import text_of
 from quorate.hosts.queues import checks
@@ -50,10 +51,12 @@ class Stage:
         self._read: typed.Reader | None = None
         with suppress(Exception):  # it may be anything that can be called
             first = next(iter(inspect.signature(fn).parameters))
-            self._read = typed.reader(get_type_hints(fn, include_extras=True)[first])
+            self._read = typed.reader(function_hints(fn)[first])
 
     async def call(self, value: Any) -> Any:
-        result = self.fn(value if self._read is None else self._read(typed.as_plain(value)))
+        if self._read is not None and self._read.converts:
+            value = self._read.again(value)
+        result = self.fn(value)
         return await result if inspect.isawaitable(result) else result
 
 

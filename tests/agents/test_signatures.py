@@ -37,9 +37,15 @@ class Shop:
 TAKE = signature_of(Shop.take, "shop.take")
 
 
-@pytest.mark.parametrize("method", [Shop.plain, Shop.bare, Shop.unknown])
-def test_what_is_plain_or_unknown_costs_nothing(method):
+@pytest.mark.parametrize("method", [Shop.plain, Shop.bare])
+def test_what_is_plain_costs_nothing(method):
     assert signature_of(method, "it") is None
+
+
+def test_an_unknown_name_affects_only_its_own_parameter():
+    signature = signature_of(Shop.unknown, "it")
+    assert signature.read(({"sku": "tea"}, {"a": 1}), {}) == ((Order("tea"), {"a": 1}), {})
+    assert signature.made({"sku": "tea"}) == Order("tea")
 
 
 @pytest.mark.parametrize(

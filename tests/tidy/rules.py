@@ -241,7 +241,7 @@ HOMES: dict[str, tuple[str, ...]] = {
     ),
     "lmdb": ("core/storage/", "bench/", "tests/storage/"),
     "cbor2": ("core/codec.py", "tests/wire/"),
-    "msgspec": ("core/typed.py",),
+    "msgspec": ("core/typed/",),
     "aiohttp": (
         *("hosts/admin/", "chaos/toxiproxy/", "chaos/report/", "bench/peers/"),
         *("tests/admin/", "tests/cli/", "tests/live/", "tests/report/", "hosts/ai/stand_in.py"),

@@ -102,11 +102,18 @@ class Odd:
     pass
 
 
-@pytest.mark.parametrize(
-    "wanted", [int, str, list[int], dict[str, Any], Any, None, Odd, list[Odd], Odd | None, "x", 3]
-)
-def test_plain_and_unknown_types_are_left_alone(wanted):
+@pytest.mark.parametrize("wanted", [int, str, list[int], dict[str, Any], Any, None, Decimal | None])
+def test_plain_types_have_no_reader(wanted):
     assert typed.reader(wanted) is None
+
+
+@pytest.mark.parametrize("wanted", [Odd, list[Odd], Odd | None, "x", 3])
+def test_unknown_types_pass_plain_values_only(wanted):
+    reader = typed.reader(wanted)
+    assert reader({"a": [1]}) == {"a": [1]}
+    reader.check({"a": [1]})
+    with pytest.raises(ValueError, match="would come back as a dict"):
+        reader.check([Order(1)])
 
 
 def test_what_is_made_of_nothing_plain_is_refused():

@@ -553,6 +553,8 @@ class Activation:
             value = method.function(self.agent, *args, **kwargs)
             if method.waits:
                 value = await value
+            if method.signature is not None and message.kind == "ask":
+                method.signature.check_answer(value)
         if turn.stopped is not None:  # the method took no notice
             raise turn.stopped
         if message.origin is None and message.kind == "ask" and not is_simple(value):

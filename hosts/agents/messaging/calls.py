@@ -71,7 +71,7 @@ class Calls:
         self._here = activations.here
         self._methods = MethodsHere(activations.here, directory, classes)
         self.method_of, self._said_s = self._methods.find, self._methods.timeout_s
-        self._slow = classes.slow
+        self._slow, self._typed = classes.slow, classes.typed
         self._on_dead = dead_letters.add
         self._deadlines = world.group.deadlines
         self._own_loop = world.group.own_loop
@@ -120,6 +120,8 @@ class Calls:
     ) -> Asked:
         """Ask a question, repeatedly if the options say so; its `future` gets the answer. `sender`:
         if it is not the turn that runs. Raises `UsageError`, `Overloaded`, `Stopped`."""
+        if method in self._typed:
+            self._methods.check(target, method, args, kwargs, options)
         if options is not None and is_repeated(options):
             return self._repeats.ask(target, method, args, kwargs, options)
         future = self._own_loop.create_future()
@@ -158,6 +160,8 @@ class Calls:
         when the agent lives here: both ends are the same then."""
         if self.asks >= self.asks_max:
             raise self._too_many(target, method)
+        if method in self._typed:
+            self._methods.check(target, method, args, kwargs, options)
         message = self._make("ask", target, method, args, kwargs, options, StreamAsk)
         if message.known is not None:
             message.signature = message.known.signature
@@ -181,6 +185,8 @@ class Calls:
     ) -> None:
         """Send without waiting for anything. Raises `UsageError`, `Stopped`, and `MailboxFull`
         where that is seen at once; what fails later is a dead letter."""
+        if method in self._typed:
+            self._methods.check(target, method, args, kwargs, options)
         if options is not None and options.get("delivery", "at_most_once") != "at_most_once":
             self._own_loop.call(lambda: self.guaranteed.tell(target, method, args, kwargs, options))
             return

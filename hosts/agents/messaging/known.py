@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
+from quorate.core.fitting import are_simple
 from quorate.hosts.agents.model.classes import Method
 from quorate.hosts.agents.model.signatures import Signature
 
@@ -75,6 +76,25 @@ class MethodsHere:
             record = self._directory.peek(target)
             cls = None if record is None else self._classes.get(record.kind)
         return None if cls is None else cls.methods.get(method)
+
+    def check(
+        self,
+        target: str,
+        method: str,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        options: dict[str, Any] | None,
+    ) -> None:
+        """Check a call through a proxy without a class, if this host knows the agent's class.
+
+        Raises:
+            UsageError: An argument of a declared type would arrive changed.
+        """
+        if (options is not None and KNOWN in options) or (not kwargs and are_simple(args)):
+            return
+        found = self.find(target, method)
+        if found is not None and found.signature is not None:
+            found.signature.check_declared(args, kwargs)
 
     def timeout_s(self, target: str, method: str, known: Known | None) -> float | None:
         """What the method says of how long it takes, as far as it is known."""

@@ -15,6 +15,7 @@ from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.options import with_options
 from quorate.hosts.agents.model.durable import manner_of
+from quorate.hosts.agents.model.signatures import ANSWER
 
 if TYPE_CHECKING:
     from quorate.core.retry import Retry
@@ -140,6 +141,8 @@ class AgentProxy(_Names):
             return AgentProxy(calls, await call(*args, **kwargs), None, cls)
 
         known = None if self._cls is None else self._cls.methods.get(method)
+        if known is not None and known.signature is not None:  # for `quorate.step(name, method)`
+            vars(call)[ANSWER] = vars(either)[ANSWER] = known.signature.answer
         known = known or calls.method_of(name, method)
         if known is not None and manner_of(known.function).gives_agent:
             return another

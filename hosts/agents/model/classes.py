@@ -124,6 +124,8 @@ class Classes:
         """By "module:Class", the way it was given and the way it calls itself."""
         self.slow: set[str] = set()
         """The names of methods that say how long they take."""
+        self.typed: set[str] = set()
+        """The names of methods whose annotations are not all plain."""
         self.pools: dict[str, int] = {}
         """How many bodies of blocking methods each pool runs at once, where a class says so."""
         self.any = False
@@ -154,6 +156,7 @@ class Classes:
         self._by_kind[found.kind] = found
         self._by_class[cls] = found
         self.slow.update(name for name, method in found.terms.items() if method.timeout_s)
+        self.typed.update(name for name, method in found.methods.items() if method.signature)
         self._by_path[f"{cls.__module__}:{cls.__qualname__}"] = found
         if self.listener is not None:
             self.listener()
@@ -244,15 +247,15 @@ def look_at(cls: object, base: Base) -> AgentClass:
             raise UsageError(f"{kind}.{name} is a generator: one that answers in pieces is async")
         streams = inspect.isasyncgenfunction(value)
         durable = value if getattr(value, DURABLE, False) else None
-        function: Callable[..., Any] = in_pieces(value) if streams else value
-        if durable is not None:
-            function = as_start(value)
         said: dict[str, Any] = getattr(value, OPTIONS, {})
-        signature = signature_of(value, f"{kind}.{name}")
+        signature = signature_of(value, f"{kind}.{name}", cls)
         if handled_by(value):
-            signature = handler_signature(value, f"{kind}.{name}")
+            signature = handler_signature(value, f"{kind}.{name}", cls)
         if (reader_of := manner_of(value).reader_of) is not None:
             signature = (signature or Signature(name, (), {}, None))._replace(answer=reader_of(cls))
+        function: Callable[..., Any] = in_pieces(value, signature) if streams else value
+        if durable is not None:
+            function = as_start(value)
         method = found.methods[name] = Method(
             name,
             function,

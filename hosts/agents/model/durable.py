@@ -14,6 +14,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar, cast
 
 from quorate.core.errors import RunStarted, UsageError
+from quorate.core.typed import Reader
 from quorate.hosts.agents.model.turn import current_turn
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -47,7 +48,7 @@ class Manner(NamedTuple):
     """A request id counts within one life of one agent, and not in the whole cluster."""
     gives_agent: bool = False
     """Its answer is the name of an agent of the same class: callers get a proxy."""
-    reader_of: Callable[[Any], Callable[[object], Any]] | None = None
+    reader_of: Callable[[Any], Reader] | None = None
     """class -> what makes the answer of the plain value, where no annotation can say it."""
 
     def __call__(self, method: F) -> F:

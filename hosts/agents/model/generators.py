@@ -11,6 +11,7 @@ from contextlib import aclosing
 from functools import wraps
 from typing import Any, Protocol, cast
 
+from quorate.hosts.agents.model.signatures import Signature
 from quorate.hosts.agents.model.turn import Turn, current_turn
 
 STREAM = "stream"
@@ -26,7 +27,7 @@ class Pieces(Protocol):
 
 
 def in_pieces(
-    method: Callable[..., AsyncGenerator[Any, None]],
+    method: Callable[..., AsyncGenerator[Any, None]], signature: Signature | None
 ) -> Callable[..., Coroutine[Any, Any, int]]:
     """The generator as a coroutine. Its answer is the number of pieces, so that whoever reads
     knows whether all came."""
@@ -42,6 +43,8 @@ def in_pieces(
             async for piece in pieces:
                 count += 1
                 if way is not None:
+                    if signature is not None:
+                        signature.check_answer(piece)
                     await way.put(piece, turn)
         return count
 

@@ -7,15 +7,14 @@ stars, so a star can part the names in a key.
 from __future__ import annotations
 
 import inspect
-import typing
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from quorate.core import typed
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.retry import Retry, retry_of
+from quorate.core.typed.scopes import function_hints
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.signatures import Signature
 
@@ -98,15 +97,14 @@ def handled_by(method: object) -> tuple[Handled, ...]:
     return getattr(method, ON, ())
 
 
-def handler_signature(method: Callable[..., Any], what: str) -> Signature:
+def handler_signature(method: Callable[..., Any], what: str, owner: type[Any]) -> Signature:
     """It gets a `Message`, whose value is what its annotation says, if it has one."""
     name = list(inspect.signature(method).parameters)[1]
-    value_of: typed.Reader | None = None
-    with suppress(Exception):  # an annotation may be anything, or missing
-        value_of = typed.reader(typing.get_args(typing.get_type_hints(method)[name])[0])
+    hint = function_hints(method, owner).get(name)
+    value_of = None if hint is None else typed.reader(hint.argument(0))
 
     def read(plain: Any) -> Message[Any]:
         message = typed.read(plain, Message[Any], "it")
         return message if value_of is None else replace(message, value=value_of(message.value))
 
-    return Signature(what, ((name, read),), {name: 0}, None)
+    return Signature(what, ((name, typed.Reader.of(read)),), {name: 0}, None)

@@ -1,61 +1,100 @@
-"""What the annotations of a method say of its arguments and its answer.
+"""What the annotations of a method say about its arguments and its result.
 
-The law of this file: pure. Between hosts go plain values (`core/typed.py`); a method gets what its
-annotations say, and so does a caller who knows the class. A method that names plain types only has
-no signature here, and costs nothing.
+Only plain values travel between hosts (`core/typed`). A method gets what its annotations name, and
+so does a caller that knows the class. A method with only plain annotations has no `Signature`, so
+its calls cost nothing extra.
 """
 
 from __future__ import annotations
 
 import inspect
-import typing
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
-from typing import Any, NamedTuple
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+)
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, get_origin
 from weakref import WeakKeyDictionary
 
 from quorate.core import typed
 from quorate.core.errors import UsageError
+from quorate.core.fitting import is_plain
+from quorate.core.typed.scopes import Hint, function_hints
+
+ANSWER: Final = "__quorate_answer__"
+"""The attribute in which a method of a proxy carries the reader of its result."""
+_WRAPPERS: Final[dict[Any, int]] = {
+    **dict.fromkeys((AsyncIterator, AsyncIterable, AsyncGenerator, Awaitable), 0),
+    Coroutine: 2,
+}
+"""Which type argument of each is the value that the caller gets."""
+
+Convert = Callable[[typed.Reader, Any], Any]
 
 
 class Signature(NamedTuple):
-    """Readers of what is not plain."""
+    """The readers of a method's parameters and result, for those that are not plain."""
 
     method: str
     arguments: tuple[tuple[str, typed.Reader], ...]
     """By name of the parameter."""
     places: dict[str, int]
-    """Where a parameter stands among those that may be given without their names."""
+    """The position of each positional parameter."""
     answer: typed.Reader | None
-    """Of each piece, where there are many."""
+    """For a stream, the reader of each item."""
+    more_args: typed.Reader | None = None
+    """Reads all of `*args` as one sequence."""
+    more_kwargs: typed.Reader | None = None
+    """Reads all of `**kwargs` as one dict."""
+    keywords: frozenset[str] | None = None
+    """The parameters that can be given by name, if that is not all of them."""
 
     def read(
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        """The arguments as the method wants them. Raises `UsageError`, which names the one that
-        does not fit."""
-        given, named = list(args), dict(kwargs)
-        for name, reader in self.arguments:
-            place = self.places.get(name, len(given))
-            try:
-                if place < len(given):
-                    given[place] = reader(given[place])
-                elif name in named:
-                    named[name] = reader(named[name])
-            except ValueError as error:
-                raise UsageError(f"{self.method}: the argument {name!r}: {error}") from error
-        return tuple(given), named
+        """Rebuild the arguments. Raises `UsageError`, which names the one that does not fit."""
+        return self._each(typed.Reader.__call__, args, kwargs)
 
     def check(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-        """Refuse at the caller what the method would refuse."""
+        """Raise `UsageError` at the caller for an argument that would be refused or changed."""
+        self._each(_checked, args, kwargs)
+
+    def check_declared(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        """Like `check`, but leave it to the agent to refuse plain arguments."""
+        self._each(_checked_if_declared, args, kwargs)
+
+    def _each(
+        self, convert: Convert, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        given, named, name = list(args), dict(kwargs), ""
         try:
-            plain = tuple(typed.as_plain(one) for one in args)
-            named = {name: typed.as_plain(one) for name, one in kwargs.items()}
-        except (TypeError, ValueError):
-            return  # whoever encodes them says what is wrong
-        self.read(plain, named)
+            for name, reader in self.arguments:
+                place = self.places.get(name, len(given))
+                if place < len(given):
+                    given[place] = convert(reader, given[place])
+                elif name in named and (self.keywords is None or name in self.keywords):
+                    named[name] = convert(reader, named[name])
+            if self.more_args is not None:
+                name, first = "*args", len(self.places)
+                given[first:] = convert(self.more_args, given[first:])
+            if self.more_kwargs is not None:
+                name, own = "**kwargs", self.keywords or ()
+                more = {key: one for key, one in named.items() if key not in own}
+                named.update(convert(self.more_kwargs, more))
+        except ValueError as error:
+            raise UsageError(f"{self.method}: the argument {name!r}: {error}") from error
+        return tuple(given), named
+
+    def check_answer(self, value: object) -> None:
+        """Raise `UsageError` at the agent for a result that would reach the caller changed."""
+        check_result(self.answer, value, self.method)
 
     def made(self, value: object) -> Any:
-        """The answer as the method's annotation says; as it came where it does not fit."""
+        """Rebuild the result. A plain result that does not fit the annotation stays as it is."""
         if self.answer is None:
             return value
         try:
@@ -64,53 +103,89 @@ class Signature(NamedTuple):
             return value
 
 
-def signature_of(function: Callable[..., Any], what: str) -> Signature | None:
-    """None where all that it names is plain, or cannot be found out."""
-    annotations = getattr(function, "__annotations__", None)
-    if not annotations:
-        return None
+def _checked(reader: typed.Reader, value: Any) -> Any:
+    reader.check(value)
+    return value
+
+
+def _checked_if_declared(reader: typed.Reader, value: Any) -> Any:
+    return value if is_plain(value) else _checked(reader, value)
+
+
+def check_result(reader: typed.Reader | None, value: object, what: str) -> None:
+    """Raise `UsageError` if `reader` would not rebuild the declared value that `what` returned."""
+    if reader is None or is_plain(value):
+        return
     try:
-        hints = typing.get_type_hints(function, include_extras=True)
-    except Exception:  # names that exist for the type checker only, and whatever else stands there
+        reader.check(value)
+    except ValueError as error:
+        raise UsageError(f"{what}: the result does not fit its annotation: {error}") from error
+
+
+def signature_of(
+    function: Callable[..., Any], what: str, owner: type[Any] | None = None
+) -> Signature | None:
+    """Return the signature of a method of `owner`, or None if all its annotations are plain."""
+    hints = function_hints(function, owner)
+    if not hints:
         return None
     parameters = list(inspect.signature(function).parameters.values())[1:]
-    usual = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
-    places = {one.name: at for at, one in enumerate(parameters) if one.kind in usual}
+    positional = [one for one in parameters if one.kind < one.VAR_POSITIONAL]
+    named = [one for one in parameters if one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY)]
     arguments: list[tuple[str, typed.Reader]] = []
+    more_args = more_kwargs = None
     for one in parameters:
-        single = one.kind in usual or one.kind is inspect.Parameter.KEYWORD_ONLY
-        reader = typed.reader(hints[one.name]) if single and one.name in hints else None
-        if reader is not None:
+        hint = hints.get(one.name)
+        if hint is None:
+            continue
+        if one.kind is one.VAR_POSITIONAL:
+            more_args = _reader_of_rest(hint, list.__class_getitem__)
+        elif one.kind is one.VAR_KEYWORD:
+            more_kwargs = _reader_of_rest(hint, lambda item: dict.__class_getitem__((str, item)))
+        elif (reader := typed.reader(hint)) is not None:
             arguments.append((one.name, reader))
-    answer = typed.reader(_piece_of(hints["return"])) if "return" in hints else None
-    if not arguments and answer is None:
+    answer = _result_reader(hints)
+    if not (arguments or answer or more_args or more_kwargs):
         return None
-    return Signature(what, tuple(arguments), places, answer)
+    places = {one.name: at for at, one in enumerate(positional)}
+    keywords = frozenset(one.name for one in named)
+    return Signature(what, tuple(arguments), places, answer, more_args, more_kwargs, keywords)
 
 
-_ANSWERS: WeakKeyDictionary[object, typed.Reader | None] = WeakKeyDictionary()
+def _reader_of_rest(hint: Hint, container: Callable[[Any], Any]) -> typed.Reader | None:
+    annotation, scope = hint = hint.evaluated()
+    if getattr(get_origin(annotation), "_name", None) == "Unpack":
+        return typed.reader(hint.argument(0))
+    is_starred = getattr(annotation, "__unpacked__", False)  # `*args: *tuple[int, Card]`
+    return typed.reader(Hint(annotation if is_starred else container(annotation), scope))
+
+
+def _result_reader(hints: dict[str, Hint]) -> typed.Reader | None:
+    if "return" not in hints:
+        return None
+    hint = hints["return"].evaluated()
+    at = _WRAPPERS.get(get_origin(hint.annotation))
+    return typed.reader(hint if at is None else hint.argument(at))
+
+
+_ANSWERS: WeakKeyDictionary[object, dict[object, typed.Reader | None]] = WeakKeyDictionary()
 
 
 def answer_reader(function: Callable[..., Any]) -> typed.Reader | None:
-    """Makes what a function is annotated to give of the plain value; None where that is plain."""
-    inner: Any = getattr(function, "func", function)  # of a `partial`
-    inner = getattr(inner, "__func__", inner)
+    """Return the reader of a step's result, or None if its annotation is plain."""
+    outer: Any = getattr(function, "func", function)  # of a `partial`
+    inner: Any = getattr(outer, "__func__", outer)
     if not inspect.isfunction(inner):
-        return _answer_reader(inner)
-    if inner not in _ANSWERS:
-        _ANSWERS[inner] = _answer_reader(inner)
-    return _ANSWERS[inner]
+        return _answer_reader(function)
+    if ANSWER in vars(inner):
+        return vars(inner)[ANSWER]
+    known, owner = _ANSWERS.setdefault(inner, {}), type(getattr(outer, "__self__", None))
+    if owner not in known:
+        known[owner] = _answer_reader(function)
+    return known[owner]
 
 
 def _answer_reader(function: object) -> typed.Reader | None:
-    try:
-        hints = typing.get_type_hints(function, include_extras=True)
-        return typed.reader(hints["return"]) if "return" in hints else None
-    except Exception:  # it may be anything that can be called
-        return None
-
-
-def _piece_of(answer: Any) -> Any:
-    """What a method gives, or yields."""
-    many = typing.get_origin(answer) in (AsyncIterator, AsyncIterable, AsyncGenerator)
-    return typing.get_args(answer)[0] if many else answer
+    with suppress(Exception):  # it may be anything that can be called
+        return _result_reader(function_hints(function))
+    return None

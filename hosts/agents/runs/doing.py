@@ -20,6 +20,7 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.model.envelope import error_parts
 from quorate.hosts.agents.model.failures import as_agent_error
 from quorate.hosts.agents.model.seen import working
+from quorate.hosts.agents.model.signatures import answer_reader, check_result
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.runs.pieces import Pieces, Voice
 from quorate.hosts.agents.runs.rows import STEPS, StepRow, encoded, step_key
@@ -95,6 +96,7 @@ class StepWork:
                     value = fn(*args)
                     value = await value if inspect.isawaitable(value) else value
             await voice.finish()
+            check_result(answer_reader(fn), value, f"step {name!r}")
             return value
         except TimeoutError as error:
             if not limit.expired():

@@ -148,7 +148,10 @@ class Running:
         if method.signature is not None:
             args, kwargs = method.signature.read(args, kwargs)
         with working(self.activation, f"{row.method} run", row.carried, self.id):
-            return await method.durable(self.activation.agent, *args, **kwargs)
+            answer = await method.durable(self.activation.agent, *args, **kwargs)
+        if method.signature is not None:
+            method.signature.check_answer(answer)
+        return answer
 
     async def _end(self, status: str, answer: bytes, error: list[Any] | None) -> None:
         row = self.journal.run._replace(

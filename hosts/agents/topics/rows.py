@@ -91,7 +91,7 @@ def encode_value(topic: str, value: Any, kind: type[Any] | None) -> bytes:
             f"topic {topic!r}: the value has {len(data)} bytes, {VALUE_BYTES_MAX} at most"
         )
     if kind is not None and type(value) is not kind:
-        typed.read(codec.decode_value(data), kind, f"topic {topic!r}: the value")
+        typed.check(value, kind, f"topic {topic!r}: the value")
     return data
 
 

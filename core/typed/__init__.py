@@ -1,0 +1,182 @@
+"""Values of types that programs declare: dataclasses, enums, sets, tuples and Pydantic models.
+
+Only plain values are stored or sent. `as_plain` takes a declared value apart, and a `Reader`
+rebuilds it from an annotation. Wherever both the value and the annotation are known, the value is
+read back before it is sent, and refused if it would change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+
+from quorate.core.errors import WrongType  # tidy-ok: errors lie below everything
+from quorate.core.fitting import is_plain  # tidy-ok: it classifies values for the codec too
+from quorate.core.typed import readers
+from quorate.core.typed.compare import Tolerance, difference
+from quorate.core.typed.compiler import Compiler
+from quorate.core.typed.plain import Inspect, flatten
+from quorate.core.typed.scopes import Hint, Scope
+
+if TYPE_CHECKING:
+    import typing_extensions
+
+    V = typing_extensions.TypeVar("V", default=Any)
+    """What `type=` says; anything where it is left out."""
+else:
+    V = TypeVar("V")
+T = TypeVar("T")
+
+MISSING: Final = object()
+"""In place of a value that is not there."""
+
+
+class Reader(NamedTuple):
+    """Rebuilds the values of one annotation when it is called with their plain form."""
+
+    read: readers.Read
+    converts: bool = True
+    """False if the annotation only restricts what may be sent."""
+    is_vague: bool = False
+    """Whether a declared value may come back plain although the annotation is not `Any`."""
+    unresolved: tuple[str, ...] = ()
+    """The names in the annotation that do not exist at run time."""
+
+    @classmethod
+    def of(cls, function: Callable[[Any], Any]) -> Reader:
+        """Make a reader from a function that takes the plain value."""
+        return cls(lambda plain, _: function(plain))
+
+    def __call__(self, plain: Any) -> Any:
+        """Return the declared value. Raises `ValueError`, which says what does not fit."""
+        return self.read(plain, {})
+
+    def again(self, value: object) -> Any:
+        """Read a value that may have been rebuilt already. Raises `ValueError`."""
+        if is_plain(value):
+            return self(value)
+        back = self(_flatten(value, None))
+        is_subclass = type(value) is not type(back) and isinstance(value, type(back))
+        return value if is_subclass else back
+
+    def check(self, value: object) -> None:
+        """Raise `ValueError` if the value does not fit, or would not come back as it is."""
+        if is_plain(value):
+            back = self(value)
+            if type(value) is int and type(back) is float and back != value:
+                raise ValueError("the int has more digits than a float")
+            return
+        try:
+            plain = _flatten(value, None)
+        except (TypeError, ValueError):
+            return  # encoding the value reports this
+        allowed = Tolerance(flattened=not self.is_vague)
+        found = difference(value, self(plain), allowed)
+        if found is None:
+            return
+        remedy = "annotate it with its exact class, or with a union whose members differ in fields"
+        if self.unresolved:
+            remedy = (
+                f"the name {self.unresolved[0]!r} does not exist at run time; define or import it "
+                "at module level, outside of `if TYPE_CHECKING:`"
+            )
+        raise ValueError(f"{found}: {remedy}")
+
+
+def as_plain(value: object) -> object:
+    """Return the plain form of a value.
+
+    That is a dict of fields for a dataclass or a model, the value of an enum's member, and a list
+    for a set or a tuple.
+
+    Raises:
+        TypeError: A part has no plain form.
+        ValueError: A dataclass or a model would change if it were read back as its own class.
+    """
+    return _flatten(value, _check_dataclass)
+
+
+def _flatten(value: object, inspect: Inspect | None) -> object:
+    try:
+        return flatten(value, inspect)
+    except RecursionError as error:
+        raise TypeError("it contains itself") from error
+
+
+def _check_dataclass(value: object, plain: object) -> None:
+    kind: Any = type(value)
+    variables = getattr(kind, "__parameters__", ())  # the reader will say what they stand for
+    try:
+        back = _reader_of_type(kind[(Any,) * len(variables)] if variables else kind)(plain)
+    except (ValueError, TypeError):
+        return  # it can still be read without a type, and a typed read fails with this error
+    if found := difference(value, back, Tolerance(flattened=True, flattened_fields=True)):
+        raise ValueError(
+            f"this {type(value).__name__} would change when it is read: {found}. Annotate each "
+            "field with the exact class of its value, and make __post_init__ idempotent"
+        )
+
+
+def read(value: object, wanted: type[T], what: str) -> T:
+    """Return the plain value as the type `wanted`.
+
+    Raises:
+        WrongType: The value does not fit. The message starts with `what`.
+    """
+    try:
+        return _reader_of_type(wanted).read(value, {})
+    except ValueError as error:
+        raise _wrong_type(wanted, what, error) from error
+
+
+def check(value: object, wanted: Any, what: str) -> None:
+    """Check a value that is about to be written through a handle with `type=wanted`.
+
+    Raises:
+        WrongType: The value does not fit, or would not come back as it is.
+    """
+    try:
+        _reader_of_type(wanted).check(value)
+    except ValueError as error:
+        raise _wrong_type(wanted, what, error) from error
+
+
+def _wrong_type(wanted: object, what: str, error: ValueError) -> WrongType:
+    return WrongType(f"{what} is no {getattr(wanted, '__name__', str(wanted))}: {error}")
+
+
+def reader(wanted: Any) -> Reader | None:
+    """Return the reader of a parameter or a result, or None if its annotation is plain.
+
+    Args:
+        wanted: An annotation, or a `Hint` if it may contain names that must be looked up.
+    """
+    found = _compile(wanted if isinstance(wanted, Hint) else Hint(wanted, Scope()), for_call=True)
+    if found.converts:
+        return found
+    return found._replace(read=readers.unchanged) if found.is_vague else None
+
+
+def _reader_of_type(wanted: Any) -> Reader:
+    try:
+        return _cached_reader(wanted)
+    except TypeError:  # `Annotated` may hold something unhashable
+        return _cached_reader.__wrapped__(wanted)
+
+
+@lru_cache(maxsize=4096)
+def _cached_reader(wanted: Any) -> Reader:
+    if isinstance(wanted, str):  # it could come from anywhere, so it is never evaluated
+        return Reader(readers.instance(None, "type= takes a type, not its name"))
+    return _compile(Hint(wanted, Scope()), for_call=False)
+
+
+def _compile(hint: Hint, *, for_call: bool) -> Reader:
+    compiler = Compiler(for_call=for_call)
+    try:
+        compiled = compiler.compile(hint)
+    except Exception as error:  # an annotation may be anything
+        refuse = readers.instance(None, f"the annotation is not supported ({error!r:.200})")
+        return Reader(refuse, converts=False, is_vague=True)
+    return Reader(compiled, compiler.converts, compiler.is_vague, tuple(compiler.unresolved))

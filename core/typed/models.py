@@ -1,0 +1,70 @@
+"""Calls into Pydantic, which is optional and imported only when a program uses its types."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator
+from functools import lru_cache
+from typing import Any, Final
+
+from quorate.core.fitting import is_model  # tidy-ok: it classifies values for the codec too
+
+_DUMP_OPTIONS: Final[tuple[dict[str, Any], ...]] = tuple(
+    {"mode": mode, "by_alias": by_alias, "exclude_unset": unset, "round_trip": True}
+    for unset in (False, True)
+    for mode in ("python", "json")
+    for by_alias in (False, True)
+)
+"""JSON mode covers paths, addresses and the like. `exclude_unset` covers defaults that validation
+would change."""
+
+
+@lru_cache(maxsize=1024)
+def _adapter(kind: Any) -> Any:
+    from pydantic import TypeAdapter
+
+    return TypeAdapter[Any](kind)
+
+
+@lru_cache(maxsize=1024)
+def _by_name(kind: Any) -> dict[str, bool]:
+    """The options that accept field names as well as aliases. Pydantic has them since 2.11."""
+    validate = kind.model_validate if is_model(kind) else _adapter(kind).validate_python
+    known = "by_name" in inspect.signature(validate).parameters
+    return {"by_name": True, "by_alias": True} if known else {}
+
+
+def serialisers(value: Any) -> Iterator[Callable[[], object]]:
+    """Yield the ways in which Pydantic can serialise a value, the preferred one first."""
+    kind = type(value)  # pyright: ignore[reportUnknownVariableType]
+    if not is_model(kind):  # pyright: ignore[reportUnknownArgumentType]
+        yield lambda: _adapter(kind).dump_python(value, mode="json", warnings=False)
+        return
+    yield value.model_dump  # the form of earlier releases, which their hosts and programs expect
+    for options in _DUMP_OPTIONS:
+        yield lambda options=options: value.model_dump(warnings=False, **options)
+
+
+def validate(kind: Any, plain: object, *, lax: bool = False) -> Any:
+    """Validate a plain value as `kind`. `lax` overrides strict mode. Raises what Pydantic does."""
+    options: dict[str, bool] = {**_by_name(kind), "strict": False} if lax else _by_name(kind)
+    if is_model(kind):
+        return kind.model_validate(plain, **options)
+    return _adapter(kind).validate_python(plain, **options)
+
+
+def origin(kind: type[Any]) -> type[Any]:
+    """Return `Box` for the model `Box[int]`, and any other class unchanged."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
+def is_unparametrised(kind: type[Any]) -> bool:
+    """Whether `kind` is a generic model whose type variables are still open."""
+    return bool(getattr(kind, "__pydantic_generic_metadata__", {}).get("parameters"))
+
+
+def state_of(model: Any) -> dict[str, object]:
+    """Return everything that Pydantic compares: fields, extra fields and private attributes."""
+    held: dict[str, object] = vars(model)
+    fields = {name: held[name] for name in model.__class__.model_fields if name in held}
+    return {**(model.__pydantic_extra__ or {}), **(model.__pydantic_private__ or {}), **fields}

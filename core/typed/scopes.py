@@ -1,0 +1,183 @@
+"""Evaluates annotations one at a time, so that a name which does not exist at run time (imported
+under `TYPE_CHECKING`, or local to a function) affects only the place where it is written."""
+
+from __future__ import annotations
+
+import builtins
+import collections.abc
+import datetime
+import decimal
+import inspect
+import sys
+import typing
+import uuid  # tidy-ok: the type only, no id is made here
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, ForwardRef, NamedTuple, get_args, get_origin
+
+_STANDARD: Final[dict[str, object]] = {
+    **{name: getattr(typing, name) for name in typing.__all__ if name != "ByteString"},
+    **{name: getattr(collections.abc, name) for name in ("AsyncGenerator", "AsyncIterator")},
+    **{name: getattr(datetime, name) for name in ("date", "datetime", "time", "timedelta")},
+    "Decimal": decimal.Decimal,
+    "UUID": uuid.UUID,
+    "decimal": decimal,
+    "uuid": uuid,
+    "typing": typing,
+    "collections": collections,
+}
+"""What these names mean where a module imports them for the type checker only."""
+
+
+class Unresolved(type):
+    """The metaclass of placeholders for names that do not exist at run time."""
+
+    def __getattr__(cls, name: str) -> Any:
+        if name.startswith(("_", "model_")):
+            raise AttributeError(name)
+        return unresolved(f"{cls.__name__}.{name}")
+
+    def __getitem__(cls, _: object) -> Any:
+        return cls
+
+
+def unresolved(name: str) -> Any:
+    """Return a placeholder that can be used wherever a class can in an annotation."""
+    return Unresolved(name.replace("\0", ""), (), {})
+
+
+class Hint(NamedTuple):
+    """An annotation, with the scope in which it was written."""
+
+    annotation: Any
+    scope: Scope
+
+    def evaluated(self) -> Hint:
+        """Evaluate a string or a forward reference. Those nested in the result stay as they are."""
+        annotation, scope = self
+        seen: set[str] = set()
+        while isinstance(annotation, str | ForwardRef):
+            if isinstance(annotation, ForwardRef):
+                if annotation.__forward_module__:
+                    scope = replace(scope, module=_module(annotation.__forward_module__))
+                annotation = annotation.__forward_arg__
+            if annotation in seen:  # `Name = "Name"`
+                return Hint(unresolved(annotation), scope)
+            seen.add(annotation)
+            annotation = scope.evaluate(annotation)
+        return Hint(annotation, scope)
+
+    def argument(self, at: int) -> Hint:
+        """Return a type argument, or `Any` if there is none."""
+        annotation, scope = self.evaluated()
+        arguments = get_args(annotation)
+        return Hint(arguments[at] if len(arguments) > at else Any, scope)
+
+
+@dataclass(frozen=True, eq=False)
+class Scope:
+    """The names and type variables that an annotation can refer to."""
+
+    module: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    local: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    owner: Any = None
+    """The class that `Self` stands for."""
+    variables: Mapping[Any, Hint] = field(default_factory=dict[Any, Hint])
+
+    def __getitem__(self, name: str) -> Any:
+        for names in (self.local, self.module, vars(builtins)):
+            if name in names:
+                return names[name]
+        for base in getattr(self.owner, "__mro__", ()):
+            nested = vars(base).get(name)
+            if isinstance(nested, type) or get_origin(nested) is not None:
+                return nested
+            if base.__name__ == name:
+                return base
+        return _STANDARD[name] if name in _STANDARD else unresolved(name)
+
+    def evaluate(self, text: str) -> Any:
+        """Evaluate the source of an annotation, as `typing.get_type_hints` does."""
+        source = f"({text},)[0]" if text.startswith("*") else text
+        names: Any = self
+        try:
+            return eval(source, {}, names)  # tidy-ok: the program's own source
+        except Exception:  # an annotation may be any expression, or prose
+            return unresolved(text)
+
+
+def _module(name: str) -> Mapping[str, Any]:
+    return getattr(sys.modules.get(name), "__dict__", {})
+
+
+def _type_parameters(of: object) -> dict[str, Any]:
+    return {one.__name__: one for one in getattr(of, "__type_params__", ())}
+
+
+def scope_of(defined: Any, variables: Mapping[Any, Hint]) -> Scope:
+    """Return the scope of the body of a class, or of the value of a `type` statement."""
+    owner = defined if isinstance(defined, type) else None
+    return Scope(_module(defined.__module__), _type_parameters(defined), owner, variables)
+
+
+def bound(generic: Any, arguments: tuple[Any, ...], scope: Scope) -> dict[Any, Hint]:
+    """Pair the type variables of a generic class or alias with arguments written in `scope`."""
+    variables: dict[Any, Hint] = {}
+    for name, given in zip(getattr(generic, "__parameters__", ()), arguments, strict=False):
+        outer = scope.variables.get(given) if isinstance(given, typing.TypeVar) else None
+        variables[name] = outer or Hint(given, scope)
+    return variables
+
+
+def class_scopes(cls: type[Any], variables: Mapping[Any, Hint]) -> dict[type[Any], Scope]:
+    """Return the scope of a class and of each of its bases, with their type variables bound."""
+    scopes = {cls: scope_of(cls, variables)}
+    for one in cls.__mro__:
+        scope = scopes.setdefault(one, scope_of(one, {}))
+        for base in vars(one).get("__orig_bases__", ()):
+            if isinstance(generic := get_origin(base), type):
+                scopes.setdefault(generic, scope_of(generic, bound(generic, get_args(base), scope)))
+    return {one: replace(scope, owner=cls) for one, scope in scopes.items()}
+
+
+def class_hints(cls: type[Any], variables: Mapping[Any, Hint]) -> dict[str, Hint]:
+    """Return the annotations of a class, including inherited ones."""
+    scopes = class_scopes(cls, variables)
+    return {
+        name: Hint(annotation, scopes[one])
+        for one in reversed(cls.__mro__)
+        for name, annotation in inspect.get_annotations(one).items()
+    }
+
+
+def function_hints(function: Any, owner: type[Any] | None = None) -> dict[str, Hint]:
+    """Return the annotations of a callable by parameter, and that of its result as "return".
+
+    Args:
+        function: A function, a method, a `partial` or an object with `__call__`.
+        owner: The class through which a method is called.
+    """
+    while hasattr(function, "func") and hasattr(function, "keywords"):
+        function = function.func
+    if not inspect.isroutine(function) and not isinstance(function, type):
+        owner, function = function.__class__, inspect.unwrap(function)
+        function = function if inspect.isroutine(function) else function.__call__
+    if inspect.ismethod(function):
+        holder = function.__self__
+        owner = holder if isinstance(holder, type) else type(holder)
+    annotations: dict[str, Any] = getattr(function, "__annotations__", None) or {}
+    inner = inspect.unwrap(getattr(function, "__func__", function))
+    if not annotations or not inspect.isfunction(inner):
+        return {}
+    scope = Scope()
+    if owner is not None:
+        scopes = class_scopes(owner, {})
+        home = (one for one in owner.__mro__ if inner.__name__ in vars(one))
+        scope = scopes[next(home, owner)]
+    local = {**scope.local, **_type_parameters(inner)}
+    for name, cell in zip(inner.__code__.co_freevars, inner.__closure__ or (), strict=True):
+        with suppress(ValueError):  # not assigned yet
+            local[name] = cell.cell_contents
+    scope = replace(scope, module=inner.__globals__, local=local)
+    return {name: Hint(annotation, scope) for name, annotation in annotations.items()}

@@ -1,0 +1,1 @@
+"""Typed values: each one arrives equal or is refused."""
