@@ -31,6 +31,7 @@ class Operator:
     def __init__(self, world: World) -> None:
         self._world = world
         self._busy_until = 0.0
+        self._asked_until = 0.0
         self._has_changed = False
         self.kinds: dict[str, Kind] = {word: getattr(self, word) for word in CHANGES}
 
@@ -42,6 +43,8 @@ class Operator:
         """Have a host do something; how it ends is written down."""
         note = self._world.transcript.note
         note("operator: asks", machine.id, "to", what)
+        if what.startswith("remove"):
+            self._asked_until = self._world.now + ASK_S
 
         async def ask() -> None:
             try:
@@ -168,7 +171,7 @@ class Operator:
         leader, roles = known
         missing = [host_id for host_id in self._world.machines if roles.get(host_id) != "voter"]
         if not missing:
-            return ""
+            return "a removal may still succeed" if self._world.now < self._asked_until else ""
         if self._world.now >= self._busy_until:
             if missing[0] not in roles:
                 self._take_in(nemesis, missing[0])
