@@ -29,7 +29,7 @@ class StalenessWorkload(Workload):
     """Writes of one's own key, bounded reads of anybody's."""
 
     name: ClassVar[str] = "staleness"
-    promise: ClassVar[str] = "a bounded read is not older than its bound, or an error"
+    promise: ClassVar[str] = "a bounded read is not older than its bound, degraded, or an error"
 
     async def invoke(self, client: Client) -> None:
         store = client.host.store(STORE)
@@ -51,7 +51,11 @@ class StalenessWorkload(Workload):
             return
         key, ms = client.rng.choice(known), client.rng.choice(BOUNDS_MS)
         async with client.op("read", key, {"ms": ms}, level="bounded") as op:
-            op.ok(await store.get(key, level=bounded(ms=ms), timeout=CALL_S))
+            entry = await store.get_entry(key, level=bounded(ms=ms), timeout=CALL_S)
+            if entry.degraded:  # the key's one writer may be a host that the bound does not cover
+                op.fail("degraded")
+            else:
+                op.ok(entry.value)
 
     def check(self, history: History) -> Verdict:
         return models.check("staleness", history, Options(clock_error_ms=CLOCK_ERROR_MS))

@@ -3,7 +3,8 @@
 The law of this file: a read invoked at T returns a state that has seen every write of the key that
 was acknowledged before T - ms - clock error, and lacks at most `versions` of those acknowledged
 before T. The bound belongs to the reads of level `bounded`; where no read has that level, to all.
-A read may bring its own bound as its argument: {"ms": 200, "versions": 10}. An error is fine; old
+A read may bring its own bound as its argument: {"ms": 200, "versions": 10}. With
+"unreachable": [actor, ...] it does not promise the writes of those actors. An error is fine; old
 data never is. What reads have seen is told by `seen.py`.
 """
 
@@ -56,7 +57,8 @@ def check(
         if seen is None or op.key in unnamed:
             blind += 1
             continue
-        known = writes.get(op.key, {})
+        excused = _unreachable(op)
+        known = {a: one for a, one in writes.get(op.key, {}).items() if a not in excused}
         start_s = history.seconds(op.start)
         if ms is not None:
             found += _too_old(op, seen, known, start_s - (ms + clock_error_ms) / 1000, ms)
@@ -64,6 +66,16 @@ def check(
             found += _too_many(op, seen, known, start_s - clock_error_ms / 1000, versions)
     doubts = [f"{blind} reads do not tell what they saw: record versions"] if blind else []
     return judged("staleness", len(reads), found, history=history, unknown=doubts)
+
+
+def _unreachable(op: Operation) -> list[Actor]:
+    value: Any = op.value
+    actors = cast("dict[str, Any]", value).get("unreachable", []) if isinstance(value, dict) else []
+    if not isinstance(actors, list):
+        raise MalformedHistory(
+            f'{op.where}: "unreachable" must be a list of actors: {actors!r:.60}'
+        )
+    return cast("list[Actor]", actors)
 
 
 def _bound(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -16,19 +16,26 @@ ASKING_RATIO: Final = 0.5
 """The share of a call's timeout that the search for a session's updates may take."""
 
 
-async def heads_of(
-    plane: StoreContext, hosts: Callable[[], Sequence[str]], until: float
-) -> Vector | None:
-    """Return how far the updates of this host and of `hosts()` go now; None at the deadline."""
+async def probe(plane: StoreContext, started: float, until: float) -> bool:
+    """Ask all members unless that was done just now, and wait for news; False at the deadline."""
+    now = plane.clock.monotonic()
+    if now >= until:
+        return False
+    if plane.replica.freshness.last_probe_at < max(started, now - PROBE_AGAIN_S):
+        plane.replica.probe()
+    await plane.news.wait(min(until, now + PROBE_AGAIN_S))
+    plane.check()
+    return True
+
+
+async def heads_of(plane: StoreContext, hosts: Sequence[str], until: float) -> Vector | None:
+    """Return how far the updates of this host and of `hosts` go now.
+
+    Returns None if one of them is unreachable or has not answered by the deadline."""
     replica, started = plane.replica, plane.clock.monotonic()
-    while (heads := replica.freshness.heads(hosts(), started)) is None:
-        now = plane.clock.monotonic()
-        if now >= until:
+    while (heads := replica.freshness.heads(hosts, started)) is None:
+        if not all(map(plane.world.is_up, hosts)) or not await probe(plane, started, until):
             return None
-        if replica.freshness.last_probe_at < max(started, now - PROBE_AGAIN_S):
-            replica.probe()
-        await plane.news.wait(min(until, now + PROBE_AGAIN_S))
-        plane.check()
     return joined(heads, replica.announcements.heads())
 
 
@@ -72,9 +79,7 @@ async def _drop_lost_writes(plane: StoreContext, session: Session, until: float)
         await plane.group.read_point("linearizable", plane.left(until))
     except Unavailable:
         return
-    if not all(map(plane.world.is_up, _others(plane))):
-        return
-    surviving = await heads_of(plane, lambda: _others(plane), until)
+    surviving = await heads_of(plane, _others(plane), until)
     if surviving is None:
         return
     knowledge = plane.replica.knowledge

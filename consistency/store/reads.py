@@ -14,6 +14,7 @@ from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.consistency.store.forward import Forward
 from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel
+from quorate.consistency.store.members import heads_of, probe
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
@@ -24,7 +25,7 @@ from quorate.core.errors import NotCommitted, StaleReplica, Unavailable, UsageEr
 PATIENCE_S = 0.03
 """How long a session waits for its own host before it asks another one."""
 LOOK_AGAIN_S = 0.05
-PROBE_AGAIN_S = 0.1
+ATTEMPT_S = 2.0
 NO_PAST = Past({})
 SESSION_ONLY = {"level", "session"}
 
@@ -38,6 +39,8 @@ class Seen(NamedTuple):
     degraded: bool = False
     seen_at: int | None = None
     """Of the group's state at the host that answered; None: this host's."""
+    unreachable: tuple[str, ...] = ()
+    """Of a degraded bounded read: the members whose own writes the bound does not cover."""
 
 
 class Reads:
@@ -67,7 +70,7 @@ class Reads:
         elif level == "linearizable":
             seen = await self._linearizable(key, on_partition, until)
         elif isinstance(level, Bounded):
-            seen = await self._elsewhere_or_here(key, level, NO_PAST, until)
+            seen = await self._bounded(key, level, on_partition, until)
         else:
             past = NO_PAST if session is None else session.past
             seen = await self._elsewhere_or_here(key, level, past, until)
@@ -215,7 +218,7 @@ class Reads:
                 except Unavailable as error:
                     last = error
             plane.check()
-            if not plane.left(until):
+            if not plane.left(until) or (isinstance(level, Bounded) and self._unreachable()):
                 raise here or self._stale(key) from last
             pause_s = min(plane.left(until), LOOK_AGAIN_S)
             await plane.news.wait(plane.clock.monotonic() + pause_s)
@@ -254,32 +257,70 @@ class Reads:
 
     # --- bounded ----------------------------------------------------------------------------------
 
+    async def _bounded(
+        self, key: str, bound: Bounded, on_partition: OnPartition, until: float
+    ) -> Seen:
+        """Keep the bound for all members or, on the majority side, for the reachable ones."""
+        plane = self._plane
+        while True:
+            unreachable = () if on_partition == "pause" else self._unreachable()
+            try:
+                now = plane.clock.monotonic()
+                if not unreachable or (self._core.is_home(key) and self._within(bound, now)):
+                    return await self._elsewhere_or_here(key, bound, NO_PAST, until)
+                return await self._among_reachable(key, bound, unreachable, until)
+            except StaleReplica:
+                await plane.news.wait(min(until, plane.clock.monotonic() + LOOK_AGAIN_S))
+                plane.check()
+                if not plane.left(until):
+                    raise
+
+    def _unreachable(self) -> tuple[str, ...]:
+        """The members whose links are down; none in a minority, where no bound is promised."""
+        plane = self._plane
+        down = tuple(host for host in plane.replica.others() if not plane.world.is_up(host))
+        return () if not down or plane.placement is None or plane.world.cut_off() else down
+
+    async def _among_reachable(
+        self, key: str, bound: Bounded, unreachable: tuple[str, ...], until: float
+    ) -> Seen:
+        """Read all writes of the reachable members, and what reachable owners have of others."""
+        core, plane = self._core, self._plane
+        await self._strongly_fresh(key, bound, plane.clock.monotonic(), until)
+        asked = [host for host in plane.replica.others() if host not in unreachable]
+        heads = await heads_of(plane, asked, until)
+        if heads is None:
+            raise self._too_old(key, bound)
+        makers, here = plane.replica.actors, {*asked, plane.host_id}
+        past = Past({actor: seq for actor, seq in heads.items() if makers.get(actor) in here})
+        # A member may fail meanwhile, and its updates never arrive: start again from time to time.
+        limit = min(until, plane.clock.monotonic() + ATTEMPT_S)
+        try:
+            await self._forward.gather(core, key, limit, past)
+        except NotCommitted as error:
+            raise self._too_old(key, bound) from error
+        if core.is_home(key) and not await plane.news.until(lambda: core.covers(past), limit):
+            raise self._too_old(key, bound)
+        return Seen(core.view(key), plane.host_id, True, None, unreachable)
+
+    def _within(self, bound: Bounded, started: float) -> bool:
+        """Whether this host has the updates of all members, up to the bound."""
+        freshness, others = self._plane.replica.freshness, self._plane.replica.others()
+        if bound.ms is not None and freshness.fresh_at(others) < started - bound.ms / 1000:
+            return False
+        if bound.versions is None:
+            return True
+        lag = freshness.lag(others, started)
+        return lag is not None and lag <= bound.versions
+
     async def _fresh(self, key: str, bound: Bounded, until: float) -> None:
         """Wait until what this host has is within the bound. Raises `StaleReplica`."""
         plane = self._plane
         started = plane.clock.monotonic()
         await self._strongly_fresh(key, bound, started, until)
-        replica = plane.replica
-        others = replica.others()
-
-        def within() -> bool:
-            if bound.ms is not None:
-                fresh_at = replica.freshness.fresh_at(others)
-                if fresh_at < started - bound.ms / 1000:
-                    return False
-            if bound.versions is not None:
-                lag = replica.freshness.lag(others, started)
-                return lag is not None and lag <= bound.versions
-            return True
-
-        while not within():
-            now = plane.clock.monotonic()
-            if now >= until:
+        while not self._within(bound, started):
+            if self._unreachable() or not await probe(plane, started, until):
                 raise self._too_old(key, bound)
-            if replica.freshness.last_probe_at < max(started, now - PROBE_AGAIN_S):
-                replica.probe()
-            await plane.news.wait(min(until, now + PROBE_AGAIN_S))
-            plane.check()
 
     async def _strongly_fresh(self, key: str, bound: Bounded, started: float, until: float) -> None:
         """The same for this host's copy of the strong records."""

@@ -121,7 +121,7 @@ PROMISES: tuple[tuple[str, Callable[[Record], bool]], ...] = (
     ("linearizable: the strong value and no other; refused in the minority", _linearizable),
     ("local: each side shows its own newest value", _local_reads),
     ("a session from the other side: StaleReplica, never back in time", _stale("other session")),
-    ("bounded staleness cannot be promised during the cut: StaleReplica", _stale("bounded")),
+    ("bounded staleness for all hosts, during the cut: StaleReplica", _stale("bounded")),
     ("after the heal every host shows the same value", _same),
     ("every increment of both sides is counted", _counted),
     ("the report names the key, its winner and what lost", _reported),

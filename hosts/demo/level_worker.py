@@ -80,7 +80,10 @@ class LevelWorker(Obedient):
             value = await self._store.get(KEY, level="session", session=session, timeout=timeout)
             return {"value": value}
         wanted: Any = bounded(ms=BOUND_MS) if level == "bounded" else level
-        return {"value": await self._store.get(KEY, level=wanted, timeout=timeout)}
+        # "pause" demands the bound for all members, not only for the reachable ones.
+        policy: Any = "pause" if level == "bounded" else "continue"
+        value = await self._store.get(KEY, level=wanted, on_partition=policy, timeout=timeout)
+        return {"value": value}
 
     async def token(self, order: Answer) -> Answer:
         return {"token": self._session.token.hex()}

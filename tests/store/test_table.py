@@ -29,7 +29,7 @@ ACKNOWLEDGED = {
 PROMISES = {
     "linearizable": "all strong updates acknowledged before it began, and nothing else",
     "session": "what the session wrote and saw, or newer",
-    "bounded": "all that was acknowledged anywhere up to the bound",
+    "bounded": "all that reachable hosts acknowledged up to the bound",
     "local": "what this host has: the newer of strong and local",
 }
 

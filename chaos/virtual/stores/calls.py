@@ -60,6 +60,8 @@ class Call:
     durable: bool = True
     wait_for: int = 1
     bound_ms: int = 0
+    unreachable: tuple[str, ...] = ()
+    """The hosts whose own writes a bounded read said that it does not cover."""
     returned: float = INFINITY
     outcome: Outcome = "pending"
     reason: str = ""

@@ -184,6 +184,7 @@ class HostCalls:
             options["session"] = session
         answer = await store.seen(call.key, options)
         view, host, call.degraded = answer.view, answer.host, answer.degraded
+        call.unreachable = answer.unreachable
         value = None if view.value is None else codec.decode_value(view.value)
         siblings = [codec.decode_value(one) for one in view.siblings]
         context = self._watch.seen(self._watch.places[host].data, call.store, call.key)

@@ -59,12 +59,13 @@ def _sessions(record: Record) -> list[str]:
 
 
 def _bounded(record: Record) -> list[str]:
-    """No bounded read is older than its bound."""
+    """No bounded read is older than its bound, except for the hosts that it could not reach."""
 
     def wanted(call: Call) -> Operation | None:
         if call.level == "bounded":
             operation = record.read(call)
-            operation.value = {"ms": call.bound_ms}
+            away = {one.dot[0] for one in record.made(call.name) if one.host in call.unreachable}
+            operation.value = {"ms": call.bound_ms, "unreachable": sorted(away)}
             return operation
         return operation_of(call, "write", call.value) if call.writes else None
 
