@@ -14,13 +14,16 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.consistency.merkle import messages
+from quorate.consistency.merkle.hashing import Hashing
 from quorate.consistency.merkle.parts import seen_here
 from quorate.consistency.merkle.ports import START, Absorbed, Data, Message
 from quorate.consistency.merkle.session import ExchangeConfig
 from quorate.consistency.merkle.steps import (
     LISTED_BUCKETS_MAX,
     LOWER_LEVEL,
+    SCANNED_BYTES_MAX,
     STATES_BYTES_MAX,
+    STATES_MAX_KEYS,
     Round,
     exported,
 )
@@ -28,7 +31,6 @@ from quorate.consistency.merkle.tree import (
     BUCKET_LEVEL,
     BUCKETS,
     FAN_OUT,
-    PAGE_BUCKETS,
     PAGES,
     PARTITION_LEVEL,
     pack,
@@ -44,8 +46,9 @@ Reply = Callable[[dict[str, Any]], None]
 class Answering:
     """See the law above."""
 
-    def __init__(self, data: Data, settings: ExchangeConfig) -> None:
+    def __init__(self, data: Data, settings: ExchangeConfig, hashing: Hashing) -> None:
         self._data = data
+        self._hashing = hashing
         self._view = Round(data, (), part_bytes=settings.part_bytes)
         self._pushes_max = settings.pushes_per_peer_max
         self._waiting: Counter[str] = Counter()
@@ -55,7 +58,9 @@ class Answering:
         """Answer by `reply(body)`, now or when durable. Raises UsageError for what is malformed."""
         what = request.get("o")
         if what == "roots":
-            reply(self._roots(request))
+            partitions = messages.partitions_of(request, "parts")
+            roots: dict[str, Any] = messages.map_of(request, "roots", int)
+            self._hashing.then(roots, lambda: reply(self._roots(partitions, roots)))
         elif what == "nodes":
             reply(self._nodes(request))
         elif what == "list":
@@ -83,9 +88,7 @@ class Answering:
         else:
             reply(body)
 
-    def _roots(self, request: Message) -> dict[str, Any]:
-        partitions = messages.partitions_of(request, "parts")
-        roots: dict[str, Any] = messages.map_of(request, "roots", int)
+    def _roots(self, partitions: list[int], roots: dict[str, int]) -> dict[str, Any]:
         # First all that counts as applied gets into the trees, then they are looked at.
         self._data.settle()
         nodes: dict[str, bytes] = {}
@@ -138,6 +141,8 @@ class Answering:
                 break
             after = None
             upto += 1
+            if answer.has_read_enough:
+                break
         self.keys_sent += len(answer.states)
         return {
             "states": answer.states,
@@ -156,12 +161,12 @@ class Answering:
         answer = _Answer(self._view, store, cuts=request.get("cuts") is True)
         tree, ended = self._view.tree(store), BUCKETS
         for partition in partitions:
-            begin = partition * PAGE_BUCKETS
-            for bucket in range(max(begin, first), begin + PAGE_BUCKETS):
-                if not tree.bucket(bucket):
+            for bucket in tree.used_buckets(partition):
+                if bucket < first:
                     continue
                 since = after if bucket == first else None
-                if not answer.take(self._view.bucket(store, bucket), set(), since):
+                is_full = answer.has_read_enough and bool(answer.states or answer.long)
+                if is_full or not answer.take(self._view.bucket(store, bucket), set(), since):
                     ended = bucket
                     break
             if ended < BUCKETS:
@@ -215,6 +220,7 @@ class Answering:
         except BaseException:
             self._waiting[peer] -= 1
             raise
+        self._data.settle(STATES_MAX_KEYS)  # otherwise a later call settles all of them at once
         self.keys_received += len(entries)
 
 
@@ -222,7 +228,8 @@ class _Answer:
     """The answer to one `list` request as it fills up."""
 
     def __init__(self, view: Round, store: str, *, cuts: bool) -> None:
-        self._data, self._store = view.data, store
+        self._view, self._data, self._store = view, view.data, store
+        self._scanned_max = view.scanned_bytes + SCANNED_BYTES_MAX
         self._long_bytes = view.part_bytes if cuts else None
         self._size = 0
         self.states: list[list[Any]] = []
@@ -233,6 +240,11 @@ class _Answer:
         """The last key looked at in the bucket that did not fit whole."""
         self.left = 0
 
+    @property
+    def has_read_enough(self) -> bool:
+        """Whether further buckets are left to the next request."""
+        return self._view.scanned_bytes >= self._scanned_max
+
     def take(self, rows: list[tuple[str, int]], listed: set[int], after: str | None) -> bool:
         """The states of a bucket that are not listed; False when they do not all fit.
 
@@ -242,6 +254,8 @@ class _Answer:
         for key, digest in sorted(rows):
             if digest in listed or (after is not None and key <= after):
                 continue
+            if len(self.states) >= STATES_MAX_KEYS:
+                return False
             if self._long_bytes is not None and self._data.is_long(
                 self._store, key, self._long_bytes
             ):

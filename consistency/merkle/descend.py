@@ -7,7 +7,7 @@ have something.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from quorate.consistency.merkle import messages
@@ -18,7 +18,6 @@ from quorate.consistency.merkle.tree import (
     BUCKET_LEVEL,
     BUCKETS,
     FAN_OUT,
-    PAGE_BUCKETS,
     PARTITION_LEVEL,
     pack,
 )
@@ -77,7 +76,7 @@ class RootsStep:
         if pull:
             steps.append(PullStep(store, pull))
         if push:
-            steps.append(SendStep(store, buckets=_buckets(push)))
+            steps.append(SendStep(store, partitions=push))
         return steps
 
 
@@ -122,13 +121,6 @@ class NodesStep:
         if push:
             steps.append(SendStep(self._store, buckets=push))
         then(steps)
-
-
-def _buckets(partitions: Iterable[int]) -> array[int]:
-    buckets = array("H")
-    for partition in partitions:
-        buckets.extend(range(partition * PAGE_BUCKETS, (partition + 1) * PAGE_BUCKETS))
-    return buckets
 
 
 def _meet(one: dict[int, int], other: dict[int, int]) -> dict[int, int]:

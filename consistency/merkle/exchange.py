@@ -14,6 +14,7 @@ from typing import Any
 from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.answering import Answering
 from quorate.consistency.merkle.descend import RootsStep
+from quorate.consistency.merkle.hashing import Hashing
 from quorate.consistency.merkle.ports import Data, Message, Send
 from quorate.consistency.merkle.session import ExchangeConfig, Pacer, Report, Session
 from quorate.consistency.merkle.steps import Round
@@ -43,7 +44,8 @@ class Exchange:
         self._clock, self._scheduler = clock, scheduler
         self.settings = config or ExchangeConfig()
         self._pacer = Pacer(clock, self.settings.rate_bytes_s, self.settings.burst_bytes)
-        self._answering = Answering(data, self.settings)
+        self._hashing = Hashing(data, scheduler, lambda: self._running)
+        self._answering = Answering(data, self.settings, self._hashing)
         self._sessions: dict[int, tuple[Session, Done]] = {}
         # Begins at a random place: an answer to an earlier life of this host finds no session.
         self._number = rng.getrandbits(48)
@@ -92,7 +94,7 @@ class Exchange:
         )
         self._sessions[session.number] = (session, done)
         self._counts["begun"] += 1
-        self._scheduler.call_soon(lambda: self._begin(session))
+        self._scheduler.call_soon(lambda: self._hashing.then(names, lambda: self._begin(session)))
         return True
 
     def is_busy(self, peer: str) -> bool:

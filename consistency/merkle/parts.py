@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.ports import START, Absorbed, Message, Place
-from quorate.consistency.merkle.steps import Next, Round, Step, Stop
+from quorate.consistency.merkle.steps import STATES_MAX_KEYS, Next, Round, Step, Stop
 from quorate.core import codec
 from quorate.core.codec import Malformed
 
@@ -168,5 +168,6 @@ def absorb(
     whole.keys_received += len(entries)
     if entries:
         whole.data.absorb(entries, absorbed)
+        whole.data.settle(STATES_MAX_KEYS)  # otherwise a later call settles all of them at once
     else:
         then()

@@ -18,6 +18,13 @@ Send = Callable[[str, Message, bool], bool]
 """(peer, message, bulk): False when there is no link or no room."""
 
 
+class BucketRows(list[tuple[str, int]]):
+    """The keys of a bucket with their digests."""
+
+    size_bytes = 0
+    """How much was read from the disk to list them."""
+
+
 class Absorbed(NamedTuple):
     """What became of states that were handed to `absorb`, once that is durable."""
 
@@ -47,13 +54,14 @@ class Data(Protocol):
         """Every store known here, with its number of replicas."""
         ...
 
-    def settle(self) -> None:
-        """Make the trees contain all that `applied` covers."""
+    def settle(self, keys_max: int | None = None) -> bool:
+        """Make the trees contain all that `applied` covers, or up to `keys_max` more changed keys.
+        Returns False if changed keys are left."""
         ...
 
     def tree(self, store: str) -> BucketTree: ...
 
-    def bucket(self, store: str, bucket: int) -> list[tuple[str, int]]:
+    def bucket(self, store: str, bucket: int) -> BucketRows:
         """The keys of a bucket with their digests."""
         ...
 

@@ -22,6 +22,10 @@ from quorate.core import codec
 
 STATES_BYTES_MAX = 224 << 10
 """States in one message, so that all of it stays under 256 KiB (a state may be longer alone)."""
+STATES_MAX_KEYS = 256
+"""States in one message. Each side handles a message in one turn of its event loop."""
+SCANNED_BYTES_MAX = 2 << 20
+"""One request or answer stops listing buckets when it has read this much from the disk."""
 LISTING_BYTES_MAX = 64 << 10
 LISTED_BUCKETS_MAX = 256
 BUCKET_KEYS_MAX = 24_000
@@ -52,12 +56,19 @@ class Round:
     keys_too_large: int = 0
     buckets_differing: int = 0
     stores_differing: int = 0
+    scanned_bytes: int = 0
+    """Read by `bucket` so far."""
 
     def tree(self, store: str) -> BucketTree:
         return self.data.tree(store) if store in self.data.stores() else _NOTHING
 
     def bucket(self, store: str, bucket: int) -> list[tuple[str, int]]:
-        return self.data.bucket(store, bucket) if store in self.data.stores() else []
+        """Return the keys of a bucket with their digests. An empty bucket costs no disk read."""
+        if not self.tree(store).bucket(bucket):
+            return []
+        rows = self.data.bucket(store, bucket)
+        self.scanned_bytes += rows.size_bytes
+        return rows
 
 
 Next = Callable[["list[Step]"], None]

@@ -18,7 +18,9 @@ from quorate.consistency.merkle.steps import (
     BUCKET_KEYS_MAX,
     LISTED_BUCKETS_MAX,
     LISTING_BYTES_MAX,
+    SCANNED_BYTES_MAX,
     STATES_BYTES_MAX,
+    STATES_MAX_KEYS,
     Next,
     Round,
     Step,
@@ -45,8 +47,9 @@ class ListStep:
         counts: list[int] = []
         own = array("Q")
         self._taken, self._keys = [], {}
+        scanned_max = whole.scanned_bytes + SCANNED_BYTES_MAX
         for bucket in self._buckets[:LISTED_BUCKETS_MAX]:
-            if 8 * len(own) > LISTING_BYTES_MAX:
+            if 8 * len(own) > LISTING_BYTES_MAX or whole.scanned_bytes >= scanned_max:
                 break
             rows = whole.bucket(self._store, bucket)[:BUCKET_KEYS_MAX]
             own.extend(digest for _, digest in rows)
@@ -131,25 +134,28 @@ class PullStep:
 
 
 class SendStep:
-    """Give the other side these keys, or everything in these buckets."""
+    """Give the other side these keys, or everything in these buckets and partitions."""
 
     what = "push"
 
     def __init__(
-        self, store: str, *, keys: Iterable[str] = (), buckets: Sequence[int] = ()
+        self,
+        store: str,
+        *,
+        keys: Iterable[str] = (),
+        buckets: Iterable[int] = (),
+        partitions: Iterable[int] = (),
     ) -> None:
         self._store = store
         self._keys = deque(keys)
         self._buckets = deque(buckets)
+        self._partitions = deque(partitions)
         self._count = 0
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         states: list[list[Any]] = []
         size = 0
-        while size < STATES_BYTES_MAX and (self._keys or self._buckets):
-            if not self._keys:
-                self._keys.extend(k for k, _ in whole.bucket(self._store, self._buckets.popleft()))
-                continue
+        while size < STATES_BYTES_MAX and len(states) < STATES_MAX_KEYS and self._has_key(whole):
             key = self._keys[0]
             if whole.data.is_long(self._store, key, whole.part_bytes):
                 if not states:
@@ -170,10 +176,23 @@ class SendStep:
             return None, self._rest()
         return {"store": self._store, "states": states, "gone": [], "cut": {}}, self._rest()
 
+    def _has_key(self, whole: Round) -> bool:
+        """Open the next buckets until a key is waiting; False when all are sent."""
+        while not self._keys:
+            if self._buckets:
+                self._keys.extend(k for k, _ in whole.bucket(self._store, self._buckets.popleft()))
+            elif self._partitions:
+                self._buckets += whole.tree(self._store).used_buckets(self._partitions.popleft())
+            else:
+                return False
+        return True
+
     def _rest(self) -> SendStep | None:
-        if self._keys or self._buckets:
-            return SendStep(self._store, keys=self._keys, buckets=self._buckets)
-        return None
+        if not (self._keys or self._buckets or self._partitions):
+            return None
+        rest = SendStep(self._store)  # takes the queues over: copying them each time is quadratic
+        rest._keys, rest._buckets, rest._partitions = self._keys, self._buckets, self._partitions
+        return rest
 
     def _in_parts(self, whole: Round, key: str) -> Step:
         if whole.other_cuts:

@@ -18,6 +18,7 @@ import sys
 from array import array
 from collections.abc import Iterable
 from hashlib import blake2b
+from itertools import compress
 from typing import Final
 
 from quorate.core.errors import UsageError
@@ -120,6 +121,18 @@ class BucketTree:
     def bucket(self, bucket: int) -> int:
         """The digest of one bucket; 0 when it holds nothing."""
         return self._levels[BUCKET_LEVEL][bucket]
+
+    def used_buckets(self, partition: int) -> list[int]:
+        """Return the buckets of a partition that hold a key, in order."""
+        first = partition * PAGE_BUCKETS
+        digests = self._levels[BUCKET_LEVEL][first : first + PAGE_BUCKETS]
+        return list(compress(range(first, first + PAGE_BUCKETS), digests))
+
+    def rehash(self) -> int:
+        """Bring the nodes up to date now, and return how many pages were hashed for that."""
+        pages = self._stale.count(1)
+        self._freshen()
+        return pages
 
     def is_empty(self, partition: int) -> bool:
         """Whether no key is in the partition."""

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import cast
 
+from quorate.consistency.merkle.ports import BucketRows
 from quorate.consistency.merkle.tree import BucketTree, key_digest
 from quorate.consistency.replica.definitions import StoreDef, check_key, check_store_name
 from quorate.consistency.replica.key_order import KEYS, KeyOrder
@@ -213,14 +214,15 @@ class StoreStates:
             for key in list(islice(clean, over)):
                 del self.states[key]
 
-    def bucket(self, bucket: int) -> list[tuple[str, int]]:
+    def bucket(self, bucket: int) -> BucketRows:
         """The keys of a bucket with their digests, by key, as `settle_all` left them."""
         start = self.prefix + bucket.to_bytes(2, "big")
         end = (int.from_bytes(start, "big") + 1).to_bytes(4, "big")
-        return [
-            (row_key[4:].decode(), int.from_bytes(value[:8], "big"))
-            for row_key, value in self.disk.scan(KEYS, start, end)
-        ]
+        rows = BucketRows()
+        for row_key, value in self.disk.scan(KEYS, start, end):
+            rows.append((row_key[4:].decode(), int.from_bytes(value[:8], "big")))
+            rows.size_bytes += len(value)
+        return rows
 
     def keys(self, partition: int | None = None) -> Iterator[str]:
         """Every key, in the order of buckets; with `partition`, only its keys. Settles first."""
@@ -269,6 +271,18 @@ class KeyStates:
             held = StoreStates(number, definition, self.disk, self._clean_max)
             self.stores[name] = held
         return held
+
+    def settle(self, keys_max: int | None) -> bool:
+        """Settle up to `keys_max` changed keys (None: all); return False if some are left."""
+        for held in self.stores.values():
+            if keys_max is None:
+                held.settle_all()
+            elif held.dirty or held.flushing:
+                held.begin_flush()
+                keys_max -= held.settle_some(keys_max)
+                if held.flushing:
+                    return False
+        return True
 
     @property
     def dirty_keys(self) -> int:

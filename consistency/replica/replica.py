@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from quorate.consistency.crdt import Crdt
-from quorate.consistency.merkle.ports import Absorbed, Place
+from quorate.consistency.merkle.ports import Absorbed, BucketRows, Place
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.consistency.replica import splitting
 from quorate.consistency.replica.definitions import (
@@ -318,15 +318,14 @@ class StoreReplica(ReplicaParts):
         any more."""
         self.writer.leaving = Unavailable(LEAVING) if refuse else None
 
-    def settle(self) -> None:
-        """Bring the trees in step with memory."""
-        for held in self.key_states.stores.values():
-            held.settle_all()
+    def settle(self, keys_max: int | None = None) -> bool:
+        """Bring the trees in step with memory; see `merkle.ports.Data`."""
+        return self.key_states.settle(keys_max)
 
     def tree(self, store: str) -> BucketTree:
         return self.key_states.store(store).tree
 
-    def bucket(self, store: str, bucket: int) -> list[tuple[str, int]]:
+    def bucket(self, store: str, bucket: int) -> BucketRows:
         return self.key_states.store(store).bucket(bucket)
 
     def export(self, store: str, key: str) -> Any | None:

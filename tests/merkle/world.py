@@ -14,7 +14,7 @@ from typing import Any
 
 from quorate.chaos.virtual.time import EventQueue, Life
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig, Report
-from quorate.consistency.merkle.ports import Absorbed
+from quorate.consistency.merkle.ports import Absorbed, BucketRows
 from quorate.consistency.merkle.tree import BucketTree, key_digest
 from quorate.consistency.ring.placement import bucket_of, partition_of, point
 from quorate.core import codec
@@ -46,15 +46,16 @@ class SmallReplica:
     def stores(self) -> dict[str, int]:
         return self.known
 
-    def settle(self) -> None: ...
+    def settle(self, keys_max: int | None = None) -> bool:
+        return True
 
     def tree(self, store: str) -> BucketTree:
         return self.trees[store]
 
-    def bucket(self, store: str, bucket: int) -> list[tuple[str, int]]:
+    def bucket(self, store: str, bucket: int) -> BucketRows:
         self.looked_at[store] += 1
         rows = self.keys[store].get(bucket, {})
-        return [(key, digest) for key, (_, digest) in rows.items()]
+        return BucketRows((key, digest) for key, (_, digest) in rows.items())
 
     def export(self, store: str, key: str) -> Any | None:
         row = self._row(store, key)
