@@ -10,6 +10,8 @@ from quorate.chaos.virtual.coordination.subject import (
     LimitsSubject,
     SharingSubject,
 )
+from quorate.chaos.virtual.disasters import plants as disasters
+from quorate.chaos.virtual.disasters.subject import DisastersSubject
 from quorate.chaos.virtual.group import plants as group
 from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.jobs import plants as jobs
@@ -41,11 +43,15 @@ SUBJECTS: dict[str, type[Subject]] = {
     RunsSubject.name: RunsSubject,
     TopicsSubject.name: TopicsSubject,
     JobsSubject.name: JobsSubject,
+    DisastersSubject.name: DisastersSubject,
 }
 """By name."""
 PLANTS: dict[str, Plant] = {
     plant.name: plant
-    for subject in (group, stores, agents, messages, runs, topics, jobs, coordination, mixed)
+    for subject in (
+        *(group, stores, agents, messages, runs, topics, jobs),
+        *(coordination, mixed, disasters),
+    )
     for plant in subject.PLANTS
 }
 """By name."""

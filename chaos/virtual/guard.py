@@ -39,6 +39,10 @@ class Guard:
         """Look from now on."""
         self._look()
 
+    def forget_holders(self) -> None:
+        """The cluster was replaced, and the new one need not know who held its locks."""
+        self._claims.clear()
+
     def _look(self) -> None:
         self._look_at_agents()
         self._look_at_claims()

@@ -59,6 +59,8 @@ class Nemesis:
     ) -> None:
         self.world, self._troubles, self._kinds = world, troubles, kinds
         self._on_start, self._on_kill, self._on_disk = on_start, on_kill, on_disk
+        self.on_new_group: list[Callable[[], object]] = []
+        """Called when a recovery or a restore replaces the group."""
         self.over = False
         self.counts: dict[str, int] = {}
         self.out: set[str] = set()

@@ -27,6 +27,7 @@ def take_copy(nemesis: Nemesis, machine: Machine, how: How) -> Callable[[], None
 
     def roll_back() -> None:
         nemesis.note(f"roll {machine.id} back ({how})")
+        nemesis.world.reached("rollback")
         put_back()
         if how == "restored":
             machine.next_start["restored"] = True

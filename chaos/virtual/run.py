@@ -87,6 +87,7 @@ class Run:
             on_kill=self._on_kill,
             on_disk=self._on_disk,
         )
+        self.nemesis.on_new_group += [subject.on_new_group for subject in self.subjects]
         self.heal_s = 0.0
         self._leader = ""
         """Who led when it was last looked at."""

@@ -61,6 +61,9 @@ class Task:
                 more = {"hosts": self.hosts} | more
                 kinds = possible(kinds, self.hosts)
             options = draw(seed, (subject,), **({"kinds": kinds} | more))
+        planned = [one for name in options.subjects for one in subject_of(name).planned(options)]
+        in_order = sorted((*options.troubles, *planned), key=lambda trouble: trouble.at_s)
+        options = replace(options, troubles=tuple(in_order))
         if self.only is None:
             return options
         troubles = tuple(options.troubles[at] for at in self.only if at < len(options.troubles))

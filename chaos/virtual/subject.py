@@ -13,7 +13,7 @@ from quorate.chaos.virtual.troubles import USUAL
 
 if TYPE_CHECKING:
     from quorate.chaos.virtual.machine import Machine
-    from quorate.chaos.virtual.nemesis import Kind, OnDisk
+    from quorate.chaos.virtual.nemesis import Kind, OnDisk, Trouble
     from quorate.chaos.virtual.options import Options
     from quorate.chaos.virtual.plant import Change
     from quorate.chaos.virtual.world import World
@@ -30,6 +30,11 @@ class Subject:
 
     def __init__(self, world: World, options: Options) -> None:
         self.world, self.options = world, options
+
+    @classmethod
+    def planned(cls, options: Options) -> list[Trouble]:
+        """Return the faults that each run of this subject has, in addition to the drawn ones."""
+        return []
 
     def settings(self) -> dict[str, Any]:
         """Settings that every host needs for it."""
@@ -48,6 +53,9 @@ class Subject:
 
     def on_disk(self, machine: Machine, what: OnDisk) -> None:
         """While no process runs there its disk was emptied, copied, or exchanged for the copy."""
+
+    def on_new_group(self) -> None:
+        """All hosts are stopped, and a recovery or a restore replaces their group."""
 
     def begin(self) -> None:
         """The group has a leader; what is common to all clients is set up. Trouble begins next."""

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis
 from quorate.chaos.virtual.network import Link
+from quorate.chaos.virtual.rollbacks import ROLLBACKS
 
 # --- processes ------------------------------------------------------------------------------------
 
@@ -268,25 +269,6 @@ def wipe(nemesis: Nemesis, dice: random.Random) -> None:
     nemesis.later(0.1, 1.5, dice, lambda: nemesis.start(machine))
 
 
-def put_back(nemesis: Nemesis, dice: random.Random) -> None:
-    """A folder is copied while its host is down; later the copy takes its place."""
-    machine = nemesis.loser(dice)
-    if machine is None or not machine.running:
-        return
-    nemesis.note("copy the folder of", machine.id)
-    nemesis.kill(machine)
-    replace = nemesis.copy(machine)
-    nemesis.later(0.05, 0.3, dice, lambda: nemesis.start(machine))
-
-    def exchange() -> None:
-        nemesis.note(machine.id, "gets the older copy of its folder")
-        nemesis.kill(machine)
-        replace()
-        nemesis.later(0.1, 1.5, dice, lambda: nemesis.start(machine))
-
-    nemesis.later(0.6, 3.0, dice, exchange)
-
-
 PROCESSES: dict[str, Kind] = {
     "kill": kill,
     "kill_leader": kill_leader,
@@ -313,7 +295,7 @@ DISKS: dict[str, Kind] = {
     "failing_disk": failing_disk,
 }
 USUAL: dict[str, Kind] = {**PROCESSES, **LINKS, **CLOCKS, **DISKS}
-LOSSES: dict[str, Kind] = {"wipe": wipe, "put_back": put_back}
+LOSSES: dict[str, Kind] = {"wipe": wipe, "put_back": ROLLBACKS["put_back"]}
 """What a host had told may be gone: a subject says that it knows of that (`Subject.kinds`)."""
 KINDS: dict[str, Kind] = {**USUAL, **LOSSES}
 """By the words of a plan."""

@@ -78,6 +78,10 @@ class Ledger:
                 f"{first.at_s:.3f} s, then for {write.label}"
             )
 
+    def release_lost_numbers(self) -> None:
+        """After an undetected rollback, a host cannot know the updates that reached nobody else."""
+        self._updates = {dot: write for dot, write in self._updates.items() if not write.waived}
+
     # --- permitted losses -------------------------------------------------------------------------
 
     def on_restore(self, began_at_s: float, missing: Collection[str]) -> None:

@@ -7,7 +7,6 @@ ordinary faults of the run go on meanwhile, so every step is retried until it su
 from __future__ import annotations
 
 import random
-from collections import Counter
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from typing import TypeVar
 
@@ -26,29 +25,38 @@ T = TypeVar("T")
 Steps = Iterator[str]
 
 CALL_S = 2.0
+HISTORY = ("member change", "snapshot")
 
 
 class Procedures:
-    """The disasters of one run, one at a time."""
+    """The disasters of one run, one at a time.
 
-    def __init__(self, nemesis: Nemesis, ledger: Ledger, rng: random.Random) -> None:
+    Args:
+        history: What precedes a recovery or a restore: any of `HISTORY`. It is drawn by default.
+    """
+
+    def __init__(
+        self, nemesis: Nemesis, ledger: Ledger, rng: random.Random, history: Sequence[str] | None
+    ) -> None:
+        self._history = history
         self._nemesis, self._world, self._ledger, self._rng = nemesis, nemesis.world, ledger, rng
         self._machines = list(self._world.machines.values())
         self._learners: set[str] = set()
         self.outdated: set[str] = set()
         """Hosts whose disks belong to a group that was replaced."""
-        self.on_new_group: Callable[[], object] = lambda: None
-        self.counts = Counter[str]()
 
     # --- the disasters ----------------------------------------------------------------------------
 
     def recover(self) -> Steps:
         """All hosts but one are lost. The survivor is recovered and the others join it."""
-        if len(self._machines) - len(self._learners) < 2:
-            yield from self.restore()  # the only voter needs no recovery
+        if len(self._machines) == 1:
+            yield from self.restore()  # nothing survives
             return
-        yield from self._build_history()
-        survivor = self._rng.choice(self._machines)
+        if (yield from self._build_history()):
+            self._world.reached("recovery after a member change")
+        voters = self._voters()  # the only voter needs no recovery
+        survivor = self._rng.choice([one for one in self._machines if [one] != voters])
+        self._learners.discard(survivor.id)
         lost = [machine for machine in self._machines if machine is not survivor]
         self._nemesis.note("all hosts but", survivor.id, "are lost")
         self._stop(lost)
@@ -60,7 +68,7 @@ class Procedures:
         self._ledger.on_disks_left([survivor])
         recovery = backups.recover(survivor, self._rng, EPOCH_S + self._world.now)
         self._nemesis.note("recovered", survivor.id, "at entry", recovery.last_index)
-        self.counts["recover"] += 1
+        self._world.reached("recovery")
         self._start(survivor)
         if len(self._machines) > 2 and self._rng.random() < 0.3:
             yield from self._lost_host_returns(self._rng.choice(lost))
@@ -73,7 +81,7 @@ class Procedures:
         yield from self._sleep(0.0, 1.5)
         self._stop(self._machines)
         self._replace_group([])
-        voters = [machine for machine in self._machines if machine.id not in self._learners]
+        voters = self._voters()
         count = self._rng.choice((len(voters), self._rng.randint(1, len(voters))))
         restored = self._rng.sample(voters, count)
         self._nemesis.note("restore onto", "+".join(machine.id for machine in restored))
@@ -81,15 +89,15 @@ class Procedures:
             self._empty(machine, join=machine not in restored)
         backups.restore(backup, restored, self._rng, EPOCH_S + self._world.now)
         self._ledger.on_restore(began_at_s, backups.VirtualBackup(backup).check().missing)
-        self.counts["restore"] += 1
+        self._world.reached("restore")
         for machine in restored:
             self._start(machine)
         yield from self._join([machine for machine in self._machines if machine not in restored])
 
     def rollback(self, how: rollbacks.How) -> Steps:
         """The files of a stopped host are overwritten with an older copy."""
-        if len(self._machines) - len(self._learners) < 3:
-            yield from self.restore()  # the other voters would not be a majority
+        if len(self._machines) == 1 or (how != "stores" and len(self._voters()) < 3):
+            yield from self.restore()  # the other hosts could not repair it
             return
         machine = self._rng.choice(self._machines)
         self._stop([machine])
@@ -99,7 +107,8 @@ class Procedures:
         self._stop([machine])
         roll_back()
         self._ledger.on_disks_left(self._machines)
-        self.counts["rollback"] += 1
+        if how == "stores":
+            self._ledger.release_lost_numbers()
         yield from self._sleep(0.0, 0.5)
         self._start(machine)
         yield from self.settle()
@@ -113,15 +122,20 @@ class Procedures:
 
     # --- the cluster's past -----------------------------------------------------------------------
 
-    def _build_history(self) -> Steps:
-        """Leave member changes and snapshots in the log, in any order."""
-        for _ in range(self._rng.choice((0, 1, 1, 2))):
-            yield from self._rng.choice((self._replace_member, self._snapshot))()
+    def _build_history(self) -> Generator[str, None, bool]:
+        """Leave member changes and snapshots in the log. Return whether a member was changed."""
+        drawn = self._rng.choices(HISTORY, k=self._rng.choice((0, 1, 1, 2)))
+        changed = False
+        for event in drawn if self._history is None else self._history:
+            machine = self._rng.choice(self._machines)
+            if event == "snapshot":
+                yield from self._snapshot()
+            elif len([one for one in self._voters() if one is not machine]) >= 2:
+                yield from self._replace_member(machine)
+                changed = True
+        return changed
 
-    def _replace_member(self) -> Steps:
-        machine = self._rng.choice(self._machines)
-        if len({one.id for one in self._machines} - self._learners - {machine.id}) < 2:
-            return
+    def _replace_member(self, machine: Machine) -> Steps:
         self._nemesis.note("replace member", machine.id)
         while (roles := self._roles()) is None or machine.id in roles:
             yield from self._on_leader(
@@ -130,7 +144,6 @@ class Procedures:
         self._stop([machine])
         others = [one for one in self._machines if one is not machine]
         self._ledger.on_disks_left(others)
-        self.counts["member_changes"] += 1
         yield from self._join([machine])
 
     def _snapshot(self) -> Steps:
@@ -160,6 +173,9 @@ class Procedures:
         while (roles := self._roles()) is None or len(roles) < len(self._machines):
             yield "a leader and all members"
         self._learners = {host for host, role in roles.items() if role == "learner"}
+
+    def _voters(self) -> list[Machine]:
+        return [machine for machine in self._machines if machine.id not in self._learners]
 
     def _roles(self) -> dict[str, str] | None:
         """Return the leader's committed members and their roles, or None if there are none."""
@@ -229,7 +245,8 @@ class Procedures:
         for machine in self._machines:
             self._world.network.drop_in_flight(machine.id)
         self.outdated = {machine.id for machine in outdated}
-        self.on_new_group()
+        for tell in self._nemesis.on_new_group:
+            tell()
 
     def _sleep(self, low_s: float, high_s: float) -> Steps:
         until = self._world.now + self._rng.uniform(low_s, high_s)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -32,9 +32,9 @@ Disaster = Callable[[Procedures], Steps]
 DISASTERS: dict[str, Disaster] = {
     "recover": Procedures.recover,
     "restore": Procedures.restore,
-    "disaster_rollback": partial(Procedures.rollback, how="detectable"),
-    "disaster_rollback_restored": partial(Procedures.rollback, how="restored"),
-    "disaster_rollback_stores": partial(Procedures.rollback, how="stores"),
+    "detectable rollback": partial(Procedures.rollback, how="detectable"),
+    "rollback with restored": partial(Procedures.rollback, how="restored"),
+    "rollback of stores": partial(Procedures.rollback, how="stores"),
 }
 WEIGHTS = (4, 4, 1, 1, 1)
 CLIENTS = 2
@@ -44,17 +44,11 @@ CALLS_PER_S = 24.0
 AUDIT_S = 5.0
 
 
-def plan_disasters(seed: int, seconds: float, kinds: tuple[str, ...] = ()) -> list[Trouble]:
-    """Draw one or two disasters for a run, or give times to the `kinds` that are named."""
-    rng = random.Random(f"disasters plan {seed}")
-    drawn = rng.choices(list(DISASTERS), WEIGHTS, k=rng.choice((1, 1, 2)))
-    times = sorted(rng.uniform(0.2, 0.6) * seconds for _ in kinds or drawn)
-    planned = zip(times, kinds or drawn, strict=True)
-    return [Trouble(at_s, kind, rng.getrandbits(32)) for at_s, kind in planned]
-
-
 class DisastersSubject(Subject):
-    """See the module's docstring."""
+    """Clients on every host, one or two disasters, and an audit of all data.
+
+    In `options.more`, `disasters` and `history` replace the drawn ones (see `Procedures`).
+    """
 
     name = "disasters"
     kinds = (*USUAL, "transfer", "compact")
@@ -72,6 +66,14 @@ class DisastersSubject(Subject):
         self._clients_stopped = False
         self._healing = self._heal()
 
+    @classmethod
+    def planned(cls, options: Options) -> list[Trouble]:
+        rng = random.Random(f"disasters plan {options.seed}")
+        drawn = rng.choices(list(DISASTERS), WEIGHTS, k=rng.choice((1, 1, 2)))
+        kinds: Sequence[str] = options.more.get("disasters", drawn)
+        times = sorted(rng.uniform(0.2, 0.6) * options.seconds for _ in kinds)
+        return [Trouble(*one, rng.getrandbits(32)) for one in zip(times, kinds, strict=True)]
+
     def settings(self) -> dict[str, Any]:
         quick = {"heartbeat_s": 0.1, "election_min_s": 0.35, "election_max_s": 0.7}
         return {**quick, "agent_lease_s": 1.0, "session_lease_s": 1.5, "timeout_s": CALL_S}
@@ -80,8 +82,8 @@ class DisastersSubject(Subject):
 
     def _strike(self, disaster: Disaster, nemesis: Nemesis, rng: random.Random) -> None:
         if self._procedures is None:
-            self._procedures = Procedures(nemesis, self._ledger, rng)
-            self._procedures.on_new_group = self._on_new_group
+            history = self.options.more.get("history")
+            self._procedures = Procedures(nemesis, self._ledger, rng, history)
             self._queued.append(self._procedures.note_roles())
         self._queued.append(disaster(self._procedures))
 
@@ -100,7 +102,7 @@ class DisastersSubject(Subject):
                 self._position = max(self._position, (state.applied_index, state.applied_term))
         return self._position
 
-    def _on_new_group(self) -> None:
+    def on_new_group(self) -> None:
         self._position = (0, 0)
 
     def _is_outdated(self, machine: Machine) -> bool:
@@ -185,5 +187,4 @@ class DisastersSubject(Subject):
 
     def counts(self) -> dict[str, int]:
         writes = self._ledger.writes
-        counts = {"answered": len(writes), "waived": sum(write.waived for write in writes)}
-        return counts | ({} if self._procedures is None else self._procedures.counts)
+        return {"answered": len(writes), "waived": sum(write.waived for write in writes)}

@@ -26,6 +26,9 @@ FEATURES: dict[str, tuple[str, ...]] = {
     "guards": ("limits", "limits", "sharing", "barriers"),
 }
 """Each feature, with the subjects that exercise it. A run draws one of them."""
+DISASTERS = "disasters"
+"""A subject that uses every feature itself. It may lose data, so no other runs beside it."""
+DISASTERS_SHARE = 0.0
 HOSTS = (1, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7)
 REPLICAS = (1, 2, 2, 3, 3, 5, 9)
 """The last is more than any run has hosts."""
@@ -54,7 +57,7 @@ class Configuration:
 
     def __str__(self) -> str:
         features = [
-            name if subject == FEATURES[name][0] else f"{name}({subject})"
+            name if subject == FEATURES.get(name, (name,))[0] else f"{name}({subject})"
             for name, subject in self.features.items()
         ]
         limits = {**self.settings, "retained_records_max": self.retained_records}
@@ -71,7 +74,7 @@ class Configuration:
     def faults(self) -> tuple[str, ...]:
         """The kinds of fault that such a cluster must survive."""
         kinds = [*USUAL, "transfer", "compact"]
-        if self.hosts - self.learners >= 3:
+        if self.hosts - self.learners >= 3 and DISASTERS not in self.features:
             kinds += [*LOSSES, *CHANGES]
         return possible(tuple(dict.fromkeys(kinds)), self.hosts)
 
@@ -87,7 +90,7 @@ def draw_configuration(
         features: The features, instead of the drawn ones. The rest of the draw stays the same.
 
     Raises:
-        UsageError: A feature is unknown.
+        UsageError: A feature is unknown, or `disasters` is combined with another one.
     """
     rng = random.Random(f"configuration {seed}")
     drawn_hosts, learners = rng.choice(HOSTS), rng.choice((0, 0, 0, 1, 1, 2, 4))
@@ -99,13 +102,18 @@ def draw_configuration(
     drawn = [name for name, share in shares.items() if rng.random() < share]
     fallback = rng.sample(list(FEATURES), 2)
     chosen = features or drawn or fallback
+    if not features and random.Random(f"{DISASTERS} {seed}").random() < DISASTERS_SHARE:
+        chosen = [DISASTERS]
+    subjects[DISASTERS] = DISASTERS
     for name in chosen:
-        if name not in FEATURES:
-            raise UsageError(f"there is no feature {name!r}: choose from {', '.join(FEATURES)}")
+        if name not in subjects:
+            raise UsageError(f"there is no feature {name!r}: choose from {', '.join(subjects)}")
+    if DISASTERS in chosen and len(set(chosen)) > 1:
+        raise UsageError(f"the feature {DISASTERS} uses all other features already: name it alone")
     return Configuration(
         hosts=hosts,
         learners=min(learners, hosts - 1),
-        features={name: subjects[name] for name in FEATURES if name in chosen},
+        features={name: subjects[name] for name in subjects if name in chosen},
         stores=tuple(_draw_store(rng, store) for store in STORES),
         settings={name: rng.choice(choices) for name, choices in LIMITS.items()},
         retained_records=rng.choice((3, 200_000)),

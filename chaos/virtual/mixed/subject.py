@@ -38,5 +38,8 @@ class MixedSubject(Subject):
             changes += small(options, load_of(options))
         return tuple(changes)
 
+    def on_new_group(self) -> None:
+        self._guard.forget_holders()
+
     def begin(self) -> None:
         self._guard.begin()
