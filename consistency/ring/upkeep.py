@@ -86,6 +86,7 @@ class Upkeep:
         if self._running or not site.running or site.placement is None:
             return
         now = site.clock.monotonic()
+        self._notice_lost_folders(site.placement, now)
         for peer in list(self._wanted):
             if peer in site.up and now >= self._retry_at.get(peer, 0.0):
                 self._wanted.remove(peer)
@@ -101,6 +102,21 @@ class Upkeep:
             if peers:
                 self.periodic += 1
                 self._sync(site.rng.choice(peers), site.placement)
+
+    def _notice_lost_folders(self, placement: Placement, now: float) -> None:
+        """Compare with every peer as soon as they report updates of a folder that is gone.
+
+        Backups and bounded reads fail until then, and periodic exchanges can take a minute.
+        """
+        noticed = self._site.data.buried().items() - self._buried_at.keys()
+        if noticed:
+            self._buried_at.update(dict.fromkeys(sorted(noticed), now))
+            for peer in self._sharing_peers(placement):
+                self._want(peer)
+
+    def _sharing_peers(self, placement: Placement) -> list[str]:
+        others = (host for host in placement.ring.hosts if host != self._site.host_id)
+        return [host for host in others if self._shares(host, placement)]
 
     def _shares(self, peer: str, placement: Placement) -> bool:
         host = self._site.host_id
@@ -182,20 +198,11 @@ class Upkeep:
 
     def _bury(self, placement: Placement) -> None:
         """Take over what is known of folders that are gone, once compared with all."""
-        site = self._site
-        now = site.clock.monotonic()
-        others = [
-            host
-            for host in placement.ring.hosts
-            if host != site.host_id and self._shares(host, placement)
-        ]
+        others = self._sharing_peers(placement)
         last = min((self._compared.get(host, 0.0) for host in others), default=0.0)
-        known: dict[tuple[int, int], float] = {}
-        for actor, seq in site.data.buried().items():
-            since = known[actor, seq] = self._buried_at.get((actor, seq), now)
-            if last > since:
-                self._advance({actor: seq})
-        self._buried_at = known
+        buried = self._site.data.buried().items()
+        self._buried_at = {row: at for row, at in self._buried_at.items() if row in buried}
+        self._advance(dict(row for row, since in self._buried_at.items() if last >= since))
 
     def _advance(self, vector: Mapping[int, int]) -> None:
         applied = self._site.data.applied
