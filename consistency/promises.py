@@ -63,7 +63,7 @@ LEVELS: tuple[Level, ...] = (
         "durable here (group commit); pushed to the other owners afterwards",
         "works; the heal brings it everywhere, and says what it overwrote",
         "`local`: what this host has; `bounded(ms=, versions=)`: not older than that by "
-        "replication progress, or `StaleReplica`",
+        "replication progress, [among the reachable hosts](#bounded-reads), or `StaleReplica`",
         (
             "store/test_api.py::test_an_eventual_update_is_durable_here_and_comes_everywhere",
             "store/test_life.py::test_a_killed_host_keeps_what_it_acknowledged",
@@ -110,6 +110,18 @@ MIXED: tuple[Mixed, ...] = (
         "the strong value",
         "the one with the later stamp (hybrid logical clock); strong wins ties",
         ("store/test_views.py::test_the_newer_plane_is_shown_and_strong_wins_ties",),
+    ),
+    Mixed(
+        "an eventual write, then a strong `update` or `cas`",
+        "a result that did not read the eventual value",
+        "the same; the [hidden value](#strong-updates-after-weaker-writes) is on the conflict feed",
+        ("store/test_mixed.py::test_a_strong_update_reports_the_value_it_hides_or_starts_from_it",),
+    ),
+    Mixed(
+        "a strong value and a CRDT, neither knowing of the other",
+        "the strong value",
+        "the strong value, whatever the stamps; the CRDT is on the conflict feed",
+        ("store/test_mixed.py::test_a_crdt_and_a_strong_write_end_with_one_type_and_a_conflict",),
     ),
     Mixed(
         "a strong delete",
