@@ -11,6 +11,7 @@ from typing import Any
 from quorate.consistency.events.event import STRONG, Event, decoded
 from quorate.consistency.events.port import Kept
 from quorate.consistency.replica.writing import Update
+from quorate.consistency.store.first_update import wait_for_actor
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.options import check_session
 from quorate.consistency.store.store import Store
@@ -44,6 +45,9 @@ class StorePort:
     @property
     def group(self) -> Group:
         return self._plane.group
+
+    async def wait_for_actor(self, timeout: float | None) -> None:
+        await wait_for_actor(self._plane, self._plane.until(timeout))
 
     def stamp(self, floor: int) -> int:
         return self._plane.replica.hlc.now(floor)

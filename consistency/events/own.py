@@ -48,7 +48,7 @@ class OwnStrand:
             return await self._append_now(event, options)
         async with self._turn:
             if not self.name:
-                await self._open()
+                await self._open(options.get("timeout"))
             await self._settle()
             if event.event_id is not None:
                 found = await self._copies.find(
@@ -114,9 +114,10 @@ class OwnStrand:
 
     # --- opening ----------------------------------------------------------------------------------
 
-    async def _open(self) -> None:
+    async def _open(self, timeout: float | None) -> None:
         """Find this host's strand, or begin one."""
         port = self._port
+        await port.wait_for_actor(timeout)
         mine = f"{port.actor:x}.{INDEXED}"
         known = [
             s for s in await port.elements(self._keys.strands, None, None) if s.startswith(mine)

@@ -34,6 +34,10 @@ class LogPort(Protocol):
     @property
     def group(self) -> Group: ...
 
+    async def wait_for_actor(self, timeout: float | None) -> None:
+        """After a restart, wait briefly until `actor` is the one that this host had before."""
+        ...
+
     def stamp(self, floor: int) -> int:
         """A stamp of this host's clock, higher than all it has heard of and than `floor`."""
         ...

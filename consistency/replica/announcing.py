@@ -51,7 +51,8 @@ class Announcements:
         """How far this host's own updates go."""
         applied = self._knowledge.applied
         heads = {actor: applied.get(actor, 0) for actor in self._identity.own}
-        heads[self._writer.actor] = self._writer.head
+        if self._writer.actor in heads:  # a provisional actor is not announced
+            heads[self._writer.actor] = self._writer.head
         return heads
 
     def greet(self, peer: str, *, reply: bool = False) -> None:
@@ -62,6 +63,8 @@ class Announcements:
             h=self.heads(),
             v=dict(self._knowledge.applied),
             p=self._holding.vector(),
+            s=self._knowledge.highest(),
+            m=self._key_owners.others(),
             r=reply,
             w=self._hlc.times_ms(),
         )

@@ -112,6 +112,8 @@ class ReplicaConfig:
     """Pushed and not acknowledged for so long, with the link up: pushed again."""
     know_s: float = 0.5
     """How often a host tells the others what it has."""
+    vouch_wait_s: float = 2.0
+    """How long after a restart updates wait for all members to vouch for the data folder."""
     clock_retry_s: float = 1.0
     drift_max_ms: int = 1_000
     conflicts_max: int = 10_000

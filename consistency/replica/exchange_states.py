@@ -20,7 +20,13 @@ from quorate.consistency.replica.knowledge import Knowledge
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.staging import Staging
-from quorate.consistency.replica.states import KeyState, Vector, state_of, vector_from
+from quorate.consistency.replica.states import (
+    KeyState,
+    RegisterState,
+    Vector,
+    state_of,
+    vector_from,
+)
 from quorate.consistency.replica.unread import Unread
 from quorate.consistency.replica.writing import Writer
 from quorate.consistency.versions.hlc import ClockAhead, HybridClock
@@ -172,6 +178,7 @@ class ExchangeStates:
         merger = self._merger
         if isinstance(state, dict):
             return merger.drop_dead(name, key, state, group)
+        self._knowledge.saw_ahead(highest_of(state))
         return merger.join_state(name, key, state, group)
 
     def advance(self, vector: Vector, done: Callable[[], None]) -> None:
@@ -191,6 +198,14 @@ class ExchangeStates:
         self._done.append((group, done))
         self._freshness.on_seen()
         self._on_fresh()
+
+
+def highest_of(state: KeyState) -> Vector:
+    """Return the highest sequence number of each actor that a state has seen."""
+    if isinstance(state, RegisterState):
+        return state.context
+    context = state.crdt.context
+    return {actor: context.high(actor) for actor in context.actors()}
 
 
 def state_or_cut(wire: Any) -> KeyState | Vector:

@@ -2,8 +2,8 @@
 
 The law of this file: a dot is never handed out twice. A new folder gets a new random actor; so does
 a folder that may have lost updates others know of (acknowledged from memory before a crash, a copy
-of the folder, or a disk that gave back an older state). The actor is on the disk before its first
-dot.
+of the folder, or a disk that gave back an older state). The actor is on the disk with its first
+dot. `vouching.py` handles the older copies that cannot be detected.
 """
 
 from __future__ import annotations
@@ -25,7 +25,9 @@ ACTOR_BITS = 52
 class Identity:
     """Read once at the start, which also writes what a crash made necessary."""
 
-    def __init__(self, engine: LogEngine, log: RedoLog, rng: random.Random, mark: str) -> None:
+    def __init__(
+        self, engine: LogEngine, log: RedoLog, rng: random.Random, mark: str, *, restored: bool
+    ) -> None:
         self._engine = engine
         self._log = log
         self._rng = rng
@@ -39,9 +41,11 @@ class Identity:
         if body is not None:
             row: list[Any] = codec.loads(body)
             self.actor, self.retired, self.volatile = row
-        is_copy = bool(mark) and marked not in (None, mark.encode())
-        if body is None or self.volatile or is_copy:
-            self._become_new()
+        is_copy = restored or (bool(mark) and marked not in (None, mark.encode()))
+        self.is_new = body is None or self.volatile or is_copy
+        """Whether the actor was drawn at this start, so that no host can have updates of it."""
+        if self.is_new:
+            self._become(self.draw())
             self.volatile = False
         elif marked is not None or not mark:
             return
@@ -53,16 +57,19 @@ class Identity:
             writer.put(META, MARK, mark.encode())
         engine.commit_blocking()
 
-    def _become_new(self) -> None:
+    def draw(self) -> int:
+        """Return a random actor that nobody has used."""
+        return self._rng.getrandbits(ACTOR_BITS) | 1
+
+    def _become(self, actor: int) -> None:
         if self.actor:
             self.retired.append(self.actor)
-        self.actor = self._rng.getrandbits(ACTOR_BITS) | 1
+        self.actor = actor
 
-    def renew(self) -> int:
-        """Others have updates of this actor that this disk does not: number as another one."""
-        self._become_new()
+    def renew(self, actor: int) -> None:
+        """Retire the present actor and store `actor` with the log's next commit."""
+        self._become(actor)
         self._log.put_meta(IDENTITY, self._encode())
-        return self.actor
 
     def _encode(self) -> bytes:
         return codec.dumps([self.actor, self.retired, self.volatile])

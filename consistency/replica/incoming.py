@@ -31,8 +31,8 @@ from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import Outgoing, Send, message
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.rescans import Rescans
-from quorate.consistency.replica.states import Vector, vector_from
-from quorate.consistency.replica.writing import Writer
+from quorate.consistency.replica.states import Vector, joined, vector_from
+from quorate.consistency.replica.vouching import Vouching
 from quorate.core.clock import Scheduler
 from quorate.core.codec import Malformed
 from quorate.core.errors import UsageError
@@ -40,14 +40,14 @@ from quorate.core.errors import UsageError
 
 class Incoming:
     """The receiving side of one replica. `on_acked(peer, actor, upto)`: a peer's disk has more;
-    `on_amnesia(peer)`: a peer has own updates that this disk has not; `plan_pump()`: push soon."""
+    `plan_pump()`: push soon."""
 
     def __init__(
         self,
         *,
         identity: Identity,
         knowledge: Knowledge,
-        writer: Writer,
+        vouching: Vouching,
         merger: StateMerger,
         log: RedoLog,
         flusher: Flusher,
@@ -61,12 +61,11 @@ class Incoming:
         send: Send,
         hooks: ReplicaHooks,
         on_acked: Callable[[str, int, int], None],
-        on_amnesia: Callable[[str], None],
         plan_pump: Callable[[], None],
     ) -> None:
         self._identity = identity
         self._knowledge = knowledge
-        self._writer = writer
+        self._vouching = vouching
         self._merger = merger
         self._log = log
         self._flusher = flusher
@@ -80,7 +79,6 @@ class Incoming:
         self._send = send
         self._hooks = hooks
         self._on_own_acked = on_acked
-        self._on_amnesia = on_amnesia
         self._plan_pump = plan_pump
         self._acks: list[tuple[int, str, int, int]] = []
         """(group, peer, actor, upto) to be acknowledged when the group is synced."""
@@ -121,15 +119,17 @@ class Incoming:
 
     def _on_hello(self, peer: str, parts: dict[str, Any]) -> None:
         heads, vector = vector_from(parts["h"]), vector_from(parts["v"])
+        held = vector_from(parts.get("p", {}))
+        highest = joined(joined(vector, held), vector_from(parts.get("s", {})))
+        members = [str(member) for member in parts.get("m", ())]
         actors = self._knowledge.actors
         for actor in heads:
             if actors.setdefault(actor, peer) != peer:
                 raise Malformed(f"host {peer!r} says it is actor {actor} of {actors[actor]!r}")
         self._clocks.on_times(peer, parts["w"])
+        self._vouching.on_hello(peer, highest, members)
         own = {actor: vector.get(actor, 0) for actor in self._identity.own}
-        if own[self._writer.actor] > self._writer.head:
-            self._on_amnesia(peer)
-        self._outgoing.on_hello(peer, own, vector_from(parts.get("p", {})))
+        self._outgoing.on_hello(peer, own, held)
         if not parts["r"]:
             self._announcements.greet(peer, reply=True)
         self._plan_pump()
@@ -174,6 +174,7 @@ class Incoming:
             return False
         group = self._log.group
         if again:
+            knowledge.saw_ahead({actor: batch.upto})
             self._join(body, batch, 0)
         elif self._holding.keep(batch, body):
             self._send(peer, message("parts", v=self._holding.vector()), False)

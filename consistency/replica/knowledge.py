@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from quorate.consistency.replica.states import Vector
+from quorate.consistency.replica.states import BESIDE_LOGS, Vector, joined
 
 
 @dataclass(slots=True)
@@ -33,6 +33,23 @@ class Knowledge:
     reports: dict[str, Report] = field(default_factory=dict[str, Report])
     waiting: list[tuple[int, int, int]] = field(default_factory=list[tuple[int, int, int]])
     """(commit group, actor, seq): applied once the group is synced."""
+    ahead: Vector = field(default_factory=dict[int, int])
+    """The highest sequence numbers that arrived out of order, in key states or in a rescan."""
+
+    def saw_ahead(self, vector: Mapping[int, int]) -> None:
+        """Record that the last updates of `vector` arrived, perhaps without those before them."""
+        for actor, seq in vector.items():
+            if actor < BESIDE_LOGS and seq > max(self.seen.get(actor, 0), self.ahead.get(actor, 0)):
+                self.ahead[actor] = seq
+
+    def still_ahead(self) -> Vector:
+        """Return `ahead` without the entries that `applied` has caught up with."""
+        self.ahead = {a: seq for a, seq in self.ahead.items() if seq > self.applied.get(a, 0)}
+        return self.ahead
+
+    def highest(self) -> Vector:
+        """Return the highest sequence number of each actor that this host has any trace of."""
+        return dict(joined(self.seen, self.ahead))
 
     def saw(self, actor: int, seq: int, group: int) -> None:
         """Everything of `actor` up to `seq` is in memory, and on disk with `group`."""

@@ -34,6 +34,7 @@ from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
 from quorate.consistency.replica.rescans import Rescans
 from quorate.consistency.replica.states import Vector
 from quorate.consistency.replica.unread import Unread
+from quorate.consistency.replica.vouching import Vouching
 from quorate.consistency.replica.writing import Writer
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.versions.hlc import HybridClock
@@ -59,6 +60,7 @@ class ReplicaParts:
         hooks: ReplicaHooks,
         config: ReplicaConfig | None = None,
         mark: str = "",
+        restored: bool = False,
     ) -> None:
         self.host_id = host_id
         self.config = config = config or ReplicaConfig()
@@ -117,7 +119,7 @@ class ReplicaParts:
             on_flushed=self._on_flushed,
             on_fatal=self._on_fatal,
         )
-        self.identity = Identity(log, self.log, rng, mark)
+        self.identity = Identity(log, self.log, rng, mark, restored=restored)
         self.exchange = ExchangeStates(
             key_states=self.key_states,
             merger=self.merger,
@@ -161,10 +163,22 @@ class ReplicaParts:
             tell=lambda: self.announcements.tell(now=True),
             on_problem=hooks.on_problem,
         )
-        self.incoming = Incoming(
+        self.vouching = Vouching(
+            host_id=host_id,
             identity=self.identity,
             knowledge=self.knowledge,
             writer=self.writer,
+            log=self.log,
+            states=state,
+            key_owners=self.key_owners,
+            hooks=hooks,
+            wait_until=clock.monotonic() + config.vouch_wait_s,
+            on_new_actor=self._announce_actor,
+        )
+        self.incoming = Incoming(
+            identity=self.identity,
+            knowledge=self.knowledge,
+            vouching=self.vouching,
             merger=self.merger,
             log=self.log,
             flusher=self.flusher,
@@ -178,7 +192,6 @@ class ReplicaParts:
             send=send,
             hooks=hooks,
             on_acked=self._on_acked,
-            on_amnesia=self._on_amnesia,
             plan_pump=self.plan_pump,
         )
         self._recover()
@@ -194,7 +207,7 @@ class ReplicaParts:
             join=self.exchange.replay,
         )
         mark, head, logged = recovery.run(self.host_id)
-        self.writer.begin(self.identity.actor, head, logged)
+        self.vouching.begin(head, logged)
         self.flusher.flushed_group = mark.group
         if mark.ring is not None:
             self.key_owners.take(mark.ring)
@@ -236,6 +249,7 @@ class ReplicaParts:
         if self.stopped:
             return
         self._timer = self.scheduler.call_later(self.config.know_s, self._on_timer)
+        self.vouching.check()
         self.announcements.tell(now=self.clocks.is_refused)
         self.clocks.look_at_refusals()
         if self.key_owners.placement is not None:
@@ -323,15 +337,10 @@ class ReplicaParts:
             self.hooks.on_held(peer, upto)
         self.plan_pump()
 
-    def _on_amnesia(self, peer: str) -> None:
-        """A peer has updates of this actor that this disk does not: it gave back an older state."""
-        self.hooks.on_problem(
-            f"host {peer!r} has updates of this host that its own disk lost (an older copy of the "
-            "data folder, or a disk that lies about syncing): going on as a new actor"
-        )
-        self.writer.close_batch()
-        self.writer.begin(self.identity.renew(), 0, 0)
-        self.knowledge.actors[self.actor] = self.host_id
+    def _announce_actor(self) -> None:
+        """Peers refuse pushes of an actor that they were not told of."""
+        for peer in self.key_owners.others():
+            self.announcements.greet(peer, reply=True)
 
     def _tell_unread(self, store: str, key: str, text: str) -> None:
         """Who made an update shall know that this host does not read it."""
@@ -347,7 +356,8 @@ class ReplicaParts:
         return Mark(self.log.synced, 0, dict(self.knowledge.applied), {}, {})
 
     def _complete(self, mark: Mark) -> None:
-        mark.head = self.head
+        mark.head = self.vouching.head
+        self.vouching.save()
         mark.collected = self.merger.collected
         mark.ring = self.ring
         mark.actors = self.knowledge.actors

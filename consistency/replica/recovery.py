@@ -87,7 +87,9 @@ class Recovery:
             for update in record.updates:
                 self._merger.apply(record.actor, update, 0)
             if record.prev <= knowledge.seen.get(record.actor, 0):
-                knowledge.saw(record.actor, record.upto, group)  # else: told out of order
+                knowledge.saw(record.actor, record.upto, group)
+            else:
+                knowledge.saw_ahead({record.actor: record.upto})
         elif isinstance(record, batches.States):
             for name, key, wire in record.entries:
                 self._join(name, key, wire)

@@ -94,6 +94,8 @@ class Writer:
         """Raises where an update must not be made from: on another loop, in another thread."""
         self.is_hidden: Callable[[str, str], bool] = lambda store, key: False
         """(store, key): whether a strong record hides the key's CRDT, which a write then ends."""
+        self.before_first_update: Callable[[], None] | None = None
+        """Set while `actor` is provisional; makes it permanent (see `vouching.py`)."""
         self.closed: QuorateError | None = None
         self.clock_error: QuorateError | None = None
         self.leaving: QuorateError | None = None
@@ -128,6 +130,8 @@ class Writer:
             raise LimitExceeded(
                 f"key {key!r}: {size_bytes} bytes; at most {VALUE_BYTES_MAX} are allowed"
             )
+        if self.before_first_update is not None:
+            self.before_first_update()
 
     def put(
         self,
@@ -334,6 +338,11 @@ class Writer:
         batch = batches.Batch(self.actor, self.logged, upto, stamp_max, rows)
         self._log.append_own(batches.encode_batch(batch), self.actor, self.logged, upto)
         self.logged = upto
+
+    def log_empty_batch(self, actor: int, prev: int, upto: int) -> None:
+        """Extend the log of a former actor from `prev` to `upto`, without any update."""
+        body = batches.encode_batch(batches.Batch(actor, prev, upto, 0, []))
+        self._log.append_own(body, actor, prev, upto)
 
     def on_synced(self, group: int) -> None:
         """Their bytes wait no longer."""

@@ -110,12 +110,17 @@ class Store(TypedKeys, Generic[V]):
         Raises `UsageError`, `WrongType`, `LimitExceeded`, and `Unavailable` with its outcome."""
         check_key(key)
         data = codec.encode_value(value)
-        if not options and self._plain and self._parts.agreed and self._core.whole:
+        if not options and self._is_direct():
             if self._plane.group.broken is not None:
                 raise self._plane.group.broken
             update = self._writer.put(self.name, key, data, None, self._core.floor(key))
             return await self._receipt(update.seq, update.stamp, self._level)
         return await self._writes.put(key, data, self._wanted(key, await self._ready(options)))
+
+    def _is_direct(self) -> bool:
+        """Whether an update without options can go straight to the writer."""
+        usual = self._plain and self._parts.agreed and self._core.whole
+        return usual and self._writer.before_first_update is None
 
     async def _receipt(self, seq: int, stamp: int, level: UpdateLevel) -> Receipt:
         """Once this host's disk has it."""
@@ -204,7 +209,7 @@ class Store(TypedKeys, Generic[V]):
     ) -> Receipt:
         """One operation of a CRDT; the typed handles call it."""
         check_key(key)
-        if not options and self._plain and self._parts.agreed and self._core.whole:
+        if not options and self._is_direct():
             if self._plane.group.broken is not None:
                 raise self._plane.group.broken
             core = self._core

@@ -14,6 +14,7 @@ from typing import Any
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.replica.writing import Update
+from quorate.consistency.store.first_update import wait_for_actor
 from quorate.consistency.store.forward import Forward, unpacked
 from quorate.consistency.store.keyspace import Keyspace, Wanted
 from quorate.consistency.store.options import refuse_local_options
@@ -257,6 +258,8 @@ class Writes:
     async def caught_up(self, key: str, past: Past, until: float) -> None:
         """A session's update comes after all that the session wrote and saw."""
         core, plane = self._core, self._plane
+        if plane.replica.vouching.pending:
+            await wait_for_actor(plane, until)
         if not core.covers(past) and not await plane.news.until(lambda: core.covers(past), until):
             plane.check()
             raise StaleReplica(

@@ -39,6 +39,9 @@ class Port:
         self._stamp = max(self._stamp, floor, self.world.now_ms << 16) + 1
         return self._stamp
 
+    async def wait_for_actor(self, timeout: float | None) -> None:
+        pass
+
     def is_whole(self) -> bool:
         return self.whole
 

@@ -116,6 +116,7 @@ def test_an_older_copy_of_the_folder_becomes_another_actor() -> None:
     town["a"].crash()
     old = dict(town["a"].images)
     town["a"].start()
+    town.pass_time(0.1)
     town["a"].put("k", 2)
     town.pass_time(0.5)
     before = town["a"].replica.actor

@@ -258,7 +258,8 @@ def test_a_session_outlives_its_host() -> None:
                 assert await host.store("s").get("k", session=host.session(token), timeout=10) == 3
             again = await cluster.restart("a")
             assert await again.store("s").get("k", session=again.session(token), timeout=10) == 3
-            assert again.stores.replica.actor == a.stores.replica.actor, "the same data folder"
+            receipt = await again.store("s").put("k", 4)
+            assert receipt.version.actor == a.stores.replica.actor, "the same data folder"
 
     run_story(story())
 

@@ -2,7 +2,9 @@
 
 import pytest
 
-from quorate import NoLeader
+from quorate import Host, NoLeader
+from quorate.hosts.cli.parser import parse
+from quorate.hosts.cli.settings import gather
 from quorate.hosts.folder import DataFolder
 from tests.virtual.rollbacks import Hosts
 
@@ -71,3 +73,19 @@ def test_copies_are_not_blamed_while_the_original_folders_are_a_majority():
         hosts.start("d")
         hosts.ready("abcd")
         assert hosts["c"].status()["waits_for"] is None
+
+
+def test_a_restored_host_takes_a_new_actor_even_if_every_member_vouches():
+    with Hosts(3) as hosts:
+        before = hosts.call("b", lambda host: host.store("shop").put("k", 1))
+        hosts.stop("b")
+        hosts.start("b", restored=True)
+        after = hosts.call("b", lambda host: host.store("shop").put("k", 2))
+        assert after.version.actor != before.version.actor
+
+
+def test_the_command_and_host_open_take_the_setting(tmp_path):
+    words = ["host", "--id", "a", "--data", str(tmp_path)]
+    assert gather(parse([*words, "--restored"]))["restored"] is True
+    assert "restored" not in gather(parse(words))
+    assert Host.open(tmp_path / "a", restored=True).settings.restored

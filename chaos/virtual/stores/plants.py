@@ -22,6 +22,7 @@ from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import Vector
+from quorate.consistency.replica.vouching import Vouching
 from quorate.consistency.store.forward import Forward
 from quorate.consistency.store.tokens import Past
 from quorate.core.storage.disk_model import DiskImage
@@ -238,6 +239,7 @@ PLANTS = (
     _plant(
         "copy-keeps-its-name",
         (ReplicaParts, "__init__", unmarked),
+        (Vouching, "_all_vouched", lambda vouching: True),
         **{**LOST, "kinds": ("put_back", "isolate"), "per_s": 2.5, "calls_per_s": 8.0},
     ),
     _plant("dot-reused", (MachineDisk, "wipe", keeps_its_actor), kinds=("wipe",)),

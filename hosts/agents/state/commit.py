@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.replica.writing import Update
+from quorate.consistency.store.first_update import wait_for_actor
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import (
     Fenced,
@@ -113,6 +114,8 @@ class Committer:
                 )
             await self._settling.settle(until)
         has_local = buffer.has_local
+        if has_local and plane.replica.vouching.pending:
+            await wait_for_actor(plane, until)
         is_strong = bool(buffer.strong or marks or buffer.rows)
         if has_local and not is_strong:
             self.on_step("asked")

@@ -25,6 +25,7 @@ from quorate.consistency.events.log import EventLog, LogParts
 from quorate.consistency.events.own import Written
 from quorate.consistency.events.port import Kept
 from quorate.consistency.events.strong import Appended
+from quorate.consistency.store.first_update import wait_for_actor
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.group.group import Group
@@ -118,6 +119,9 @@ class AgentPort:
     @property
     def group(self) -> Group:
         return self._group
+
+    async def wait_for_actor(self, timeout: float | None) -> None:
+        await wait_for_actor(self._plane, self._plane.until(timeout))
 
     def stamp(self, floor: int) -> int:
         return self._plane.replica.hlc.now(floor)

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import options as store_options
+from quorate.consistency.store.first_update import wait_for_actor
 from quorate.consistency.store.keyspace import Wanted
 from quorate.consistency.store.members import check_session, needs_check
 from quorate.consistency.store.receipts import Receipt, Version
@@ -149,6 +150,7 @@ class Publisher:
 
     async def _here(self, row: Row, wanted: Wanted) -> Receipt:
         writes = self._store.writes
+        await wait_for_actor(self._store.core.plane, wanted.until)
         if wanted.session is not None:
             await writes.caught_up(row.topic, wanted.session.past, wanted.until)
         return await writes.make_here(row.topic, partial(self._early.put, row), wanted)
