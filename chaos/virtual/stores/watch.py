@@ -214,7 +214,7 @@ class Watch:
         actor, seq = made.dot
         if not made.sure or host.data.applied.get(actor, 0) < seq:
             return False
-        if self._collected.get(actor, 0) >= seq:
+        if self._collected.get(actor, 0) >= seq and host.data.owns(made.store, made.key):
             return True
         if not host.running:  # its disk failed, and nothing can be read there
             return host.data.owns(made.store, made.key)
