@@ -59,6 +59,8 @@ class Making:
         """The hosts that have a copy of their stores for this backup."""
         self._homes: dict[int, list[str]] = {}
         """Number of replicas -> by partition, who is asked for it."""
+        self._replica_counts: dict[str, int] = {}
+        """By store, at the moment of the copies."""
         self._about: dict[str, list[Any]] = {}
         self.members = tuple(sorted(m.id for m in runtime.configuration.members))
         self.missing: tuple[str, ...] = ()
@@ -112,9 +114,10 @@ class Making:
     async def _find_moment(self) -> None:
         """Copies that fit together; again while the turns could not be held back for so long."""
         await self._group.reads.wait_read_point(self._left())  # nothing is held back for nothing
-        if self._runtime.stores.is_open:
-            await self._know_homes()
         while True:
+            self._runtime.stores.refresh()
+            if self._runtime.stores.is_open:
+                await self._know_homes()
             reached = self._reached()
             try:
                 if await self._copied_at_rest(reached):
@@ -139,6 +142,7 @@ class Making:
 
     async def _copied_at_rest(self, reached: list[str]) -> bool:
         """The law above. Whether turns rested everywhere until the last copy had begun."""
+        epoch = self._ring_epoch()
         asked = self._whom_to_ask(reached) if self._runtime.stores.is_open else []
         await self._from_all(asked, desk.PREPARE)
         seconds = min(HOLD_S, self._left())
@@ -153,6 +157,12 @@ class Making:
         self._copy = await self._runtime.backups.copies.group(f"{self._number:x}")
         holding = [host for host, answer in held.items() if answer is True]
         released = await self._everywhere(holding, lambda host: self._ask(host, desk.RELEASE, []))
+        self._runtime.stores.refresh()
+        self._replica_counts = self._replicas()
+        if epoch != self._ring_epoch() or not self._homes.keys() >= {
+            *self._replica_counts.values()
+        }:
+            return False  # the hosts that were copied may not be the owners any more
         return all(answer is True for answer in released.values())
 
     async def _from_all(self, hosts: list[str], method: str) -> None:
@@ -178,6 +188,7 @@ class Making:
         runtime = self._runtime
         plane = runtime.stores.parts.plane
         asked = [runtime.host_id]
+        self._homes.clear()
         for replicas in sorted({REPLICAS_HOSTS, *self._replicas().values()}):
             homes: list[str] = []
             for partition in range(PARTITIONS):
@@ -194,6 +205,10 @@ class Making:
                 homes.append(found)
             self._homes[replicas] = homes
         return asked
+
+    def _ring_epoch(self) -> int:
+        stores = self._runtime.stores
+        return stores.parts.plane.epoch if stores.is_open else 0
 
     def _replicas(self) -> dict[str, int]:
         """Store -> on how many hosts its keys are."""
@@ -242,9 +257,8 @@ class Making:
             async for rows in self._table(self._copy, table):
                 counts["records"] += len(rows)
                 yield ["table", table, rows]
-        known = self._replicas()
         for store in sorted({name for about in self._about.values() for name in about[0]}):
-            replicas = known.get(store, REPLICAS_HOSTS)
+            replicas = self._replica_counts.get(store, REPLICAS_HOSTS)
             yield ["store", store, {"replicas": replicas}]
             async for rows in self._states(store, replicas):
                 counts["keys"] += len(rows)
