@@ -22,6 +22,7 @@ from typing import Any, TypeVar, Unpack, cast
 
 from quorate.consistency.layers import options as told
 from quorate.consistency.layers.computing import Compute, Computing, Plan
+from quorate.consistency.layers.dependencies import AskOwners, StoreDependencies
 from quorate.consistency.layers.flights import Applied, Flights
 from quorate.consistency.layers.follower import Follower
 from quorate.consistency.layers.index import Index
@@ -50,7 +51,14 @@ ENDING_S = 1.0
 class Cache:
     """One cache. `level`: see the law above; `timeout` in seconds, None: the host's default."""
 
-    def __init__(self, group: Group, leases: Leases, name: str, options: CacheOptions) -> None:
+    def __init__(
+        self,
+        group: Group,
+        leases: Leases,
+        name: str,
+        options: CacheOptions,
+        ask_owners: AskOwners | None = None,
+    ) -> None:
         self.name = told.check_name(name)
         self.options = options
         self._group = group
@@ -67,7 +75,8 @@ class Cache:
         self._looking = Looking(
             self._ns, self._index, group.clock, lambda: self._follower.opened_at_revision
         )
-        self._computing = Computing(group, options, self._flights, self._looking)
+        self._stores = StoreDependencies(ask_owners)
+        self._computing = Computing(group, options, self._flights, self._looking, self._stores)
         self._refreshing: dict[str, asyncio.Task[None]] = {}
         self._beginning: dict[str, asyncio.Future[None]] = {}
         """Keys for which a caller of this host is asking the group whether it may compute."""
@@ -107,9 +116,7 @@ class Cache:
             self.options.error_ttl_s if error_ttl is None else error_ttl,
             told.dependencies(depends_on),
         )
-        self._looking.stores.update(
-            {w.namespace: w.store for w in plan.depends_on if w.store is not None}
-        )
+        self._stores.remember(plan.depends_on)
         seconds = self._group.seconds(timeout)
         work = self._get(told.check_key(key), fn, plan, level or self.options.level, seconds)
         deadline = asyncio.timeout(seconds)
@@ -138,6 +145,8 @@ class Cache:
         look = self._looking.look(machine, told.check_key(key))
         entry = look.entry
         if entry is None or entry.failed or self._looking.verdict(machine, key, look) != "fresh":
+            return default
+        if await self._is_outdated(entry):
             return default
         self._index.touch(key)
         self._counts["hits"] += 1
@@ -174,9 +183,16 @@ class Cache:
         self._follower.start()
         machine = await self._group.read_point(level, seconds)
         missed = False
+        outdated_revision = 0
         while True:
             look = self._looking.look(machine, key)
             verdict = self._looking.verdict(machine, key, look)
+            if look.entry_revision == outdated_revision:
+                verdict = "none"
+            if look.entry is not None and verdict != "none" and await self._is_outdated(look.entry):
+                outdated_revision = look.entry_revision
+                machine = await self._group.read_point("local", seconds)
+                continue  # the records may have changed during the check
             if look.entry is not None and verdict != "none":
                 self._counts["hits"] += not missed
                 if verdict == "stale":
@@ -189,7 +205,7 @@ class Cache:
             if look.flight is not None and not self._is_orphan(look.flight):
                 self._counts["waited"] += 1
                 landed = await self._follower.landing(key, look.flight_revision)
-                if landed is not None:
+                if landed is not None and not await self._is_outdated(landed.entry):
                     with suppress(codec.Malformed):
                         return self._serve(key, landed.entry)
             elif key in self._beginning:  # one caller of this host asks the group
@@ -199,6 +215,12 @@ class Cache:
                 if done:
                     return value
             machine = await self._group.read_point("local", seconds)
+
+    async def _is_outdated(self, entry: Entry) -> bool:
+        """Return whether a store key that the entry depends on has had an eventual update."""
+        outdated = bool(entry.depends_on) and await self._stores.changed(entry.depends_on)
+        self._looking.outdated += outdated
+        return outdated
 
     async def _compute(self, key: str, fn: Compute, plan: Plan, look: Look) -> tuple[bool, Any]:
         begun = self._beginning[key] = self._group.own_loop.create_future()

@@ -10,6 +10,7 @@ import asyncio
 from typing import Any
 
 from quorate.consistency.layers.cached import Cache
+from quorate.consistency.layers.dependencies import AskOwners
 from quorate.consistency.layers.options import CacheOptions, make_options
 from quorate.core.errors import ConfigError, LimitExceeded, Stopped
 from quorate.core.group.group import Group
@@ -21,7 +22,8 @@ CACHES_MAX = 1000
 class Caches:
     """`host.cache(name, **options)`."""
 
-    def __init__(self, group: Group, leases: Leases) -> None:
+    def __init__(self, group: Group, leases: Leases, ask_owners: AskOwners | None = None) -> None:
+        self._ask_owners = ask_owners
         self._group = group
         self._leases = leases
         self._open: dict[str, Cache] = {}
@@ -41,7 +43,7 @@ class Caches:
             return found
         if len(self._open) >= CACHES_MAX:
             raise LimitExceeded(f"{CACHES_MAX} caches are open on this host already")
-        made = Cache(self._group, self._leases, name, make_options(options))
+        made = Cache(self._group, self._leases, name, make_options(options), self._ask_owners)
         self._open[name] = made
         if options:
             self._told.add(name)

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from inspect import isawaitable
 from typing import Any, NamedTuple
 
+from quorate.consistency.layers.dependencies import StoreDependencies
 from quorate.consistency.layers.flights import Applied, Flights
 from quorate.consistency.layers.looking import Look, Looking
 from quorate.consistency.layers.options import CacheOptions, Wanted
@@ -41,12 +42,18 @@ class Computing:
     """The computations of one cache on one host."""
 
     def __init__(
-        self, group: Group, options: CacheOptions, flights: Flights, looking: Looking
+        self,
+        group: Group,
+        options: CacheOptions,
+        flights: Flights,
+        looking: Looking,
+        stores: StoreDependencies,
     ) -> None:
         self._group = group
         self.options = options
         self._flights = flights
         self._looking = looking
+        self._stores = stores
         self.counts = dict.fromkeys(("computed", "failed", "taken_over", "not_kept"), 0)
 
     async def compute(
@@ -56,7 +63,8 @@ class Computing:
         lease was lost: look again. `begun()` is called once the group knows who computes. Raises
         what `fn` raises."""
         lease = await self._flights.lease()
-        seen = self._looking.seen_now(self._group.machine, plan.depends_on)
+        versions = await self._stores.snapshot(plan.depends_on)
+        seen = self._looking.seen_now(self._group.machine, plan.depends_on, versions)
         flight = self._flights.new_flight()
         self._flights.live.add(flight.id)
         gone = False

@@ -12,7 +12,7 @@ from typing import Literal, NamedTuple
 
 from quorate.consistency.layers import records
 from quorate.consistency.layers.index import Index
-from quorate.consistency.layers.options import StoreLike, Wanted
+from quorate.consistency.layers.options import Wanted
 from quorate.consistency.layers.records import ENTRY_MARK, FLIGHT_MARK, Entry, Flight, Seen
 from quorate.core.clock import Clock
 from quorate.core.machine.machine import Machine
@@ -41,8 +41,6 @@ class Looking:
         self._index = index
         self._clock = clock
         self._opened_at = opened_at
-        self.stores: dict[str, StoreLike] = {}
-        """The stores that values depend on, by namespace."""
         self.outdated = 0
 
     def wall_ms(self) -> int:
@@ -83,22 +81,15 @@ class Looking:
 
     def is_unmoved(self, machine: Machine, seen: Seen) -> bool:
         row = machine.kv_get(seen.key, seen.namespace)
-        return (0 if row is None else row.mod_revision) == seen.revision and self._saw_all(seen)
+        return (0 if row is None else row.mod_revision) == seen.revision
 
-    def _saw_all(self, seen: Seen) -> bool:
-        """Whether the computation had seen every update of a store's key that this host has."""
-        store = self.stores.get(seen.namespace)
-        if store is None:
-            return True
-        here = store.versions_seen(seen.key)
-        return all(seen.versions.get(actor, 0) >= seq for actor, seq in here.items())
-
-    def seen_now(self, machine: Machine, wanted: Sequence[Wanted]) -> tuple[Seen, ...]:
-        """What the dependencies are like before a computation begins."""
+    def seen_now(
+        self, machine: Machine, wanted: Sequence[Wanted], versions: Sequence[dict[int, int]]
+    ) -> tuple[Seen, ...]:
+        """Describe the dependencies before a computation, given the versions of store keys."""
         found: list[Seen] = []
-        for one in wanted:
+        for one, version in zip(wanted, versions, strict=True):
             row = machine.kv_get(one.key, one.namespace)
-            versions = {} if one.store is None else dict(one.store.versions_seen(one.key))
             revision = 0 if row is None else row.mod_revision
-            found.append(Seen(one.namespace, one.key, revision, versions))
+            found.append(Seen(one.namespace, one.key, revision, version))
         return tuple(found)

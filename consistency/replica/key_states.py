@@ -57,6 +57,8 @@ class StoreStates:
         """How many ever came."""
         self.retained: dict[int, float] = {}
         """By partition, the monotonic time until which it must not be dropped."""
+        self._pinned: dict[int, set[str]] = {}
+        """By partition, the keys passed to `pin`."""
         self.order = KeyOrder(definition.name, self)
         self._points: dict[str, int] = {}
         for row_key, page in disk.scan(MERKLE, self.prefix, self.end()):
@@ -79,6 +81,18 @@ class StoreStates:
         ):
             state.reduce()
             self.dirty[key] = None
+
+    def pin(self, key: str) -> None:
+        """Keep the partition of `key` on this host, even as a non-owner, until `unpin`."""
+        self._pinned.setdefault(self.point(key) >> 24, set()).add(key)
+
+    def unpin(self, key: str) -> None:
+        """Undo `pin`. Idempotent."""
+        self._pinned.get(self.point(key) >> 24, set()).discard(key)
+
+    def in_use(self, partition: int, now: float) -> bool:
+        """Return whether the partition is pinned, or retained at the monotonic time `now`."""
+        return bool(self._pinned.get(partition)) or now < self.retained.get(partition, 0.0)
 
     def end(self) -> bytes:
         return (self.number + 1).to_bytes(2, "big")

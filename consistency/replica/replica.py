@@ -272,8 +272,8 @@ class StoreReplica(ReplicaParts):
         retained[partition] = max(until, retained.get(partition, 0.0))
 
     def in_use(self, store: str, partition: int) -> bool:
-        """Return whether `retain` still protects a key of the partition."""
-        return self.now() < self.key_states.store(store).retained.get(partition, 0.0)
+        """Return whether a call or an active agent needs this host's copy of the partition."""
+        return self.key_states.store(store).in_use(partition, self.now())
 
     def load_absent(self) -> Any:
         """Return the value last given to `save_absent`, or None."""

@@ -8,7 +8,7 @@ owns the host.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol, cast
@@ -183,6 +183,14 @@ class StoreContext(ReplicaHooks):
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
+
+    async def gather(self, questions: Iterable[Awaitable[Any]]) -> list[Any]:
+        """Ask several hosts at once, and return the answers of those that gave one."""
+        answers = await asyncio.gather(*questions, return_exceptions=True)
+        for answer in answers:
+            if isinstance(answer, BaseException) and not isinstance(answer, QuorateError):
+                raise answer
+        return [answer for answer in answers if not isinstance(answer, QuorateError)]
 
     async def stop(self) -> None:
         """End everything that waits; safe to call twice."""

@@ -12,7 +12,9 @@ from typing import Any, cast
 
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.merkle.ports import Absorbed
+from quorate.consistency.replica.states import vector_from
 from quorate.consistency.store.context import StoreContext
+from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace, Wanted
 from quorate.consistency.store.lengthy import REST, Lengthy, is_long
 from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
@@ -34,10 +36,12 @@ from quorate.core.group.once import check_request_id
 from quorate.core.group.requests import Reply
 
 READ, WRITE, FETCH, KEYS = "store.read", "store.write", "store.fetch", "store.keys"
+VERSION = "store.version"
 LONG = "store.long"
 """One of the others, whose arguments are to be fetched in parts."""
-METHODS = (READ, WRITE, FETCH, KEYS)
+METHODS = (READ, WRITE, FETCH, KEYS, VERSION)
 NO_PAST = Past({})
+VERSION_TIMEOUT_S = 1.0
 GATHER_ATTEMPT_S = 2.0
 """After this time an owner is asked again, unless its link is found to be down."""
 GATHER_BACKOFF_S = 0.05
@@ -154,6 +158,7 @@ class Forward:
         it was certainly not made."""
         plane = self._plane
         past = NO_PAST if wanted.session is None else wanted.session.past
+        past = core.after_own_update(key, past)
         if call[0] == "op":
             call = [*call[:3], packed(call[3])]
         for peer in plane.nearest(core.homes(key)):
@@ -263,6 +268,24 @@ class Forward:
     ) -> Any:
         args = [core.name, key, _flat(past), past.strong, past.stamp, int(timeout_s * 900)]
         return await self.ask(peer, FETCH, args, timeout_s)
+
+    async def versions(self, core: Keyspace, key: str) -> list[KeyVersion]:
+        """Return the version of `key` on this host or, if it is not an owner, on the owners.
+
+        Owners that do not answer within `VERSION_TIMEOUT_S` are omitted.
+        """
+        plane = self._plane
+        here = version_of(plane.replica.read(core.name, key))
+        if core.is_home(key):
+            return [here]
+        own = core.after_own_update(key, NO_PAST).vector
+        question = [core.name, key]
+        answers = await plane.gather(
+            self.ask(peer, VERSION, question, VERSION_TIMEOUT_S)
+            for peer in plane.nearest(core.homes(key))
+        )
+        found = [KeyVersion(vector_from(one[0]), vector_from(one[1])) for one in answers]
+        return [*found, here] if own or (here.context and not found) else found
 
     async def _absorb(self, core: Keyspace, key: str, wire: Any, until: float) -> None:
         """Join a state that was fetched; on this disk by `until`, however slow that is. Raises

@@ -11,8 +11,9 @@ from typing import NamedTuple
 
 from quorate.consistency.replica.definitions import KEY_BYTES_MAX, StoreDef
 from quorate.consistency.replica.definitions import check_key as check_replica_key
-from quorate.consistency.replica.states import GROUP, CrdtState, RegisterState, joined
+from quorate.consistency.replica.states import GROUP, CrdtState, joined
 from quorate.consistency.store.context import StoreContext
+from quorate.consistency.store.key_versions import version_of
 from quorate.consistency.store.levels import OnPartition, UpdateLevel
 from quorate.consistency.store.merging import Merger
 from quorate.consistency.store.session import Session
@@ -106,6 +107,18 @@ class Keyspace:
 
     def is_home(self, key: str) -> bool:
         return self.whole or self.plane.host_id in self.homes(key)
+
+    def after_own_update(self, key: str, past: Past) -> Past:
+        """Add this host's last update of `key` to `past` while some owner may still lack it.
+
+        A host makes some updates of keys that it does not own by itself. A later request to an
+        owner must not overtake such an update.
+        """
+        replica = self.plane.replica
+        seq = version_of(replica.read(self.name, key)).updates.get(replica.actor, 0)
+        if not seq or set(self.homes(key)) <= set(replica.holders(self.name, key, seq)):
+            return past
+        return past._replace(vector=joined(dict(past.vector), {replica.actor: seq}))
 
     # --- what -------------------------------------------------------------------------------------
 
@@ -207,16 +220,8 @@ class Keyspace:
     def versions_seen(self, key: str) -> dict[int, int]:
         """The updates of the key that this host has seen: actor -> sequence."""
         replica = self.plane.replica
-        state = replica.read(self.name, check_key(key))
-        seen = dict(replica.collected_cut(self.name, key))
-        if isinstance(state, RegisterState):
-            found = state.context
-        elif state is None:
-            found = {}
-        else:
-            context = state.crdt.context
-            found = {actor: context.high(actor) for actor in context.actors()}
-        return joined(seen, found)
+        context = version_of(replica.read(self.name, check_key(key))).context
+        return joined(replica.collected_cut(self.name, key), context)
 
     def statistics(self) -> Mapping[str, object]:
         return {} if self.merger is None else self.merger.statistics()

@@ -9,15 +9,18 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable
+from contextlib import suppress
 
 from quorate.consistency.events.event import is_log_key
 from quorate.consistency.ring.placement import TOGETHER
 from quorate.consistency.store.forward import KEYS, Forward
 from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.tokens import Past
 from quorate.core.errors import Unavailable, UsageError
 
 KEYS_LIMIT_MAX_KEYS = 10_000
 PAGE_KEYS = 512
+SETTLE_TIMEOUT_S = 0.5
 
 
 class Listing:
@@ -31,19 +34,67 @@ class Listing:
         """See `Store.keys`. Raises `UsageError`."""
         if type(limit) is not int or not 1 <= limit <= KEYS_LIMIT_MAX_KEYS:
             raise UsageError(f"limit must be 1 to {KEYS_LIMIT_MAX_KEYS}, not {limit!r}")
-        core, plane = self._core, self._core.plane
         await self.ready(prefix)
-        found = set(self.here(prefix, after, limit))
-        if not core.whole:
-            for peer in plane.nearest(plane.replica.others()):
-                try:
-                    rows = await self._forward.ask(
-                        peer, KEYS, [core.name, prefix, after, limit], plane.left(until)
-                    )
-                except Unavailable:
-                    continue
-                found.update(row for row in rows if isinstance(row, str))
-        return heapq.nsmallest(limit, found)
+        if self._core.whole:
+            return self.here(prefix, after, limit)
+        found: list[str] = []
+        start: str | None = after
+        while start is not None and len(found) < limit:
+            page, start = await self._of_all_hosts(prefix, start, limit, until)
+            found += page
+        return found[:limit]
+
+    async def _of_all_hosts(
+        self, prefix: str, after: str, limit: int, until: float
+    ) -> tuple[list[str], str | None]:
+        """Merge one page of every reachable host. Returns the keys and where to continue."""
+        core, plane = self._core, self._core.plane
+        mine = self.here(prefix, after, limit)
+        question = [core.name, prefix, after, limit]
+        pages: list[list[str]] = await plane.gather(
+            self._forward.ask(peer, KEYS, question, plane.left(until))
+            for peer in plane.nearest(plane.replica.others())
+        )
+        last = min((page[-1] for page in (mine, *pages) if len(page) >= limit), default=None)
+        own, listed = set(mine), {key for page in pages for key in page}
+        found: list[str] = []
+        for key in sorted(own | listed):
+            if (last is not None and key > last) or len(found) == limit:
+                break
+            if (key in own and key in listed) or await self._settle(key, key in own, until):
+                found.append(key)
+        return found, last
+
+    async def _settle(self, key: str, exists_here: bool, until: float) -> bool:
+        """Decide on a key that either only this host or only other hosts have listed.
+
+        What a host has of a key that it does not own can be older than the owners' state, or newer.
+        """
+        core, plane = self._core, self._core.plane
+        if not exists_here and core.view(key).version is None:
+            return True
+        if core.is_home(key):
+            return core.view(key).exists
+        past = core.after_own_update(key, Past({}, plane.strong.applied_index))
+        for peer in plane.nearest(core.homes(key)):
+            with suppress(Unavailable):
+                share_s = min(plane.left(until), SETTLE_TIMEOUT_S)
+                view, _ = await self._forward.read(core, peer, key, "session", past, share_s)
+                return view.exists
+        return exists_here
+
+    def for_peer(self, prefix: str, after: str, limit: int) -> list[str]:
+        """List the keys that this host answers for: its own, and those with no owner in reach."""
+        core, plane = self._core, self._core.plane
+        if core.whole:
+            return self.here(prefix, after, limit)
+
+        def answers_for(key: str) -> bool:
+            if plane.replica.owns(core.name, key) or core.is_home(key):
+                return True
+            return not plane.nearest(core.homes(key))
+
+        return self.here(prefix, after, limit, answers_for)
 
     async def ready(self, prefix: str) -> None:
         """Before `here`: the first time, this host's keys are put in order, some at a time. What an
@@ -52,29 +103,35 @@ class Listing:
         while not replica.put_in_order(self._core.name, prefix):  # noqa: ASYNC110 - it does the work
             await asyncio.sleep(0)
 
-    def here(self, prefix: str, after: str, limit: int) -> list[str]:
-        """Of this host alone."""
+    def here(
+        self, prefix: str, after: str, limit: int, wanted: Callable[[str], bool] | None = None
+    ) -> list[str]:
+        """List the keys that exist on this host, optionally only those that are `wanted`."""
         name, replica, strong = self._core.name, self._core.plane.replica, self._core.plane.strong
 
         def local(after: str, size: int) -> list[str]:
             return replica.keys_under(name, prefix, after, size)
 
-        alive = self._existing(local, after, limit)
+        alive = self._existing(local, after, limit, wanted)
         if strong.has_any(name):
             also = self._existing(
-                lambda at, size: strong.keys(name, prefix, at, size), after, limit
+                lambda at, size: strong.keys(name, prefix, at, size), after, limit, wanted
             )
             alive = heapq.nsmallest(limit, {*alive, *also})
         return alive
 
     def _existing(
-        self, page_after: Callable[[str, int], list[str]], after: str, limit: int
+        self,
+        page_after: Callable[[str, int], list[str]],
+        after: str,
+        limit: int,
+        wanted: Callable[[str], bool] | None,
     ) -> list[str]:
         """The first keys of one plane that exist, whichever plane shows them."""
         core, found = self._core, list[str]()
         size = min(limit, PAGE_KEYS)
         while page := page_after(after, size):
-            for key in page:
+            for key in filter(wanted, page):
                 if is_log_key(key) and not core.name.startswith(TOGETHER):
                     continue  # a program that deletes all listed keys must not damage a log
                 if core.view(key).exists:

@@ -145,11 +145,13 @@ class Reads:
         core, plane = self._core, self._plane
         if core.is_home(key):
             return Seen(core.view(key), plane.host_id)
+        past = core.after_own_update(key, NO_PAST)
+        level: ReadLevel = "session" if past.vector else "local"
         for peer in plane.nearest(core.homes(key)):
+            # If this host's own update does not arrive there soon, its copy is the better answer.
+            share_s = min(plane.left(until), PATIENCE_S * 4) if past.vector else plane.left(until)
             try:
-                view, index = await self._forward.read(
-                    core, peer, key, "local", NO_PAST, plane.left(until)
-                )
+                view, index = await self._forward.read(core, peer, key, level, past, share_s)
                 return Seen(view, peer, seen_at=index)
             except Unavailable:
                 continue

@@ -19,6 +19,7 @@ from quorate.consistency.store import forward as wire
 from quorate.consistency.store import levels
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.forward import Forward, past_of, wanted_of
+from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import ReadLevel
 from quorate.consistency.store.listing import Listing
@@ -200,6 +201,13 @@ class HostStores:
         """What does the work of a store that was named before."""
         return self._parts[name]
 
+    async def key_versions(self, name: str, key: str) -> list[KeyVersion] | None:
+        """Return `Forward.versions` for a store given by name, or None for an unknown store."""
+        parts = self._parts.get(name)
+        if parts is None and self.plane.catalog.peek(name) is None:
+            return None
+        return await self.forward.versions((parts or self._asked_for(name)).core, check_key(key))
+
     def session(self, token: bytes | None = None) -> Session:
         return Session(self.plane.keyring, token)
 
@@ -230,11 +238,13 @@ class HostStores:
         if method == wire.KEYS:
             _, prefix, after, limit = args
             await parts.listing.ready(str(prefix))
-            return parts.listing.here(str(prefix), str(after), min(int(limit), 10_000))
+            return parts.listing.for_peer(str(prefix), str(after), min(int(limit), 10_000))
         key = check_key(args[1])
+        if method in (wire.FETCH, wire.VERSION) and not parts.core.is_home(key):
+            raise NotCommitted(f"host {self.plane.host_id!r} does not own key {key!r}")
+        if method == wire.VERSION:
+            return list(version_of(self.plane.replica.read(parts.core.name, key)))
         if method == wire.FETCH:
-            if not parts.core.is_home(key):
-                raise NotCommitted(f"host {self.plane.host_id!r} is no owner of {key!r}")
             if len(args) > 2:  # a host of the first release asks without a past
                 flat, strong, stamp, wait_ms = args[2:]
                 await parts.writes.caught_up(

@@ -48,7 +48,9 @@ class StoresOfHost:
                 {
                     "name": name,
                     "resolver": None if known is None else known.resolver,
-                    "replicas": replica.key_states.store(name).definition.replicas if known is None else known.replicas,
+                    "replicas": replica.key_states.store(name).definition.replicas
+                    if known is None
+                    else known.replicas,
                     "keys": min(keys, KEYS_COUNTED_MAX),
                     "keys_more": keys > KEYS_COUNTED_MAX,
                     "conflicts": min(conflicts, CONFLICTS_COUNTED_MAX),

@@ -10,7 +10,7 @@ import heapq
 from typing import Any, Final
 
 from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
-from quorate.core.errors import UsageError
+from quorate.core.errors import StaleReplica, UsageError
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 
@@ -56,6 +56,13 @@ class StateListing:
     async def _page(self, prefix: str, after: str, limit: int, until: float) -> list[str]:
         if self._progress.is_home or self._progress.holder.degraded:
             return self._listing.here(prefix, after, limit)
+        progress = self._progress
+        owners = progress.core.homes(progress.keys.turns)
+        if not progress.plane.nearest(owners):
+            raise StaleReplica(
+                f"cannot list the keys of agent {progress.keys.agent!r}: none of the hosts that "
+                f"keep its state ({', '.join(owners)}) is reachable"
+            )
         return await self._listing.keys(prefix, after, limit, until)
 
     def _written(self, buffer: TurnBuffer | None, prefix: str, after: str) -> dict[str, bool]:

@@ -13,7 +13,7 @@ from quorate.core.group.bindings import Bindings
 from quorate.hosts.agents.model.holder import Holder
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.cleanup import Cleanup
-from quorate.hosts.agents.state.keys import Keys, scope_of
+from quorate.hosts.agents.state.keys import STORE, Keys, scope_of
 from quorate.hosts.agents.state.pause import Pause
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery import Recovery
@@ -75,6 +75,8 @@ class AgentStates:
             progress.unknown = self._doubtful.pop(keys.scope, 0) == holder.epoch
             await settling.settle(until)
         shared.open_here[keys.scope] = progress
+        # A turn builds on the keys that earlier turns have fetched from the owners.
+        progress.plane.replica.key_states.store(STORE).pin(keys.turns)
         return AgentState(
             progress,
             settling,
@@ -89,6 +91,7 @@ class AgentStates:
         scope, open_here = progress.keys.scope, self.shared.open_here
         if open_here.get(scope) is progress:
             del open_here[scope]
+            progress.plane.replica.key_states.store(STORE).unpin(progress.keys.turns)
         if progress.holder.degraded:
             return
         self._left[scope] = progress.holder.epoch
