@@ -18,16 +18,16 @@ SKEW_MAX_S: Final = 3600.0
 """How far the clock of the host that made a backup may be behind without counting as wrong."""
 MARGIN_REVISIONS: Final = 10**11
 """Added when a clock is evidently wrong: 11 days of 100,000 writes per second."""
-FIRST_REVISION_MAX: Final = 1 << 52
+START_MAX_REVISIONS: Final = 1 << 52
 """Half of the integers that every JSON reader keeps exact. The clock reaches it in 2112."""
 
 
 def check_above(above: object) -> None:
     """Raise `ConfigError` unless `above` is a valid value for `revision_above`."""
-    if type(above) is not int or not 0 <= above < FIRST_REVISION_MAX:
+    if type(above) is not int or not 0 <= above < START_MAX_REVISIONS:
         raise ConfigError(
             f"invalid revision_above (--revision-above) {above!r}: give the highest revision or "
-            f"token that may be in use, from 0 to {FIRST_REVISION_MAX - 1}"
+            f"token that may be in use, from 0 to {START_MAX_REVISIONS - 1}"
         )
 
 
@@ -47,7 +47,7 @@ def first_revision(known: int, known_at_s: float, now_s: float, above: int = 0) 
         first = int(now_s * REVISIONS_PER_S)
     else:  # this clock is behind, or the clock of an earlier restore was ahead
         first = known + MARGIN_REVISIONS + int(max(0.0, now_s - known_at_s) * REVISIONS_PER_S)
-    if now_s * REVISIONS_PER_S > FIRST_REVISION_MAX:
+    if now_s * REVISIONS_PER_S > START_MAX_REVISIONS:
         raise ConfigError(
             f"this machine's clock shows {now_s:.0f} seconds since 1970, which is after the year "
             "2112: correct the clock, because the new cluster's revisions are derived from it"
