@@ -17,6 +17,7 @@ _DUMP_OPTIONS: Final[tuple[dict[str, Any], ...]] = tuple(
 )
 """JSON mode covers paths, addresses and the like. `exclude_unset` covers defaults that validation
 would change."""
+_COMPUTED: Final = object()
 
 
 @lru_cache(maxsize=1024)
@@ -49,8 +50,45 @@ def validate(kind: Any, plain: object, *, lax: bool = False) -> Any:
     """Validate a plain value as `kind`. `lax` overrides strict mode. Raises what Pydantic does."""
     options: dict[str, bool] = {**_by_name(kind), "strict": False} if lax else _by_name(kind)
     if is_model(kind):
-        return kind.model_validate(plain, **options)
+        return kind.model_validate(_as_input(kind, plain), **options)
     return _adapter(kind).validate_python(plain, **options)
+
+
+def _as_input(kind: Any, plain: Any) -> Any:
+    """Undo what `model_dump()` does for output only: computed fields and serialisation aliases."""
+    renamed = _output_keys(kind)
+    if not renamed or plain.__class__ is not dict:
+        return plain
+    pairs = ((renamed.get(key, key), value) for key, value in plain.items())
+    return {key: value for key, value in pairs if key is not _COMPUTED}
+
+
+@lru_cache(maxsize=1024)
+def _output_keys(kind: Any) -> dict[str, object]:
+    keys: dict[str, object] = {}
+    if kind.model_config.get("extra") in ("allow", "forbid"):
+        keys |= dict.fromkeys(kind.model_computed_fields, _COMPUTED)
+    if kind.model_config.get("serialize_by_alias"):
+        keys |= {one.serialization_alias: name for name, one in kind.model_fields.items()}
+    accepted = input_keys(kind)
+    return {key: name for key, name in keys.items() if key and key not in accepted}
+
+
+def input_keys(kind: Any) -> set[object]:
+    """Return the keys that a model takes its fields from: their names and their aliases."""
+    keys = set[object](kind.model_fields)
+    for one in kind.model_fields.values():
+        for alias in getattr(one.validation_alias, "choices", [one.validation_alias]):
+            keys.add(getattr(alias, "path", [alias])[0])
+    return keys - {None}
+
+
+def without_defaults(kind: Any, plain: Any) -> Any:
+    """Omit the fields that are None by default, because `name: str = None` fails validation."""
+    if not is_model(kind) or plain.__class__ is not dict:
+        return plain
+    omitted = {name for name, one in kind.model_fields.items() if one.default is None}
+    return {key: value for key, value in plain.items() if value is not None or key not in omitted}
 
 
 def origin(kind: type[Any]) -> type[Any]:

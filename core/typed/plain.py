@@ -136,10 +136,10 @@ def read_pydantic(kind: Any, plain: object) -> Any:
     try:
         return models.validate(kind, plain)
     except ValueError:
-        # Strict mode refuses a list for a tuple, or a string for an enum. Accept these only where
-        # the value is exactly what the result is serialised to.
+        # A model may refuse its own plain form: strict mode takes no list for a tuple, and defaults
+        # need not be valid. Accept a value if it is exactly what the result is serialised to.
         with suppress(ValueError):
-            value = models.validate(kind, plain, lax=True)
+            value = models.validate(kind, models.without_defaults(kind, plain), lax=True)
             if any(_gives(serialise, plain) for serialise in models.serialisers(value)):
                 return value
         raise

@@ -12,6 +12,8 @@ from uuid import UUID  # tidy-ok: the type only, no id is made here
 
 import msgspec
 
+from quorate.core.fitting import is_model  # tidy-ok: it classifies values for the codec too
+from quorate.core.typed import models
 from quorate.core.typed.plain import flatten, is_same, read_pydantic
 
 Memo = dict[tuple[int, int], tuple[object, Any]]
@@ -266,19 +268,25 @@ def union(members: Sequence[Read], name: str, *, prefer_plain: bool) -> Read:
     return read
 
 
-_LOSSY, _COMPLETED, _EXACT = range(3)
+_EXACT: Final = 1
 
 
 def _fit(result: object, value: Any) -> int:
-    """Rate how well a result accounts for the plain value that it was made from."""
+    """Rate how well a result accounts for the plain value that it was made from: `_EXACT`, or
+    minus the number of keys that it ignores."""
     try:
         plain = flatten(result)
     except (TypeError, ValueError):
-        return _LOSSY
-    if is_same(plain, flatten(value)):
-        return _EXACT
-    both_dicts = plain.__class__ is dict and value.__class__ is dict
-    return _COMPLETED if both_dicts and value.keys() <= plain.keys() else _LOSSY
+        plain = None
+    else:
+        if is_same(plain, flatten(value)):
+            return _EXACT
+    if value.__class__ is not dict:
+        return 0
+    used = set[object](plain if plain.__class__ is dict else ())
+    if is_model(type(result)):
+        used |= models.input_keys(type(result))
+    return -len(value.keys() - used)
 
 
 def _best(results: list[Any], value: Any, name: str, prefer_plain: bool) -> Any:

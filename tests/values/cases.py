@@ -32,6 +32,7 @@ EQUAL = {
     "path": (k.Site(url=URL, path="a/b", address="10.0.0.1", seen="2026-01-01T00:00"), k.Site),
     "bare url": (URL, HttpUrl),
     "unvalidated default": (k.LooseDefault(), k.LooseDefault),
+    "invalid default": (k.NoneDefault(), k.NoneDefault),
     "revealed secret": (k.OpenLogin(password="hunter2"), k.OpenLogin),
     "json field": (k.Raw(numbers="[1]"), k.Raw),
     "root model": (k.Transfers([TRANSFER]), k.Transfers),

@@ -238,6 +238,10 @@ class LooseDefault(BaseModel):
     url: HttpUrl = "http://example.com"
 
 
+class NoneDefault(BaseModel):
+    name: str = None
+
+
 class Login(BaseModel):
     password: SecretStr
 

@@ -84,6 +84,7 @@ def test_a_read_never_guesses_between_members_of_a_union(value, annotation):
         ({"n": 2, "maxCents": 3}, k.Checked, k.Checked(n=2, maxCents=3)),
         ({"iban": "x"}, k.Card | k.Account, k.Account("x")),
         ({"last4": "1234", "removed": 1}, k.Card, CARD),
+        ({"last4": "1234", "removed": 1}, k.Transfer | k.Card, CARD),
         ("red", k.Colour | str, "red"),
         ({"last4": "1"}, k.Card | dict, {"last4": "1"}),
         (k.Wallet(notes=("a",)), k.Wallet, k.Wallet(notes=["a"])),
