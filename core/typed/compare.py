@@ -50,13 +50,17 @@ def _difference(given: Any, back: Any, allowed: Tolerance) -> str | None:
         return None
     if is_model(kind) or is_dataclass(kind):
         return _in_object(given, back, allowed)
-    if isinstance(given, list | tuple) and isinstance(back, list | tuple):
-        if hasattr(kind, "_fields") and kind is not other:
+    if _are(given, back, (list, tuple)):
+        if hasattr(given, "_fields") and kind is not other:
             return _changed(given, back)
         return _in_sequence(given, back, allowed)
-    if isinstance(given, dict) and isinstance(back, dict):
+    if _are(given, back, dict):
         return _in_mapping(given, back, allowed)
     return None if _is_equivalent(given, back, allowed) else _changed(given, back)
+
+
+def _are(given: object, back: object, kinds: type[Any] | tuple[type[Any], ...]) -> bool:
+    return isinstance(given, kinds) and isinstance(back, kinds)
 
 
 def _class_of(value: object) -> type[Any]:
@@ -65,7 +69,7 @@ def _class_of(value: object) -> type[Any]:
 
 def _is_equivalent(given: Any, back: Any, allowed: Tolerance) -> bool:
     kind, other = _class_of(given), _class_of(back)
-    if isinstance(given, Enum) and isinstance(back, Enum):
+    if _are(given, back, Enum):
         return kind is other and given == back
     if given == back:
         return True

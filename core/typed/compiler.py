@@ -139,8 +139,8 @@ class Compiler:
     def _class(self, kind: type[Any], annotation: Any, scope: Scope) -> Read:
         if kind in ATOMS:
             return readers.native(kind)
-        is_typed_dict = issubclass(kind, dict) and hasattr(kind, "__required_keys__")
-        is_named_tuple = issubclass(kind, tuple) and hasattr(kind, "_fields")
+        is_typed_dict = dict in kind.__mro__ and hasattr(kind, "__required_keys__")
+        is_named_tuple = tuple in kind.__mro__ and hasattr(kind, "_fields")
         if issubclass(kind, Enum):
             self.converts = True
             return readers.native(kind) if _msgspec_reads(kind) else readers.choice(list(kind))

@@ -37,8 +37,8 @@ def _by_name(kind: Any) -> dict[str, bool]:
 
 def serialisers(value: Any) -> Iterator[Callable[[], object]]:
     """Yield the ways in which Pydantic can serialise a value, the preferred one first."""
-    kind = type(value)  # pyright: ignore[reportUnknownVariableType]
-    if not is_model(kind):  # pyright: ignore[reportUnknownArgumentType]
+    kind = value.__class__
+    if not is_model(kind):
         yield lambda: _adapter(kind).dump_python(value, mode="json", warnings=False)
         return
     yield value.model_dump  # the form of earlier releases, which their hosts and programs expect
@@ -103,6 +103,6 @@ def is_unparametrised(kind: type[Any]) -> bool:
 
 def state_of(model: Any) -> dict[str, object]:
     """Return everything that Pydantic compares: fields, extra fields and private attributes."""
-    held: dict[str, object] = vars(model)
+    held: dict[str, object] = model.__dict__
     fields = {name: held[name] for name in model.__class__.model_fields if name in held}
     return {**(model.__pydantic_extra__ or {}), **(model.__pydantic_private__ or {}), **fields}

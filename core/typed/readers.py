@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
 from itertools import repeat
@@ -274,11 +275,9 @@ _EXACT: Final = 1
 def _fit(result: object, value: Any) -> int:
     """Rate how well a result accounts for the plain value that it was made from: `_EXACT`, or
     minus the number of keys that it ignores."""
-    try:
+    plain: Any = None
+    with suppress(TypeError, ValueError):
         plain = flatten(result)
-    except (TypeError, ValueError):
-        plain = None
-    else:
         if is_same(plain, flatten(value)):
             return _EXACT
     if value.__class__ is not dict:

@@ -16,8 +16,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, ForwardRef, NamedTuple, get_args, get_origin
 
+_TYPING_NAMES: Final[list[str]] = vars(typing)["__all__"]
 _STANDARD: Final[dict[str, object]] = {
-    **{name: getattr(typing, name) for name in typing.__all__ if name != "ByteString"},
+    **{name: getattr(typing, name) for name in _TYPING_NAMES if name != "ByteString"},
     **{name: getattr(collections.abc, name) for name in ("AsyncGenerator", "AsyncIterator")},
     **{name: getattr(datetime, name) for name in ("date", "datetime", "time", "timedelta")},
     "Decimal": decimal.Decimal,
@@ -90,7 +91,7 @@ class Scope:
             if name in names:
                 return names[name]
         for base in getattr(self.owner, "__mro__", ()):
-            nested = vars(base).get(name)
+            nested = base.__dict__.get(name)
             if isinstance(nested, type) or get_origin(nested) is not None:
                 return nested
             if base.__name__ == name:

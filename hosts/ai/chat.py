@@ -69,9 +69,14 @@ SUMMARISE: Final = (
 
 def _reply_reader(cls: type[Chat]) -> typed.Reader:
     read = typed.reader(_output_type(cls.output))
-    return typed.Reader.of(
-        lambda plain: Reply(plain[0] if read is None else read(plain[0]), Usage(*plain[1]))
-    )
+
+    def reply(plain: Any) -> Reply:
+        output = plain[0]
+        with suppress(ValueError):  # `args` may give this chat another output than its class has
+            output = output if read is None else read(output)
+        return Reply(output, Usage(*plain[1]))
+
+    return typed.Reader.of(reply)._replace(is_vague=read is not None)
 
 
 def _output_type(output: Any) -> Any:

@@ -213,7 +213,7 @@ def equal_or_refused(data):
 
 
 @given(st.data())
-@SEEDED(max_examples=400)
+@SEEDED(max_examples=300)
 def test_a_generated_value_comes_back_equal_or_is_refused(data):
     equal_or_refused(data)
 

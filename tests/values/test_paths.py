@@ -132,14 +132,14 @@ async def test_keys_stores_topics_and_queues(cluster, a, b, c):
     teller = await a.agents.start(Teller, "teller")
     store, topic = a.store("values", type=Value), a.topic("values", type=Value)
     queue, watch = a.queue("values", type=Value), b.topic("values", type=Value).watch()
+    jobs = aiter(queue.take())
     for value in VALUES:
         await a.kv.put("key", value)
         await store.put("key", value)
         await topic.publish("subject", value)
         await queue.put(value)
         assert await b.kv.get("key", type=Value) == await store.get("key") == value
-        async with queue.take() as job:
-            assert (await anext(watch)).value == job.value == value
+        assert (await anext(watch)).value == (await anext(jobs)).value == value
         await until_kept(teller, value)
     for write in (store.put, topic.publish, lambda _, value: queue.put(value)):
         with pytest.raises(quorate.WrongType, match=CHANGED):

@@ -8,7 +8,7 @@ from decimal import Decimal as Number
 from typing import TYPE_CHECKING, Generic, Protocol, TypeVar, Unpack
 
 import pytest
-from pydantic import EmailStr, ImportString  # noqa: TC002
+from pydantic import EmailStr, ImportString
 
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType

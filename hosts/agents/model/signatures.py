@@ -179,7 +179,7 @@ def answer_reader(function: Callable[..., Any]) -> typed.Reader | None:
         return _answer_reader(function)
     if ANSWER in vars(inner):
         return vars(inner)[ANSWER]
-    known, owner = _ANSWERS.setdefault(inner, {}), type(getattr(outer, "__self__", None))
+    known, owner = _ANSWERS.setdefault(inner, {}), getattr(outer, "__self__", outer).__class__
     if owner not in known:
         known[owner] = _answer_reader(function)
     return known[owner]
