@@ -166,6 +166,23 @@ def test_a_long_conversation_is_shortened_and_says_so(rule):
     run_story(story())
 
 
+class Street(BaseModel):
+    number: int
+
+
+class Guide(Chat):
+    model = "test"
+    output = (City, Street)
+
+
+def test_an_output_of_several_types_keeps_its_class():
+    async def scenario():
+        async with one_on_b(Guide) as (_, guide):
+            assert (await guide.say("where?")).output == City(name="a")
+
+    run_story(scenario())
+
+
 def test_output_and_tools_on_a_class_or_in_args():
     async def story():
         async with one_on_b(Atlas, Till, Chat) as (cluster, atlas):
