@@ -303,7 +303,8 @@ class StoreReplica(ReplicaParts):
         ring, others = self.ring, self.key_owners.others()
         if ring is None or ring.before is not None:
             return {}
-        return self.knowledge.buried(self.identity.own, others, ring.epoch)
+        # Former actors of this host count too: after a rollback, others have more of them.
+        return self.knowledge.buried([self.identity.actor], others, ring.epoch)
 
     def unpushed(self, host: str) -> int:
         """Bytes of own updates that a host's disk does not have yet, as far as is known."""

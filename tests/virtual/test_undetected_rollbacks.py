@@ -74,6 +74,7 @@ def restart_with_snapshot(hosts):
     snapshot = hosts.snapshot("b")
     hosts.start("b")
     hosts.ready("b")
+    assert hosts.world.go_until(lambda: not hosts["b"].runtime.stores.replica.vouching.pending, 5)
     return snapshot
 
 
@@ -182,3 +183,28 @@ def test_an_update_with_a_short_timeout_succeeds_on_a_host_that_starts_alone():
         hosts.start("a")
         after = hosts.call("a", lambda host: host.store("shop").put("k", 2, timeout=0.2))
         assert after.version.actor != before.version.actor
+
+
+@pytest.mark.parametrize(("count", "replicas"), [(3, 3), (3, 2), (5, 3)])
+def test_every_host_catches_up_with_updates_that_their_maker_lost(count, replicas):
+    """Otherwise sessions that saw them would wait, and their tombstones would stay, for ever."""
+
+    async def put_keys(host):
+        for number in range(12):
+            await host.store("shop", replicas=replicas).put(f"key {number}", number)
+
+    with Hosts(count) as hosts:
+        hosts.call("b", put_keys)
+        hosts.world.go(3)
+        snapshot = restart_with_snapshot(hosts)
+        hosts.stop("c")
+        hosts.call("b", put_keys)
+        hosts.world.go(1)
+        replica = hosts["b"].runtime.stores.replica
+        lost = {replica.actor: replica.head}
+        assert replica.own_actors == [replica.actor]
+        hosts.stop("b")
+        hosts.roll_back("b", snapshot)
+        hosts.start("bc")
+        everyone = [hosts[name].runtime.stores.replica for name in hosts.names]
+        assert hosts.world.go_until(lambda: all(one.covers(lost) for one in everyone), 120)
