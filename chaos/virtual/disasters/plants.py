@@ -14,7 +14,7 @@ from quorate.hosts.backup import recovering, revisions
 from quorate.hosts.backup.desk import BackupDesk
 from quorate.hosts.backup.info import Recovery
 
-become_new: Any = vars(Identity)["_become_new"]
+become: Any = vars(Identity)["_become"]
 
 
 def keeps_the_old_log(survivor: recovering.Survivor, *more: Any) -> None:
@@ -41,10 +41,10 @@ def next_revision(known: int, *_: Any) -> int:
     return known + 1
 
 
-def keeps_its_actor(identity: Identity) -> None:
+def keeps_its_actor(identity: Identity, actor: int) -> None:
     """A data folder numbers its updates as one actor for ever."""
     if not identity.actor:
-        become_new(identity)
+        become(identity, actor)
 
 
 async def copies_at_once(*_: Any) -> None:
@@ -73,7 +73,7 @@ PLANTS = (
     ),
     _plant(
         "actor-reused-after-rollback",
-        (Identity, "_become_new", keeps_its_actor),
+        (Identity, "_become", keeps_its_actor),
         "rollback of stores",
     ),
 )
