@@ -66,6 +66,7 @@ class Announcements:
             s=self._knowledge.highest(),
             m=self._key_owners.others(),
             r=reply,
+            e=self._key_owners.epoch,
             w=self._hlc.times_ms(),
         )
         self._send(peer, parts, False)
@@ -73,8 +74,7 @@ class Announcements:
     def tell(self, *, now: bool = False) -> None:
         """Say what is here to everybody to whom it is news."""
         self._ticks += 1
-        ring = self._key_owners.ring
-        epoch = 0 if ring is None else ring.epoch
+        epoch = self._key_owners.epoch
         vector, heads = dict(self._knowledge.applied), self.heads()
         own_ms, wall_ms = times_ms = self._hlc.times_ms()
         jumped = round((wall_ms - own_ms) / self._drift_max_ms)  # that a clock was set

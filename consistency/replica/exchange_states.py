@@ -15,6 +15,7 @@ from quorate.consistency.replica import batches
 from quorate.consistency.replica.definitions import ReplicaConfig, check_key, check_store_name
 from quorate.consistency.replica.flusher import Flusher
 from quorate.consistency.replica.freshness import Freshness
+from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates
 from quorate.consistency.replica.knowledge import Knowledge
 from quorate.consistency.replica.merge import StateMerger
@@ -48,6 +49,7 @@ class ExchangeStates:
         merger: StateMerger,
         unread: Unread,
         knowledge: Knowledge,
+        key_owners: KeyOwners,
         freshness: Freshness,
         writer: Writer,
         log: RedoLog,
@@ -62,6 +64,7 @@ class ExchangeStates:
         self._merger = merger
         self._unread = unread
         self._knowledge = knowledge
+        self._key_owners = key_owners
         self._freshness = freshness
         self._writer = writer
         self._log = log
@@ -142,7 +145,7 @@ class ExchangeStates:
             elif self.join(name, key, state, group):
                 changed += 1
                 logged.append(entry)
-            if isinstance(state, dict) and self._knowledge.covers(state):
+            if isinstance(state, dict) and self._can_adopt(state):
                 self._merger.adopt(state)  # who still has the key must not bring it back
         result = Absorbed(changed, gone, self._cut_of(gone), None)
         if logged:
@@ -150,6 +153,14 @@ class ExchangeStates:
                 self._log.append(batches.encode_states(together))
             self._flusher.plan()
         self.barrier(lambda: done(result))  # also what was here already may wait for the disk
+
+    def _can_adopt(self, cut: Vector) -> bool:
+        """Return whether this host has every update below `cut` for the keys it believes it owns.
+
+        With an outdated ring it may not: peers already leave out the keys that it no longer owns.
+        """
+        knowledge = self._knowledge
+        return self._key_owners.epoch >= knowledge.newest_epoch and knowledge.covers(cut)
 
     def _cut_of(self, gone: list[tuple[str, str]]) -> Vector:
         """What was collected here, as far as it concerns all of these keys."""

@@ -128,6 +128,7 @@ class Incoming:
                 raise Malformed(f"host {peer!r} says it is actor {actor} of {actors[actor]!r}")
         self._clocks.on_times(peer, parts["w"])
         self._vouching.on_hello(peer, highest, members)
+        self._knowledge.newest_epoch = max(self._knowledge.newest_epoch, int(parts.get("e", 0)))
         own = {actor: vector.get(actor, 0) for actor in self._identity.own}
         self._outgoing.on_hello(peer, own, held)
         if not parts["r"]:
@@ -236,6 +237,7 @@ class Incoming:
             raise Malformed("an epoch must be a number")
         self._clocks.on_times(peer, parts["w"])
         self._knowledge.reports[peer] = Report(parts["e"], vector, heads)
+        self._knowledge.newest_epoch = max(self._knowledge.newest_epoch, parts["e"])
         self._acked(peer, vector)
 
     def _on_need(self, peer: str, parts: dict[str, Any]) -> None:

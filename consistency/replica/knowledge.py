@@ -31,6 +31,8 @@ class Knowledge:
     applied: Vector = field(default_factory=dict[int, int])
     actors: dict[int, str] = field(default_factory=dict[int, str])
     reports: dict[str, Report] = field(default_factory=dict[str, Report])
+    newest_epoch: int = 0
+    """The newest ring that any peer has reported."""
     waiting: list[tuple[int, int, int]] = field(default_factory=list[tuple[int, int, int]])
     """(commit group, actor, seq): applied once the group is synced."""
     ahead: Vector = field(default_factory=dict[int, int])

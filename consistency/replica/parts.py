@@ -125,6 +125,7 @@ class ReplicaParts:
             merger=self.merger,
             unread=self.unread,
             knowledge=self.knowledge,
+            key_owners=self.key_owners,
             freshness=self.freshness,
             writer=self.writer,
             log=self.log,

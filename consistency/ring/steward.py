@@ -47,6 +47,8 @@ class View(NamedTuple):
     leaving: frozenset[str]
     quorum: bool
     """This steward leads and reaches a quorum."""
+    silent: frozenset[str] = frozenset()
+    """The members that have not reported to this leader. They cannot join, but are not dead."""
 
 
 class Proposal(NamedTuple):
@@ -71,8 +73,8 @@ def decide(view: View, config: StewardConfig) -> Proposal | None:
     room = HOSTS_MAX_HOSTS - len(ring.hosts)
     joiners = sorted(
         host
-        for host in view.members - view.leaving - set(ring.hosts)
-        if view.absent_s.get(host, config.dead_after_s) <= config.present_s
+        for host in view.members - view.leaving - view.silent - set(ring.hosts)
+        if view.absent_s.get(host, config.dead_after_s) < min(config.present_s, config.dead_after_s)
     )[:room]
     if joiners:
         hosts = [*ring.hosts, *joiners]
@@ -184,9 +186,6 @@ class RingSteward:
         epoch = 0 if self.ring is None else self.ring.epoch
         said = {h: r for h, r in self._reports.items() if h in self.members}
         absent = {h: max(0.0, now - at) for h, at in self._heard.items() if h in self.members}
-        # A member never heard of is not present, though it is not dead yet either.
-        for host in self.members - said.keys() - {self.host_id}:
-            absent[host] = max(absent[host], self.config.present_s + 1e-3)
         return View(
             ring=self.ring,
             members=self.members,
@@ -194,6 +193,7 @@ class RingSteward:
             ready=frozenset(h for h, r in said.items() if r.ready and r.epoch == epoch),
             leaving=frozenset(h for h, r in said.items() if r.leaving),
             quorum=self.leads and self.quorum,
+            silent=self.members - said.keys() - {self.host_id},
         )
 
     def statistics(self) -> dict[str, object]:

@@ -214,3 +214,17 @@ def test_who_told_everything_by_a_ring_keeps_to_it_after_a_restart() -> None:
     actor = town["b"].replica.actor
     assert town["c"].replica.applied[actor] == 1
     assert town["c"].get("k") == 1
+
+
+@pytest.mark.parametrize("outdated", [False, True])
+def test_a_host_with_an_outdated_ring_adopts_no_tombstone_cut(outdated):
+    """Its peers already leave out updates that it still believes it is sent."""
+    town = Town("a", "b", "c")
+    if outdated:
+        town["a"].replica.on_ring(Ring.of(5, "ab"))
+    town["a"].put("k", 1)
+    town.pass_time(1.0)
+    replica, cut = town["c"].replica, {town["a"].replica.actor: 1}
+    assert replica.covers(cut)
+    replica.absorb([["s", "other", ["gone", cut]]], lambda done: None)
+    assert replica.merger.collected == ({} if outdated else cut)

@@ -149,6 +149,16 @@ def test_a_new_leader_blames_nobody_and_waits_for_itself() -> None:
     assert desk.beat(5, "ab")[0].hosts == ("a", "b")
 
 
+def test_a_new_leader_waits_for_reports_even_with_a_short_timeout() -> None:
+    desk = Desk()
+    desk.steward.config = StewardConfig(dead_after_s=3)
+    desk.beat(5)
+    desk.steward.on_leader(False)
+    desk.steward.on_leader(True)
+    assert desk.beat(2, "ab") == []
+    assert [ring.hosts for ring in desk.beat(10, "ab")] == [("a", "b")] * 2
+
+
 def test_a_steward_that_slept_blames_nobody() -> None:
     desk = Desk()
     desk.beat(5)

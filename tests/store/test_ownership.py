@@ -1,6 +1,7 @@
 """Hosts that do not own a key never lose or resurrect its value, whatever the replica counts."""
 
 import asyncio
+import random
 
 import pytest
 
@@ -10,6 +11,8 @@ from quorate.consistency.replica.key_states import StoreStates
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.absent import Absent
+from quorate.consistency.ring.mover import Mover
+from quorate.consistency.ring.upkeep import Upkeep
 from quorate.consistency.store.keyspace import Keyspace
 from tests.store.sides import isolate, key_owned, rejoin, running
 from tests.stories import FAST, run_story
@@ -37,12 +40,12 @@ def block(cluster, *names):
             network.block(link, 0)
 
 
-def stall_replication(host):
-    """Hold back the host's pushes and repairs while its requests still get through."""
+def stall_replication(host, *kinds):
+    """Drop these kinds of replication messages while the host's requests still get through."""
     send = host.runtime.mesh.send
 
     def filtered(peer, message, *lane):
-        stalled = message.get("type") == "st" and message.get("k") in ("push", "ae")
+        stalled = message.get("type") == "st" and message.get("k") in kinds
         return stalled or send(peer, message, *lane)
 
     host.runtime.mesh.send = filtered
@@ -137,7 +140,7 @@ def reads_own_update():
     async def scenario():
         async with running(3, replicas=2) as (cluster, stores):
             key, a = key_owned(cluster, not_by="a"), stores["a"]
-            resume = stall_replication(cluster.hosts["a"])
+            resume = stall_replication(cluster.hosts["a"], "push", "ae")
             await a.update(key, increment, default=0)
             seen = await a.get(key), await a.keys()
             resume()
@@ -236,11 +239,42 @@ def test_data_of_owners_that_were_all_away_returns_with_them(meanwhile):
     [
         (wait, Absent, "is_orphaned", lambda absent, shard: False),
         (restart, StoreReplica, "load_absent", lambda replica: None),
+        (move_on, Mover, "rescan_fields", lambda mover: {}),
     ],
 )
 def test_injected_forgetting_of_orphans_loses_them(meanwhile, owner, name, bug, monkeypatch):
     monkeypatch.setattr(owner, name, bug)
     assert not orphans_return(meanwhile)
+
+
+def last_copy_survives_a_refill():
+    """One owner gets an empty disk while the other owner is down."""
+
+    async def scenario():
+        async with running(5, replicas=2) as (cluster, stores):
+            keys = [key_owned(cluster, by="de", prefix=f"k{n}-") for n in range(12)]
+            for key in keys:
+                await stores["a"].update(key, increment, default=6)
+            await asyncio.sleep(20)  # a hands its copies over and trims its log
+            await cluster.kill("d")
+            cluster.world.machines["d"].disk.wipe(random.Random(0))
+            block(cluster, "e")
+            await cluster.restart("d")
+            await asyncio.sleep(8)
+            resume = stall_replication(cluster.hosts["e"], "ae")
+            await rejoin(cluster)
+            await collect_tombstones(cluster)
+            resume()
+            await asyncio.sleep(20)
+            return {await cluster.hosts["d"].store("s").get(key) for key in keys}
+
+    return run_story(scenario()) == {7}
+
+
+def test_a_refilled_host_does_not_take_the_last_copy_for_deleted(monkeypatch):
+    assert last_copy_survives_a_refill()
+    monkeypatch.setattr(Upkeep, "_record_uncompared", lambda *args: None)
+    assert not last_copy_survives_a_refill()
 
 
 class Tally(quorate.Agent):
