@@ -179,7 +179,9 @@ class Founding:
         if self._driver is None or self._driver.engine.leader is not None:
             return None
         journal = self._journal
-        copies = self._driver.engine.peers_in_doubt | ({self._host_id} if journal.doubt else set())
+        copies = set(self._driver.engine.peers_in_doubt)
+        if journal.doubt:
+            copies.add(self._host_id)
         return waits_for_copies(
             self._host_id, journal.folder_id, self._configuration, self._about, copies
         )

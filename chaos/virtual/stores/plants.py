@@ -118,6 +118,11 @@ def last_part_only(holding: Holding, actor: int) -> list[bytes]:
     return []
 
 
+def vouches_for_itself(vouching: Vouching) -> bool:
+    """A restarted host resumes its actor without asking the other members."""
+    return True
+
+
 def unmarked(replica: StoreReplica, **options: Any) -> None:
     """An older copy of a folder goes on numbering where it ended."""
     options["mark"] = ""
@@ -239,7 +244,7 @@ PLANTS = (
     _plant(
         "copy-keeps-its-name",
         (ReplicaParts, "__init__", unmarked),
-        (Vouching, "_all_vouched", lambda vouching: True),
+        (Vouching, "_all_vouched", vouches_for_itself),
         **{**LOST, "kinds": ("put_back", "isolate"), "per_s": 2.5, "calls_per_s": 8.0},
     ),
     _plant("dot-reused", (MachineDisk, "wipe", keeps_its_actor), kinds=("wipe",)),
