@@ -88,7 +88,7 @@ class Run:
             on_disk=self._on_disk,
         )
         self.nemesis.on_new_group += [subject.on_new_group for subject in self.subjects]
-        self.heal_s = 0.0
+        self.heal_s = self._calm_at = self._heal_by = 0.0
         self._leader = ""
         """Who led when it was last looked at."""
 
@@ -151,6 +151,7 @@ class Run:
     def _missing(self) -> str:
         members = self.operator.missing(self.nemesis)
         if members:
+            self._heal_by = min(self.world.now, self._calm_at + HEAL_S) + HEAL_S
             return members
         # A subject that has healed is not asked again: the others keep the cluster busy.
         missing = [(subject, subject.missing()) for subject in self._healing]
@@ -158,10 +159,17 @@ class Run:
         return "; ".join(text for _, text in missing if text)
 
     def _heal(self) -> None:
-        began = self.world.now
-        if not self.world.go_until(lambda: not self._missing(), HEAL_S) and not self.world.findings:
-            self.world.find(f"after {HEAL_S:g} s of calm: {self._missing()}")
-        self.heal_s = self.world.now - began
+        """The operator has `HEAL_S` to bring the members back, and then so have the subjects."""
+        world = self.world
+        self._calm_at = world.now
+        self._heal_by = world.now + HEAL_S
+        while not world.go_until(lambda: not self._missing(), self._heal_by - world.now):
+            if world.findings:
+                break
+            if world.now >= self._heal_by:
+                world.find(f"after {world.now - self._calm_at:.0f} s of calm: {self._missing()}")
+                break
+        self.heal_s = world.now - self._calm_at
 
     def _judge(self) -> Report:
         world = self.world

@@ -38,6 +38,7 @@ LIMITS: dict[str, tuple[int, ...]] = {
     "waiting_ops_max": (8, 65_536),
 }
 """Host settings. Raft's limits and those of the stores are drawn by their subjects."""
+SLOWEST = 12.0
 STORES_SHARE = 0.7
 FEATURE_SHARE = 0.35
 """The share of runs that have the stores, and each other feature."""
@@ -142,6 +143,6 @@ def draw_options(seed: int, configuration: Configuration, **how: Any) -> Options
         options,
         learners=configuration.learners,
         # Keeps the cost of a seed about the same, however many programs it has.
-        slowdown=max(1.0, configuration.hosts * (1 + len(features)) / 4),
+        slowdown=min(max(1.0, configuration.hosts**2 * (1 + len(features)) / 10), SLOWEST),
         configuration=str(configuration),
     )

@@ -144,7 +144,12 @@ class StoresSubject(Subject):
             return "nobody leads"
         members = {member.id for member in leader.host.configuration.members}
         found = endings.differs(self.watch, members)
-        return found or (endings.strays(self.watch) if self.load.audit else "")
+        if found or not self.load.audit:
+            return found
+        for machine in self.world.running():
+            if machine.host is not None and machine.host.stores.cut_off():
+                return f"{machine.id} has not heard from the leader"
+        return endings.strays(self.watch)
 
     def _delete_everything(self) -> None:
         now = self.world.now
