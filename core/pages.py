@@ -15,9 +15,75 @@ from collections.abc import (
     Iterable,
     Sequence,
 )
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
+
+PAGE_BYTES_MAX = 14 << 20
+"""The rows of one page. A message to a client or to another host holds 16 MiB."""
+ROW_BYTES = 96
+"""What the numbers and the framing of a row add to its strings, at most."""
+
+
+class Budget:
+    """The room that is left in a page. The first row always fits, so every list makes progress.
+
+    Args:
+        limit: The most rows.
+        bytes_max: The most bytes. Defaults to `PAGE_BYTES_MAX`.
+    """
+
+    def __init__(self, limit: int, bytes_max: int | None = None) -> None:
+        self._limit, self._rows = limit, 0
+        self._left_bytes = PAGE_BYTES_MAX if bytes_max is None else bytes_max
+
+    def take(self, row: object) -> bool:
+        """Count a row of plain values. Returns False if it belongs on the next page."""
+        if self._rows >= self._limit:
+            return False
+        self._rows += 1
+        self._left_bytes -= ROW_BYTES + size_of(row)
+        return self._left_bytes >= 0 or self._rows == 1
+
+
+def cut(
+    rows: Iterable[T],
+    limit: int,
+    bytes_max: int | None = None,
+    shown: Callable[[T], object] = lambda row: row,
+) -> tuple[list[T], bool]:
+    """Take the rows of one page, by number and by size.
+
+    Args:
+        rows: Read only as far as the first row that does not fit.
+        limit: The most rows.
+        bytes_max: The most bytes. Defaults to `PAGE_BYTES_MAX`.
+        shown: Gives the plain values of a row that are sent.
+
+    Returns:
+        The rows, and whether more follow.
+    """
+    budget, taken = Budget(limit, bytes_max), list[T]()
+    for row in rows:
+        if not budget.take(shown(row)):
+            return taken, True
+        taken.append(row)
+    return taken, False
+
+
+def size_of(value: object) -> int:
+    """Return about how many bytes plain values take when they are encoded."""
+    if isinstance(value, bytes):
+        return len(value) + 5
+    if isinstance(value, str):
+        return (len(value) if value.isascii() else len(value.encode(errors="replace"))) + 5
+    if isinstance(value, dict):
+        return size_of([*cast("dict[object, object]", value).items()])
+    if isinstance(value, list | tuple | set | frozenset):
+        return 5 + sum(map(size_of, cast("Iterable[object]", value)))
+    if value is None or isinstance(value, float):
+        return 9
+    return 9 + value.bit_length() // 8 if isinstance(value, int) else 64
 
 
 class Page(list[T]):
@@ -70,11 +136,11 @@ def paged(
     limit: int,
     key: Callable[[T], str] = str,
 ) -> Pages[T]:
-    """Of `read(after)`, which gives `limit` rows unless they are the last."""
+    """Of `read(after)`, which gives `limit` rows unless they are the last, or a `Page`."""
 
     async def page(after: str) -> Page[T]:
         rows = await read(after)
-        return Page(rows, following(rows, limit, key))
+        return rows if isinstance(rows, Page) else Page(rows, following(rows, limit, key))
 
     return Pages(page, after)
 

@@ -32,6 +32,10 @@ from quorate.core.machine.records import (
 from quorate.core.machine.request_ids import RequestIds
 from quorate.core.machine.sessions import Sessions
 from quorate.core.machine.store import prefix_stop
+from quorate.core.pages import cut
+
+PAGE_STEP_RECORDS = 32
+"""Read at a time for a page: each may hold a megabyte."""
 
 
 class MachineReads(AgentReads):
@@ -79,19 +83,21 @@ class MachineReads(AgentReads):
             return self._kv.range_prefix(ns, prefix, start, limit, reverse=reverse)
         return self._kv.range(ns, start, stop, limit, reverse=reverse)
 
-    def kv_rows(self, prefix: str, ns: str, *, start: str = "") -> Iterator[KvRecord]:
-        """All records that begin with `prefix`, in key order, read a few at a time."""
-        while page := self._kv.range_prefix(ns, prefix, start, 100, reverse=False):
+    def kv_rows(
+        self, prefix: str, ns: str, *, start: str = "", step: int = 100
+    ) -> Iterator[KvRecord]:
+        """All records that begin with `prefix`, in key order, read `step` at a time."""
+        while page := self._kv.range_prefix(ns, prefix, start, step, reverse=False):
             yield from page
             start = page[-1].key + "\0"
 
     def kv_page(
         self, prefix: str, after: str, ns: str, limit: int
     ) -> tuple[list[KvRecord], bool, int]:
-        """(the first records behind the key `after`, whether there are more, the revision)"""
+        """Return one page after the key `after`: (records, whether more follow, revision)."""
         start = after + "\0" if after else ""
-        rows = self.kv_range(prefix=prefix, start=start, ns=ns, limit=limit + 1)
-        return rows[:limit], len(rows) > limit, self.revision
+        rows = self.kv_rows(prefix, ns, start=start, step=min(limit + 1, PAGE_STEP_RECORDS))
+        return *cut(rows, limit, shown=lambda row: row[:2]), self.revision
 
     def kv_count(self) -> int:
         """Keys in all namespaces."""
@@ -170,7 +176,7 @@ class MachineReads(AgentReads):
     ) -> tuple[list[Registration], bool, int]:
         """As `kv_page`."""
         rows = self.names(prefix, pattern=pattern, limit=limit + 1, after=after)
-        return rows[:limit], len(rows) > limit, self.revision
+        return *cut(rows, limit), self.revision
 
     def names_count(self, prefix: str = "") -> int:
         """How many names are registered (at once), or how many of them begin with `prefix` (by

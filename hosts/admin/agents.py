@@ -14,7 +14,7 @@ from quorate.core.errors import NotFound, UsageError
 from quorate.hosts.admin import asked
 from quorate.hosts.admin.agent_calls import NAME
 from quorate.hosts.admin.agents_port import AgentFilter, AgentStart
-from quorate.hosts.admin.answers import first_of, ok
+from quorate.hosts.admin.answers import first_of, fitting, ok
 from quorate.hosts.admin.asked import only, port_of, timeout_s
 from quorate.hosts.admin.leases import lease_of
 from quorate.hosts.admin.operation import LIMIT, TIMEOUT, Operation, Parameter
@@ -24,6 +24,12 @@ from quorate.hosts.admin.values import from_json, parse, to_json
 
 def _name(request: web.Request) -> str:
     return request.match_info["name"]
+
+
+def _newest(name: str, rows: list[Any], limit: int) -> dict[str, Any]:
+    """Return the last rows that fit into an answer; `more` says that older ones were left out."""
+    taken, more = fitting(reversed(rows), limit)
+    return {name: taken[::-1], "more": more}
 
 
 # --- agents ---------------------------------------------------------------------------------------
@@ -124,14 +130,14 @@ async def mailbox(request: web.Request) -> web.Response:
     letters = port_of(request).agent_dead_letters(name)
     names = ("status", "mailbox", "queued", "running", "running_s", "shared_running")
     body = {key: shown.get(key) for key in names}
-    return ok(to_json({**body, "dead_letters": letters}))
+    return ok(to_json({**body, **_newest("dead_letters", letters, len(letters))}))
 
 
 async def log(request: web.Request) -> web.Response:
     only(request, "limit")
     limit = asked.limit(request)
     found = port_of(request).agent_log(_name(request), limit + 1)
-    return ok(to_json({"log": found[-limit:], "more": len(found) > limit}))
+    return ok(to_json(_newest("log", found, limit)))
 
 
 async def classes(request: web.Request) -> web.Response:
@@ -141,7 +147,8 @@ async def classes(request: web.Request) -> web.Response:
 
 async def dead_letters(request: web.Request) -> web.Response:
     only(request)
-    return ok(to_json({"dead_letters": port_of(request).agent_dead_letters(None)}))
+    letters = port_of(request).agent_dead_letters(None)
+    return ok(to_json(_newest("dead_letters", letters, len(letters))))
 
 
 async def reports(request: web.Request) -> web.Response:

@@ -52,9 +52,9 @@ class AgentsOfHost:
                 wanted.pattern, prefix=wanted.prefix, limit=PAGE_AGENTS, after=after
             )
             found += [_shown(one) for one in page if _fits(one, wanted)]
-            if len(page) < PAGE_AGENTS:
+            if page.after is None:
                 break
-            after = page[-1].name
+            after = page.after
             await asyncio.sleep(0)  # a filter that few fit walks all agents
         return found[:limit]
 

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, TypeVar
 
 from aiohttp import web
 
+from quorate.core.pages import cut
 from quorate.hosts.admin.problems import CONTENT_TYPE, RETRY_AFTER_S
 from quorate.hosts.admin.values import to_json
+
+LIST_BYTES_MAX = 4 << 20
+"""The rows of one page, before they are written as JSON."""
+
+T = TypeVar("T")
 
 
 def encoded(value: Any) -> bytes:
@@ -34,10 +40,26 @@ def page(name: str, items: Sequence[Any], after: str | None) -> web.Response:
     return ok({name: items, "more": bool(after), "after": after or None})
 
 
-def first_of(name: str, found: Sequence[Any], limit: int) -> web.Response:
-    """The page of who asked for one more than `limit`: texts, or rows with a name."""
-    last: Any = found[limit - 1] if len(found) > limit else ""
-    return page(name, to_json(found[:limit]), last if isinstance(last, str) else last["name"])
+def fitting(rows: Iterable[T], limit: int) -> tuple[list[T], bool]:
+    """Return the rows that fit into one answer, and whether some were left out."""
+    return cut(rows, limit, LIST_BYTES_MAX)
+
+
+def first_of(
+    name: str, found: Iterable[Any], limit: int, *, key: str = "name", more: bool = False
+) -> web.Response:
+    """Answer with as many of `found` as fit into a page.
+
+    Args:
+        name: The field that holds the rows.
+        found: Strings, or rows with the field `key`. One more than `limit` shows that more follow.
+        limit: The most rows.
+        key: The field by which the next page starts.
+        more: Whether rows follow after all of `found`.
+    """
+    rows, is_cut = fitting(found, limit)
+    last: Any = rows[-1] if rows and (more or is_cut) else ""
+    return page(name, to_json(rows), last if isinstance(last, str) else last[key])
 
 
 async def name_server(request: web.Request, response: web.StreamResponse) -> None:

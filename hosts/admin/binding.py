@@ -21,6 +21,7 @@ from quorate.core.group.kv import record_of
 from quorate.core.machine.records import ElectionRecord, LockRecord
 from quorate.core.wire.address import is_wildcard, parse
 from quorate.hosts.admin.agents_binding import AgentsOfHost
+from quorate.hosts.admin.answers import fitting
 from quorate.hosts.admin.clients.desk import Desk
 from quorate.hosts.admin.fingerprints import Fingerprints
 from quorate.hosts.admin.port import Change, Compare, Level, Receipt, Record
@@ -43,8 +44,6 @@ ASK_MAX_S = 1.0
 QUIET_S = 10.0
 """A quiet watch is told so often how far it is: older history may be gone when it comes back."""
 LIST_STEP_RECORDS = 64
-LIST_BYTES_MAX = 4 << 20
-"""A page of keys ends behind the value that reaches this."""
 
 
 async def start_admin(host: ServedHost, address: str, token: str | None, **options: Any) -> Admin:
@@ -150,19 +149,10 @@ class HostPort(StoresOfHost, AgentsOfHost):
         self, prefix: str, after: str, limit: int, level: Level, timeout_s: float
     ) -> tuple[list[Record], bool]:
         machine = await self._host.group.read_point(level, timeout_s)
-        found, size_bytes, start = list[Record](), 0, after
-        while True:  # no await in here: the whole page is of one revision
-            rows = machine.kv_range(prefix=prefix, start=start, limit=LIST_STEP_RECORDS)
-            for row in rows:
-                if row.key <= after:
-                    continue
-                if len(found) >= limit or size_bytes > LIST_BYTES_MAX:
-                    return found, True
-                found.append(_record(record_of(row)))
-                size_bytes += len(row.value)
-            if len(rows) < LIST_STEP_RECORDS:
-                return found, False
-            start = after = rows[-1].key
+        start = after + "\0" if after else ""
+        found = machine.kv_rows(prefix, "", start=start, step=LIST_STEP_RECORDS)
+        rows, more = fitting(found, limit)  # no await in here: the whole page is of one revision
+        return [_record(record_of(row)) for row in rows], more
 
     async def kv_put(
         self, key: str, value: Any, compare: Compare, timeout_s: float
@@ -217,8 +207,14 @@ class HostPort(StoresOfHost, AgentsOfHost):
     async def names(
         self, prefix: str, pattern: str | None, after: str, limit: int
     ) -> list[dict[str, Any]]:
-        found = await self._host.registry.list(pattern, prefix=prefix, after=after, limit=limit)
-        return [_name(name) for name in found]
+        found: list[dict[str, Any]] = []
+        async for name in self._host.registry.list(
+            pattern, prefix=prefix, after=after, limit=limit
+        ):
+            found.append(_name(name))
+            if len(found) == limit:
+                break
+        return found
 
     async def name(self, name: str) -> dict[str, Any] | None:
         found = await self._host.registry.whereis(name)

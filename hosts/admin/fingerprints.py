@@ -79,7 +79,7 @@ class Fingerprints:
             kept = group.once.known_first(_open_record(group, scope, key), key)
             may_ask = _has_room(group) and (needs_majority or _is_reachable(group))
             if may_ask and self._recall(scope, key) in (None, fingerprint):
-                own = [fingerprint, group.new_id()]
+                own: list[object] = [fingerprint, group.new_id()]
                 wait_s = timeout_s if needs_majority else min(timeout_s / 2, OPTIONAL_WAIT_S)
                 with suppress(*(() if needs_majority else (Unavailable,))):
                     record, kept = await _store(group, scope, key, own, wait_s)

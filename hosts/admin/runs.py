@@ -13,7 +13,7 @@ from aiohttp import web
 
 from quorate.core.errors import UsageError
 from quorate.hosts.admin import asked
-from quorate.hosts.admin.answers import first_of, ok, page
+from quorate.hosts.admin.answers import first_of, ok
 from quorate.hosts.admin.asked import only, port_of, timeout_s
 from quorate.hosts.admin.events import event_text, last_number, piece_text, send_events
 from quorate.hosts.admin.operation import PAGE, TIMEOUT, Operation, Parameter
@@ -49,7 +49,8 @@ async def list_runs(request: web.Request) -> web.Response:
         after=query.get("after", ""),
         limit=asked.limit(request),
     )
-    return page("runs", [run.describe() for run in found], found.after)
+    rows = (run.describe() for run in found)
+    return first_of("runs", rows, len(found), key="id", more=found.after is not None)
 
 
 async def start(request: web.Request) -> web.Response:

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from quorate.core.errors import NotFound, UsageError
 from quorate.hosts.admin import asked
-from quorate.hosts.admin.answers import first_of, ok
+from quorate.hosts.admin.answers import first_of, fitting, ok
 from quorate.hosts.admin.asked import flag, one_of, only, port_of, timeout_s
 from quorate.hosts.admin.operation import LIMIT, SOME, TIMEOUT, Operation, Parameter
 from quorate.hosts.admin.schemas import stores as schemas
@@ -155,9 +155,10 @@ async def conflicts(request: web.Request) -> web.Response:
     after = _bytes(request.query.get("after"), "after") or b""
     store = request.match_info["store"]
     found = await port_of(request).store_conflicts(store, after, limit + 1)
-    rows = [{**row, "position": text_of(row["position"])} for row in found[:limit]]
+    taken, more = fitting(found, limit)
+    rows = [{**row, "position": text_of(row["position"])} for row in taken]
     last = rows[-1]["position"] if rows else request.query.get("after", "")
-    return ok(to_json({"conflicts": rows, "next": last, "more": len(found) > limit}))
+    return ok(to_json({"conflicts": rows, "next": last, "more": more}))
 
 
 # --- partitions -----------------------------------------------------------------------------------
@@ -173,8 +174,8 @@ async def partition(request: web.Request) -> web.Response:
 async def reports(request: web.Request) -> web.Response:
     """What each heal had to reconcile, the newest first."""
     only(request, "limit")
-    found, limit = port_of(request).partition_reports(), asked.limit(request)
-    return ok(to_json({"reports": found[:limit], "more": len(found) > limit}))
+    found, more = fitting(port_of(request).partition_reports(), asked.limit(request))
+    return ok(to_json({"reports": found, "more": more}))
 
 
 STORE = Parameter("store", "The store", where="path")

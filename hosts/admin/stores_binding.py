@@ -13,6 +13,8 @@ from quorate.consistency.store.internal import refuse_internal_store
 from quorate.consistency.store.levels import bounded
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.errors import NotFound, UsageError
+from quorate.core.pages import Budget
+from quorate.hosts.admin.answers import LIST_BYTES_MAX
 from quorate.hosts.admin.stores_port import StoreEntry, StoreRead, StoreWrite
 
 if TYPE_CHECKING:
@@ -163,12 +165,12 @@ class StoresOfHost:
 
     async def store_conflicts(self, store: str, after: bytes, limit: int) -> list[dict[str, Any]]:
         feed = self._existing(store).conflicts(after=after, follow=False)
-        rows: list[dict[str, Any]] = []
+        rows, budget = list[dict[str, Any]](), Budget(limit, LIST_BYTES_MAX)
         async for entry in feed:
             losers, more = entry.losers[:LOSERS_SHOWN_MAX], len(entry.losers) > LOSERS_SHOWN_MAX
             rows.append({**entry._asdict(), "losers": losers, "losers_more": more})
-            if len(rows) >= limit:
-                break
+            if len(rows) >= limit or not budget.take(rows[-1]):
+                break  # a row that does not fit tells the handler that more follow
         return rows
 
     # --- partitions -------------------------------------------------------------------------------

@@ -102,7 +102,8 @@ async def _classes(args: argparse.Namespace, client: AdminClient) -> Answer:
 
 async def _dead_letters(args: argparse.Namespace, client: AdminClient) -> Answer:
     body = await client.ask("GET", "/v1/dead-letters")
-    return body, tables.rows(body["dead_letters"], "no dead letters")
+    older = "\n(older ones are left out)" if body.get("more") else ""
+    return body, tables.rows(body["dead_letters"], "no dead letters") + older
 
 
 async def _reports(args: argparse.Namespace, client: AdminClient) -> Answer:

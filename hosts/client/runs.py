@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar, Unpack, cast
 
-from quorate.core.errors import NotFound, QuorateError, UsageError
+from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.once import Change
-from quorate.core.pages import LocalPages, Page
+from quorate.core.pages import LocalPages, Page, following
 from quorate.hosts.agents.messaging.known import KNOWN, Known
 from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.agents.runs.following import RunPieces, RunWatch
@@ -141,7 +141,16 @@ class RemoteRuns(Runs):
     async def _read_schedules(
         self, after: str, limit: int, timeout: float | None
     ) -> Sequence[Schedule]:
-        return await self._way.link.read("runs.schedules", self._way.seconds(timeout), after, limit)
+        link, seconds = self._way.link, self._way.seconds(timeout)
+        try:
+            return await link.read("runs.schedules", seconds, after, limit)
+        except LimitExceeded:  # the answer has no cursor, so a member cannot cut it
+            if limit == 1:
+                raise
+        rows = await self._read_schedules(after, limit // 2, timeout)
+        if isinstance(rows, Page):
+            return rows
+        return Page(rows, following(rows, limit // 2, lambda one: one.name))
 
     def get(self, id: str) -> Run[Any]:
         return RemoteRun(self._way, check_id(id), None)

@@ -17,6 +17,7 @@ from quorate.core.errors import JobLost, NotFound, Overloaded, QuorateError, Ref
 from quorate.core.group.txn import size_bytes
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
+from quorate.core.pages import Budget
 from quorate.hosts.queues import checks, rows
 from quorate.hosts.queues.patience import patiently
 from quorate.hosts.queues.rows import COUNTS, JOBS, QUEUES, VALUES, JobRow, Seen, counted, look
@@ -249,7 +250,7 @@ class Jobs:
         self, left_s: float, queue: str, status: str, after: str, limit: int
     ) -> tuple[list[Shown], str | None]:
         """Jobs by their ids, and where the next page begins."""
-        prefix, found, size = f"{checks.name(queue)}*", list[Shown](), 0
+        prefix, found, budget = f"{checks.name(queue)}*", list[Shown](), Budget(limit, PAGE_BYTES)
         checks.listing(status, limit)
         await self._group.read_point("linearizable", left_s)
         while records := self._group.machine.kv_range(
@@ -258,9 +259,11 @@ class Jobs:
             for record in records:
                 after, row = record.key[len(prefix) :], rows.read_job(record.value)
                 if status in ("", row.status):
-                    found.append(self._shown(Seen(queue, after, 0, row)))
-                    size += len(found[-1]["data"]) + len(record.value)
-                    if len(found) == limit or size >= PAGE_BYTES:
+                    shown = self._shown(Seen(queue, after, 0, row))
+                    if not budget.take(shown):
+                        return found, found[-1]["id"]
+                    found.append(shown)
+                    if len(found) == limit:
                         return found, after
             await asyncio.sleep(0)
         return found, None

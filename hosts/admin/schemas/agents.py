@@ -69,8 +69,8 @@ AGENT = answer(
     **maybe(health=OBJECT, goals=OBJECT, state=OBJECT),
 )
 _LETTERS = list_of(answer("DeadLetter", at=TIME, **each(TEXT, "target method kind sender why")))
-MAILBOX = answer("Mailbox", status=TEXT, **_BUSY, dead_letters=_LETTERS)
-DEAD_LETTERS = answer("DeadLetters", dead_letters=_LETTERS)
+MAILBOX = answer("Mailbox", status=TEXT, **_BUSY, dead_letters=_LETTERS, more=FLAG)
+DEAD_LETTERS = answer("DeadLetters", dead_letters=_LETTERS, more=FLAG)
 STATE = answer("KeptState", keys=OBJECT, more=FLAG, statistics=OBJECT)
 _LINE = answer("AgentChange", revision=WHOLE, epoch=WHOLE, **each(TEXT, "what host why"))
 LOG = answer("AgentLog", log=list_of(_LINE), more=FLAG)

@@ -38,7 +38,7 @@ from quorate.core.group.once import Change
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
-from quorate.core.pages import Page, following
+from quorate.core.pages import Page, cut, following
 from quorate.core.retry import Retry
 from quorate.core.typed import V
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
@@ -623,7 +623,10 @@ class Agents:
 
         def read(after: str) -> Page[AgentInfo]:
             rows = self._group.machine.agents(prefix, pattern=pattern, limit=limit, after=after)
-            last = following(rows, limit, lambda row: row.name)
+            rows, more = cut(
+                rows, limit, shown=lambda r: (r.name, r.kind, r.host, r.meta, r.owners)
+            )
+            last = rows[-1].name if more else following(rows, limit, lambda row: row.name)
             return Page(map(self._info, rows), last, self._group.machine.revision + 1)
 
         return AgentPages(read, lambda: self._remote.catch_up(self._until(None)), after)
@@ -671,7 +674,8 @@ class Agents:
     async def inspect(
         self, name: str, *, limit: int = 1000, timeout: float | None = None
     ) -> dict[str, Any]:
-        """What an agent keeps: {keys, more, statistics}, read in a turn of its own on its host."""
+        """What an agent keeps: {keys, more, statistics}, read in a turn of its own on its host.
+        `more` is true if `limit` or the size of the values left keys out."""
         until = self._until(timeout)
         record, _ = await self._found(name, until)
         return await self._remote.state(name, record, limit, until)

@@ -20,6 +20,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.requests import Reply, answer
+from quorate.core.pages import Budget
 from quorate.hosts.agents.model.failures import as_agent_error
 from quorate.hosts.agents.model.lifecycle import Status
 from quorate.hosts.agents.supervision.goals import Goals
@@ -165,8 +166,13 @@ class Asking:
 
         async def look(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
-            found["keys"] = {key: await _value_of(agent.state, key) for key in names[:limit]}
-            found["more"] = len(names) > limit
+            budget, values = Budget(limit), dict[str, Any]()
+            for key in names[:limit]:
+                value = await _value_of(agent.state, key)
+                if not budget.take((key, value)):
+                    break
+                values[key] = value
+            found["keys"], found["more"] = values, len(names) > len(values)
             found["statistics"] = activation.state.statistics()
 
         def end(error: BaseException | None) -> None:

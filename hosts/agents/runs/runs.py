@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, Unpack, cast
 
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.once import Change
-from quorate.core.pages import LocalPages, Page, Pages, following, paged
+from quorate.core.pages import Budget, LocalPages, Page, Pages, paged
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
 from quorate.hosts.agents.model.envelope import encode_call
-from quorate.hosts.agents.runs.rows import RUNS, check_id, check_size
+from quorate.hosts.agents.runs.rows import RUNS, check_id, check_size, read_run
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.schedules import (
     BODY_BYTES_MAX,
@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 STATUSES = ("", "waiting", "running", "done", "failed", "cancelled")
 PAGE_ROWS_MAX = 100_000
+FIELD_NAMES = "id agent method status started changed error steps"
+"""A client gets these with every run of a page."""
 
 
 class _Call(NamedTuple):
@@ -198,14 +200,18 @@ class Runs:
         await self._group.read_point("linearizable", None)
 
     def _read(self, pattern: str, status: str, after: str, limit: int) -> Page[Run[Any]]:
-        found: list[Run[Any]] = []
         prefix = pattern.partition("*")[0] if "[" not in pattern and "?" not in pattern else ""
         start = after + "\0" if after else ""
+        found, budget = list[Run[Any]](), Budget(limit)
+        last: str | None = None
         for row in self._group.machine.kv_rows(prefix, RUNS, start=start):
             run = Run[Any](self._group, row.key)
             if fnmatch.fnmatchcase(row.key, pattern) and (not status or run.status == status):
-                found.append(run)
-                if len(found) == limit:
+                kept = read_run(row.value)
+                fits = budget.take((row.key, kept.agent, kept.method, kept.error, FIELD_NAMES))
+                if fits:
+                    found.append(run)
+                if not fits or len(found) == limit:
+                    last = found[-1].id
                     break
-        last = following(found, limit, lambda run: run.id)
         return Page(found, last, self._group.machine.revision + 1)
