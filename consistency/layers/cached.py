@@ -38,10 +38,12 @@ from quorate.consistency.layers.records import (
 from quorate.core import codec
 from quorate.core.endings import end_tasks
 from quorate.core.errors import Timeout
+from quorate.core.fitting import is_plain
 from quorate.core.group.group import Group
 from quorate.core.group.leases import Leases
 from quorate.core.group.once import Change
 from quorate.core.machine import commands
+from quorate.core.typed import results
 
 T = TypeVar("T")
 ENDING_S = 1.0
@@ -104,7 +106,7 @@ class Cache:
         error_ttl: float | None = None,
     ) -> T:
         """The value of `key`; computed by `fn()` (a coroutine function or a plain one) if there is
-        none that may be served.
+        none that may be served. It is rebuilt as the return annotation of `fn` says.
 
         `ttl`, `stale`, `error_ttl`: seconds, instead of the cache's own. `depends_on`: keys of
         `host.kv` (`"key"`, `("namespace", "key")`) and of stores (`(store, "key")`); when one
@@ -118,17 +120,24 @@ class Cache:
         )
         self._stores.remember(plan.depends_on)
         seconds = self._group.seconds(timeout)
+        reader = results.answer_reader(fn)
+        if reader is not None:
+            fn = results.checked(fn, reader, f"cache {self.name!r}, key {key!r:.60}")
         work = self._get(told.check_key(key), fn, plan, level or self.options.level, seconds)
         deadline = asyncio.timeout(seconds)
         try:
             async with deadline:
-                return cast(T, await work)
+                value = await work
         except TimeoutError:
             if not deadline.expired():
                 raise  # of the function, or of the group
             raise Timeout(
                 f"cache {self.name!r}: no value of {key!r} within {seconds:g} s"
             ) from None
+        if reader is not None and is_plain(value):  # else it is the object that `fn` returned
+            with suppress(ValueError):  # a plain result need not fit the annotation
+                value = reader(value)
+        return cast(T, value)
 
     async def get(
         self,

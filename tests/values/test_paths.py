@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import partial
 
 import pytest
 
@@ -146,6 +147,15 @@ async def test_keys_stores_topics_and_queues(cluster, a, b, c):
             await write("key", SUBCLASS)
     with pytest.raises(quorate.UsageError, match="does not survive"):
         await a.kv.put("key", k.Doubled(n=1))
+
+
+@story()
+async def test_caches(cluster, a, b, c):
+    for key, value in enumerate(VALUES):
+        for host in (a, a, b):
+            assert await host.cache("c").get_or_compute(str(key), partial(same, value)) == value
+    with pytest.raises(quorate.UsageError, match=CHANGED):
+        await a.cache("c").get_or_compute("wrong", wrong)
 
 
 @story()

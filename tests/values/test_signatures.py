@@ -12,8 +12,9 @@ from pydantic import EmailStr, ImportString
 
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
+from quorate.core.typed.results import answer_reader
 from quorate.hosts.agents.model.envelope import isolated_call
-from quorate.hosts.agents.model.signatures import answer_reader, signature_of
+from quorate.hosts.agents.model.signatures import signature_of
 from tests.values.cases import ACCOUNT, CARD
 from tests.values.kinds import Account, Card, Colour, GoldCard, Payment
 
@@ -142,3 +143,14 @@ def test_results_are_read_whatever_the_callable_is():
         assert answer_reader(function)({"last4": "1234"}) == CARD
     assert answer_reader(Shop().put)([{"last4": "1234"}]) == [CARD]
     assert answer_reader(print) is answer_reader(lambda: CARD) is None
+
+
+def test_functions_from_one_factory_have_their_own_readers():
+    def factory(kind):
+        def load() -> kind:
+            return kind
+
+        return load
+
+    assert answer_reader(factory(int)) is None
+    assert answer_reader(factory(Card))({"last4": "1234"}) == CARD

@@ -11,11 +11,11 @@ from collections.abc import Generator
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import RunStarted
+from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.options import with_options
 from quorate.hosts.agents.model.durable import manner_of
-from quorate.hosts.agents.model.signatures import ANSWER
 
 if TYPE_CHECKING:
     from quorate.core.retry import Retry

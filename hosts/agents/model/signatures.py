@@ -9,29 +9,15 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import (
-    AsyncGenerator,
-    AsyncIterable,
-    AsyncIterator,
-    Awaitable,
     Callable,
-    Coroutine,
 )
-from contextlib import suppress
-from typing import Any, Final, NamedTuple, get_origin
-from weakref import WeakKeyDictionary
+from typing import Any, NamedTuple, get_origin
 
 from quorate.core import typed
 from quorate.core.errors import UsageError
 from quorate.core.fitting import is_plain
+from quorate.core.typed.results import check_result, result_reader
 from quorate.core.typed.scopes import Hint, function_hints
-
-ANSWER: Final = "__quorate_answer__"
-"""The attribute in which a method of a proxy carries the reader of its result."""
-_WRAPPERS: Final[dict[Any, int]] = {
-    **dict.fromkeys((AsyncIterator, AsyncIterable, AsyncGenerator, Awaitable), 0),
-    Coroutine: 2,
-}
-"""Which type argument of each is the value that the caller gets."""
 
 Convert = Callable[[typed.Reader, Any], Any]
 
@@ -112,16 +98,6 @@ def _checked_if_declared(reader: typed.Reader, value: Any) -> Any:
     return value if is_plain(value) else _checked(reader, value)
 
 
-def check_result(reader: typed.Reader | None, value: object, what: str) -> None:
-    """Raise `UsageError` if `reader` would not rebuild the declared value that `what` returned."""
-    if reader is None or is_plain(value):
-        return
-    try:
-        reader.check(value)
-    except ValueError as error:
-        raise UsageError(f"{what}: the result does not fit its annotation: {error}") from error
-
-
 def signature_of(
     function: Callable[..., Any], what: str, owner: type[Any] | None = None
 ) -> Signature | None:
@@ -144,7 +120,7 @@ def signature_of(
             more_kwargs = _reader_of_rest(hint, lambda item: dict.__class_getitem__((str, item)))
         elif (reader := typed.reader(hint)) is not None:
             arguments.append((one.name, reader))
-    answer = _result_reader(hints)
+    answer = result_reader(hints)
     if not (arguments or answer or more_args or more_kwargs):
         return None
     places = {one.name: at for at, one in enumerate(positional)}
@@ -158,34 +134,3 @@ def _reader_of_rest(hint: Hint, container: Callable[[Any], Any]) -> typed.Reader
         return typed.reader(hint.argument(0))
     is_starred = getattr(annotation, "__unpacked__", False)  # `*args: *tuple[int, Card]`
     return typed.reader(Hint(annotation if is_starred else container(annotation), scope))
-
-
-def _result_reader(hints: dict[str, Hint]) -> typed.Reader | None:
-    if "return" not in hints:
-        return None
-    hint = hints["return"].evaluated()
-    at = _WRAPPERS.get(get_origin(hint.annotation))
-    return typed.reader(hint if at is None else hint.argument(at))
-
-
-_ANSWERS: WeakKeyDictionary[object, dict[object, typed.Reader | None]] = WeakKeyDictionary()
-
-
-def answer_reader(function: Callable[..., Any]) -> typed.Reader | None:
-    """Return the reader of a step's result, or None if its annotation is plain."""
-    outer: Any = getattr(function, "func", function)  # of a `partial`
-    inner: Any = getattr(outer, "__func__", outer)
-    if not inspect.isfunction(inner):
-        return _answer_reader(function)
-    if ANSWER in vars(inner):
-        return vars(inner)[ANSWER]
-    known, owner = _ANSWERS.setdefault(inner, {}), getattr(outer, "__self__", outer).__class__
-    if owner not in known:
-        known[owner] = _answer_reader(function)
-    return known[owner]
-
-
-def _answer_reader(function: object) -> typed.Reader | None:
-    with suppress(Exception):  # it may be anything that can be called
-        return _result_reader(function_hints(function))
-    return None

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import tracing
 from quorate.core.errors import Fenced, Timeout, Unavailable
 from quorate.core.retry import Retry
+from quorate.core.typed.results import answer_reader, check_result
 from quorate.hosts.agents.model.envelope import error_parts
 from quorate.hosts.agents.model.failures import as_agent_error
 from quorate.hosts.agents.model.seen import working
-from quorate.hosts.agents.model.signatures import answer_reader, check_result
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.runs.pieces import Pieces, Voice
 from quorate.hosts.agents.runs.rows import STEPS, StepRow, encoded, step_key

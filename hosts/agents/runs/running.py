@@ -27,10 +27,10 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.retry import Retry
+from quorate.core.typed.results import answer_reader
 from quorate.hosts.agents.model.envelope import decode_call, error_of, error_parts
 from quorate.hosts.agents.model.failures import as_agent_error
 from quorate.hosts.agents.model.seen import belong_to, working
-from quorate.hosts.agents.model.signatures import answer_reader
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.retries import said
 from quorate.hosts.agents.runs.doing import StepWork
