@@ -38,7 +38,6 @@ from quorate.consistency.layers.records import (
 from quorate.core import codec
 from quorate.core.endings import end_tasks
 from quorate.core.errors import Timeout
-from quorate.core.fitting import is_plain
 from quorate.core.group.group import Group
 from quorate.core.group.leases import Leases
 from quorate.core.group.once import Change
@@ -134,9 +133,9 @@ class Cache:
             raise Timeout(
                 f"cache {self.name!r}: no value of {key!r} within {seconds:g} s"
             ) from None
-        if reader is not None and is_plain(value):  # else it is the object that `fn` returned
+        if reader is not None and reader.converts:
             with suppress(ValueError):  # a plain result need not fit the annotation
-                value = reader(value)
+                value = reader.again(value)
         return cast(T, value)
 
     async def get(

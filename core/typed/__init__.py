@@ -46,7 +46,11 @@ class Reader(NamedTuple):
     @classmethod
     def of(cls, function: Callable[[Any], Any]) -> Reader:
         """Make a reader from a function that takes the plain value."""
-        return cls(lambda plain, _: function(plain))
+
+        def read(plain: Any, _: readers.Memo) -> Any:
+            return function(plain)
+
+        return cls(read)
 
     def __call__(self, plain: Any) -> Any:
         """Return the declared value. Raises `ValueError`, which says what does not fit."""

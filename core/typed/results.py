@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 from quorate.core import typed
 from quorate.core.errors import UsageError  # tidy-ok: errors lie below everything
 from quorate.core.fitting import is_plain  # tidy-ok: it classifies values for the codec too
-from quorate.core.typed.scopes import Hint, function_hints
+from quorate.core.typed.scopes import Hint, function_hints, underlying
 
 ANSWER: Final = "__quorate_answer__"
 """The attribute in which a method of a proxy carries the reader of its result."""
@@ -46,7 +46,7 @@ def result_reader(hints: dict[str, Hint]) -> typed.Reader | None:
 
 def answer_reader(function: Callable[..., Any]) -> typed.Reader | None:
     """Return the reader of the result of any callable, or None if its annotation is plain."""
-    outer: Any = getattr(function, "func", function)  # of a `partial`
+    outer: Any = underlying(function)
     inner: Any = getattr(outer, "__func__", outer)
     if not inspect.isfunction(inner):
         return _compile(function)

@@ -14,7 +14,8 @@ import uuid  # tidy-ok: the type only, no id is made here
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, ForwardRef, NamedTuple, get_args, get_origin
+from functools import partial
+from typing import Any, Final, ForwardRef, NamedTuple, cast, get_args, get_origin
 
 _TYPING_NAMES: Final[list[str]] = vars(typing)["__all__"]
 _STANDARD: Final[dict[str, object]] = {
@@ -101,9 +102,8 @@ class Scope:
     def evaluate(self, text: str) -> Any:
         """Evaluate the source of an annotation, as `typing.get_type_hints` does."""
         source = f"({text},)[0]" if text.startswith("*") else text
-        names: Any = self
         try:
-            return eval(source, {}, names)  # tidy-ok: the program's own source
+            return eval(source, {}, cast("Any", self))  # tidy-ok: the program's own source
         except Exception:  # an annotation may be any expression, or prose
             return unresolved(text)
 
@@ -152,6 +152,16 @@ def class_hints(cls: type[Any], variables: Mapping[Any, Hint]) -> dict[str, Hint
     }
 
 
+def underlying(function: Any) -> Any:
+    """Return what a `partial`, or an object that wraps a function, calls."""
+    while not inspect.isroutine(function):
+        inner = function.func if function.__class__ is partial else inspect.unwrap(function)
+        if inner is function:
+            break
+        function = inner
+    return function
+
+
 def function_hints(function: Any, owner: type[Any] | None = None) -> dict[str, Hint]:
     """Return the annotations of a callable by parameter, and that of its result as "return".
 
@@ -159,11 +169,9 @@ def function_hints(function: Any, owner: type[Any] | None = None) -> dict[str, H
         function: A function, a method, a `partial` or an object with `__call__`.
         owner: The class through which a method is called.
     """
-    while hasattr(function, "func") and hasattr(function, "keywords"):
-        function = function.func
+    function = underlying(function)
     if not inspect.isroutine(function) and not isinstance(function, type):
-        owner, function = function.__class__, inspect.unwrap(function)
-        function = function if inspect.isroutine(function) else function.__call__
+        function = function.__call__
     if inspect.ismethod(function):
         holder = function.__self__
         owner = holder if isinstance(holder, type) else type(holder)

@@ -15,6 +15,7 @@ from quorate.core.errors import UsageError, WrongType
 from quorate.core.typed.results import answer_reader
 from quorate.hosts.agents.model.envelope import isolated_call
 from quorate.hosts.agents.model.signatures import signature_of
+from quorate.hosts.sync.faces import in_threads
 from tests.values.cases import ACCOUNT, CARD
 from tests.values.kinds import Account, Card, Colour, GoldCard, Payment
 
@@ -139,7 +140,10 @@ def test_results_are_read_whatever_the_callable_is():
     class Fetcher:
         async def __call__(self) -> Card: ...
 
-    for function in (fetch, later, functools.partial(fetch, 1), Fetcher(), Shop().stream):
+    def blocking(key) -> Card: ...
+
+    wrapped = in_threads(functools.partial(blocking, 1), None)
+    for function in (fetch, later, functools.partial(fetch, 1), Fetcher(), Shop().stream, wrapped):
         assert answer_reader(function)({"last4": "1234"}) == CARD
     assert answer_reader(Shop().put)([{"last4": "1234"}]) == [CARD]
     assert answer_reader(print) is answer_reader(lambda: CARD) is None

@@ -94,8 +94,7 @@ class Calls:
             on_dead=dead_letters.add,
             stand_in=stand_in,
         )
-        self._pending = self.finder.pending
-        self._holds = self.finder.holds
+        self._pending, self._holds = self.finder.pending, self.finder.holds
         self._routes = self.finder.routes
         self._repeats = Repeats(world.loop, world.group.rng, self._timeout_s, self.ask)
         self.named = self._repeats.named
@@ -104,8 +103,7 @@ class Calls:
         self.tell_host_of = giving_up.tell_host_of
         self.guaranteed = Guaranteed(world, directory, self.ask, dead_letters)
         self.runs: StartedRuns
-        self.dispatch = self.finder.dispatch
-        self.forget = self.finder.forget
+        self.dispatch, self.forget = self.finder.dispatch, self.finder.forget
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -160,8 +158,7 @@ class Calls:
         when the agent lives here: both ends are the same then."""
         if self.asks >= self.asks_max:
             raise self._too_many(target, method)
-        if method in self._typed:
-            self._methods.check(target, method, args, kwargs, options)
+        self._methods.check(target, method, args, kwargs, options)
         message = self._make("ask", target, method, args, kwargs, options, StreamAsk)
         if message.known is not None:
             message.signature = message.known.signature
