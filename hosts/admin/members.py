@@ -89,7 +89,7 @@ OPERATIONS = (
         "Remove a member",
         (
             Parameter("member", "The host id", where="path"),
-            Parameter("force", "Also when no majority of the others can be reached", schema=FLAG),
+            Parameter("force", "If no majority would be left, demote absent voters", schema=FLAG),
             TIMEOUT,
         ),
         gives=schemas.REMOVED,

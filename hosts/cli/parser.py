@@ -292,7 +292,9 @@ def _member(commands: Subparsers) -> None:
     remove = _ask(verbs, "remove", "remove a host")
     remove.add_argument("id")
     remove.add_argument(
-        "--force", action="store_true", help="also when no majority of the others can be reached"
+        "--force",
+        action="store_true",
+        help="if no majority would be left, demote absent voters first",
     )
     address = _ask(verbs, "address", "say where a host is dialled now")
     address.add_argument("id")
