@@ -71,7 +71,7 @@ class StoresOfHost:
         log: Any = replica.log.statistics()
         return {
             "open": True,
-            "actor": replica.actor,
+            "actor": replica.identity.actor,
             "ring": {
                 "epoch": 0 if ring is None else ring.epoch,
                 "hosts": [] if ring is None else list(ring.hosts),
