@@ -69,8 +69,9 @@ def check(
 
 
 def _unreachable(op: Operation) -> list[Actor]:
-    value: Any = op.value
-    actors = cast("dict[str, Any]", value).get("unreachable", []) if isinstance(value, dict) else []
+    if not isinstance(op.value, dict):
+        return []
+    actors: object = cast("dict[str, Any]", op.value).get("unreachable", [])
     if not isinstance(actors, list):
         raise MalformedHistory(
             f'{op.where}: "unreachable" must be a list of actors: {actors!r:.60}'

@@ -8,11 +8,10 @@ reader's version of the log, so it holds across pages, resumed watches and snaps
 
 from __future__ import annotations
 
-import asyncio
 from collections import OrderedDict
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.events.event import STRONG, Event, Keys, from_row
 from quorate.consistency.events.port import LogPort
@@ -61,18 +60,6 @@ class Copies:
         self._port = port
         self._keys = keys
         self._strong = strong
-
-    async def add(self, event: Event, options: dict[str, Any], port: LogPort) -> None:
-        """Index `event` before it is written, with the caller's update options and defaults."""
-        event_id = cast(str, event.event_id)
-        outcomes = await asyncio.gather(  # together, so that they share one disk sync
-            port.add(self._keys.copies(event_id), f"{event.strand}/{event.number}", options),
-            port.put(self._keys.event_id(event_id), list(event.position), options),
-            return_exceptions=True,
-        )
-        for outcome in outcomes:
-            if isinstance(outcome, BaseException):
-                raise outcome
 
     async def find(self, event_id: str, session: Any, timeout: float | None) -> Event | None:
         """Return the earliest copy that this host can find, or None.

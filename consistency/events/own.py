@@ -79,7 +79,7 @@ class OwnStrand:
     async def _append_slowly(self, event: Event, options: dict[str, Any], port: LogPort) -> Written:
         made = self._numbered(event)
         if made.event_id is not None:
-            await self._copies.add(made, options, port)
+            await self._index(made, made.event_id, options, port)
         key = self._keys.event(made.strand, made.number)
         try:
             kept = await port.put(key, to_row(made), options)
@@ -92,6 +92,19 @@ class OwnStrand:
             raise
         self._used(made)
         return Written(made, kept, False)
+
+    async def _index(
+        self, event: Event, event_id: str, options: dict[str, Any], port: LogPort
+    ) -> None:
+        """Write the entries that `Copies` reads, together so that they share one disk sync."""
+        outcomes = await asyncio.gather(
+            port.add(self._keys.copies(event_id), f"{event.strand}/{event.number}", options),
+            port.put(self._keys.event_id(event_id), list(event.position), options),
+            return_exceptions=True,
+        )
+        for outcome in outcomes:
+            if isinstance(outcome, BaseException):
+                raise outcome
 
     def _doubt(self, made: Event, options: dict[str, Any]) -> None:
         again = {name: value for name, value in options.items() if name == "consistency"}

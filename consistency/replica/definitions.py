@@ -129,4 +129,4 @@ class Conflict(NamedTuple):
     at_ms: int
     winner: RegisterEntry | None
     losers: list[RegisterEntry]
-    reason: Literal["concurrent", "type", "siblings", "overwritten"]
+    reason: Literal["concurrent", "type", "siblings", "overwritten", "hidden"]

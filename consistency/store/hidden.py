@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Any, Final, Literal, Protocol
 
+from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.merge import conflict_of, lost_entries
+from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import CrdtState, RegisterEntry, RegisterState
 from quorate.consistency.ring.placement import TOGETHER
 from quorate.consistency.store.views import View, hides_crdt
-from quorate.consistency.strong import NAMESPACE_PREFIX, StrongRecord
-
-if TYPE_CHECKING:
-    from quorate.consistency.store.context import StoreContext
+from quorate.consistency.strong import NAMESPACE_PREFIX, StrongPlane, StrongRecord
+from quorate.core.group.group import Group
 
 log = logging.getLogger("quorate.stores")
 
@@ -23,10 +23,22 @@ GATHER_S: Final = 0.05
 """Updates of a hidden CRDT that arrive within this time are reported as one conflict."""
 
 
+class Plane(Protocol):
+    """The parts of `StoreContext` that are used here."""
+
+    group: Group
+    strong: StrongPlane
+
+    @property
+    def replica(self) -> StoreReplica: ...
+    def spawn(self, work: Any, name: str) -> object: ...
+    def on_conflict(self, conflict: Conflict) -> None: ...
+
+
 class HiddenValues:
     """Writes to the conflict feeds of one host."""
 
-    def __init__(self, plane: StoreContext) -> None:
+    def __init__(self, plane: Plane) -> None:
         self._plane = plane
         self._warned: set[str] = set()
         self._followed: set[str] = set()

@@ -10,7 +10,7 @@ import pytest
 from quorate.consistency.events.copies import Copies, Shown
 from quorate.consistency.events.event import Event, Keys, to_row
 from tests.events.world import values
-from tests.store.sides import isolate, rejoin, running
+from tests.store.sides import isolate, pass_time, rejoin, running
 from tests.stories import run_story
 
 LEVELS = ("strong", "eventual")
@@ -40,11 +40,11 @@ def test_a_second_append_at_any_level_repeats_the_first(size, replicas):
             for one, other, host in product(LEVELS, LEVELS, sorted({"a", max(stores)})):
                 name = f"{one} {other} {host}"
                 await stores["a"].events(name).append(1, event_id="x", consistency=one)
-                await asyncio.sleep(0.3)
+                await pass_time(0.3)
                 log = stores[host].events(name)
                 again = await log.append(2, event_id="x", consistency=other)
                 assert (again.repeated, again.event.value) == (True, 1)
-                await asyncio.sleep(0.3)
+                await pass_time(0.3)
                 assert values(await log.read()) == values(await paged(log)) == [1]
                 strong = [1] if "strong" in (one, other) else []
                 assert values(await log.read(level="linearizable")) == strong
@@ -71,7 +71,7 @@ async def appended_apart(size, options):
                     log = stores[host].events(str((level, minority_first)), snapshot_every=1)
                     await log.append("paid", event_id="x", consistency=consistency)
                     await log.append(host)
-                    await asyncio.sleep(0.1)
+                    await pass_time(0.1)
                 await stores["b"].events(log.name, snapshot_every=1).rebuild(count, 0)
             await rejoin(cluster)
             for host, case in product(stores, cases):

@@ -9,6 +9,10 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from tests.stories import FAST
 
 
+async def pass_time(seconds):
+    await asyncio.sleep(seconds)  # tidy-ok: virtual time
+
+
 @asynccontextmanager
 async def running(size, **options):
     """Yield a cluster and the store "s" of each host, once its keys have their owners."""
@@ -16,7 +20,7 @@ async def running(size, **options):
         stores = {name: host.store("s", **options) for name, host in cluster.hosts.items()}
         for store in stores.values():
             await store.get("any")
-        await asyncio.sleep(4)
+        await pass_time(4)
         yield cluster, stores
 
 
@@ -25,12 +29,12 @@ async def isolate(cluster, name):
     network = cluster.world.network
     for link in network.of(name):
         network.block(link, 0)
-    await asyncio.sleep(4)
+    await pass_time(4)
 
 
 async def rejoin(cluster):
     cluster.world.network.heal()
-    await asyncio.sleep(5)
+    await pass_time(5)
 
 
 def key_owned(cluster, *, by="", not_by="", prefix="k"):

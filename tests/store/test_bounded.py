@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
 from quorate import StaleReplica, bounded
 from quorate.consistency.store.forward import Forward
-from tests.store.sides import isolate, key_owned, rejoin, running
+from tests.store.sides import isolate, key_owned, pass_time, rejoin, running
 from tests.stories import run_story
 
 BOUNDS = (bounded(ms=1), bounded(versions=0))
@@ -29,7 +27,7 @@ def test_reads_answer_from_the_moment_a_host_dies(size, leader_dies):
             for bound in BOUNDS:
                 for level in ("eventual", "strong"):
                     await stores[writer].put(key, f"{bound} {level}", consistency=level)
-                    await asyncio.sleep(0.002 if bound.ms else 0)
+                    await pass_time(0.002 if bound.ms else 0)
                     entry = await stores[reader].get_entry(key, level=bound, timeout=1)
                     assert (entry.value, entry.degraded) == (f"{bound} {level}", True)
             with pytest.raises(StaleReplica):

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
 from quorate import SessionLost, StaleReplica
 from quorate.consistency.store.session import Session
 from quorate.hosts.admin.problems import problem
-from tests.store.sides import isolate, key_owned, running
+from tests.store.sides import isolate, key_owned, pass_time, running
 from tests.stories import run_story
 
 
@@ -27,7 +25,7 @@ async def write_dies_with_its_host(size):
         with pytest.raises(StaleReplica):  # it is still a member, and may come back
             await store.get(key, session=b.session(token), timeout=1)
         await b.members.remove("a")
-        await asyncio.sleep(1)
+        await pass_time(1)
         assert await store.get(key, session=b.session(safe)) == "kept"
         for call in (
             lambda session: store.get(key, session=session),

@@ -11,7 +11,7 @@ import quorate
 from quorate import Siblings, UsageError, WrongType
 from quorate.consistency.store import hidden, views
 from quorate.consistency.store.hidden import HiddenValues
-from tests.store.sides import feed, isolate, key_owned, rejoin, running
+from tests.store.sides import feed, isolate, key_owned, pass_time, rejoin, running
 from tests.stories import run_story
 
 CRDTS = {
@@ -48,9 +48,9 @@ async def crdt_meets_strong_write(size, kinds):
         for (kind, strong, order), key in keys.items():
             if order == "crdt first":
                 await write(a, kind, key, 5)
-            await asyncio.sleep(0.01)
+            await pass_time(0.01)
             await (b.put(key, "text", **STRONG) if strong == "put" else b.delete(key, **STRONG))
-            await asyncio.sleep(0.01)
+            await pass_time(0.01)
             if order == "strong first":
                 await write(a, kind, key, 5)
         await rejoin(cluster)
@@ -69,7 +69,7 @@ async def crdt_meets_strong_write(size, kinds):
             elif not survives:
                 await write(b, kind, key, 1)
                 await write(b, kind, f"fresh {key}", 1)
-        await asyncio.sleep(2)
+        await pass_time(2)
         for ((kind, strong, order), key), store in product(keys.items(), stores.values()):
             if strong == "put":
                 assert await store.get(key) == "text!"
@@ -199,18 +199,18 @@ def test_a_request_id_is_not_applied_again_at_another_level(levels):
         async with running(3) as (cluster, stores):
             how = {"default": 0, "request_id": "r"}
             await stores["a"].update("k", add_one, consistency=levels[0], **how)
-            await asyncio.sleep(1)
+            await pass_time(1)
             with pytest.raises(UsageError, match="already used"):
                 await stores["b"].update("k", add_one, consistency=levels[1], **how)
             assert await stores["b"].get("k") == 1
             for second in "ab":
                 topic = cluster.hosts["a"].topic(second)
                 await topic.publish("s", 1, consistency=levels[0], request_id="m")
-                await asyncio.sleep(second == "b")
+                await pass_time(second == "b")
                 topic = cluster.hosts[second].topic(second)
                 receipt = await topic.publish("s", 1, consistency=levels[1], request_id="m")
                 assert receipt.achieved == "strong"
-                await asyncio.sleep(1)
+                await pass_time(1)
                 assert (await topic.info())["messages"] == 1
 
     run_story(scenario())
