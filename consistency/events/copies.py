@@ -22,12 +22,13 @@ Position = tuple[str, int]
 SHOWN_IDS_MAX = 10_000
 INDEXED = "0"
 """Starts the second part of the name of a strand all of whose event IDs are in the sets. Earlier
-releases write a hexadecimal number there, without a leading zero."""
+releases, and the logs of agents, write a number without a leading zero there."""
 
 
 def is_indexed(strand: str) -> bool:
     """Return whether every copy in this strand can be found by its ID."""
-    return strand == STRONG or strand.partition(".")[2].startswith(INDEXED)
+    number = strand.partition(".")[2]
+    return strand == STRONG or (number.startswith(INDEXED) and number != "0")
 
 
 class Shown:

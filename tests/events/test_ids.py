@@ -7,6 +7,7 @@ from itertools import product
 
 import pytest
 
+import quorate
 from quorate.consistency.events.copies import Copies, Shown
 from quorate.consistency.events.event import Event, Keys, to_row
 from tests.events.world import values
@@ -130,5 +131,28 @@ def test_a_retry_with_an_expected_version_is_repeated_and_joins_the_session():
             first = await log.append(1, **how)
             assert (await log.append(1, session=session, **how)).repeated
             assert session.past.strong >= first.index
+
+    run_story(scenario())
+
+
+class Ledger(quorate.Agent):
+    async def add(self, name, levels):
+        log = self.state.events(name)
+        return [(await log.append(1, event_id="x", consistency=one)).repeated for one in levels]
+
+    async def read(self, name):
+        return values(await self.state.events(name).read())
+
+
+def test_the_log_of_an_agent_has_an_id_once_within_and_across_turns():
+    async def scenario():
+        async with running(1) as (cluster, _):
+            ledger = await cluster.hosts["a"].agents.start(Ledger, "ledger")
+            for one, other in product(LEVELS, LEVELS):
+                together, apart = f"{one} and {other}", f"{one} then {other}"
+                assert await ledger.add(together, [one, other]) == [False, True]
+                assert await ledger.add(apart, [one]) == [False]
+                assert await ledger.add(apart, [other]) == [True]
+                assert await ledger.read(together) == await ledger.read(apart) == [1]
 
     run_story(scenario())

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from quorate.consistency.events.copies import Copies
 from quorate.consistency.events.event import (
     STRONG,
     Event,
@@ -68,6 +69,9 @@ class AgentKeys(Keys):
 
     def event_id(self, event_id: str) -> str:
         return self._full.event_id(event_id)
+
+    def copies(self, event_id: str) -> str:
+        return self._full.copies(event_id)
 
     def strong_id(self, event_id: str) -> str:
         return f"{self.prefix}j\0{event_id}"
@@ -161,15 +165,21 @@ class AgentPort:
         receipt = buffer.put(key, codec.encode_value(value), Asked("eventual"))
         return Kept(True, self._plane.me, lambda: receipt.token)
 
-    async def strands(self, key: str) -> list[str]:
-        view = await self._view(key, None)
+    async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
+        return [decoded(value) for value in (await self._view(key, timeout)).siblings]
+
+    async def elements(self, key: str, session: Any, timeout: float | None) -> list[str]:
+        view = await self._view(key, timeout)
         found = None if view.value is None else codec.decode_value(view.value)
         return [one for one in found or () if isinstance(one, str)]
 
-    async def add_strand(self, key: str, strand: str) -> None:
+    async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
         buffer = self.turns.writing(key)
         state = self._reads.state_of(key, "g_set")
-        buffer.operate(key, "g_set", "add", [strand], state, Asked("crdt"))
+        buffer.operate(key, "g_set", "add", [element], state, Asked("crdt"))
+
+    def saw(self, event: Event, session: Any) -> None:
+        """An agent reads its own writes without a session."""
 
     def on_problem(self, text: str) -> None:
         self._plane.on_problem(text)
@@ -182,7 +192,10 @@ class ActivationStrand:
     """The strand that one activation writes. Where this host owns the agent's keys it goes on with
     the strand of its epoch; elsewhere it begins another one, for it cannot see the end."""
 
-    def __init__(self, progress: Progress, port: AgentPort, keys: AgentKeys) -> None:
+    def __init__(
+        self, progress: Progress, port: AgentPort, keys: AgentKeys, copies: Copies
+    ) -> None:
+        self._copies = copies
         self._progress = progress
         self._port = port
         self._keys = keys
@@ -204,7 +217,7 @@ class ActivationStrand:
             crdt=False,
         )
         if event.event_id is not None:
-            found = await self._find(event.event_id)
+            found = await self._copies.find(event.event_id, None, None)
             if found is not None:
                 return Written(found, Kept(True, (found.host,), None), True)
         if not self._is_told:
@@ -221,9 +234,9 @@ class ActivationStrand:
 
     async def _tell(self) -> None:
         """Have the log know the strand: with this turn, unless an earlier one was committed."""
-        strands = await self._port.strands(self._keys.strands)
+        strands = await self._port.elements(self._keys.strands, None, None)
         if self.name not in strands:
-            await self._port.add_strand(self._keys.strands, self.name)
+            await self._port.add(self._keys.strands, self.name, {})
         elif self._port.turns.mine() is None or not self._is_new():
             self._is_told = True
 
@@ -255,16 +268,6 @@ class ActivationStrand:
         """Whether an event is committed."""
         replica = self._progress.plane.replica
         return replica.read(STORE, self._keys.event(self.name, number)) is not None
-
-    async def _find(self, event_id: str) -> Event | None:
-        place = await self._port.fetch(self._keys.event_id(event_id), "local", None, None)
-        try:
-            strand, number = place
-            row = await self._port.fetch(self._keys.event(strand, number), "local", None, None)
-        except (TypeError, ValueError):
-            return None
-        found = from_row(self._keys.log, strand, number, row)
-        return found if found is not None and found.event_id == event_id else None
 
 
 class StrongRecords:
@@ -298,21 +301,25 @@ class StrongRecords:
         row = self._value(self._keys.event(STRONG, number))
         return None if row is None else from_row(self._keys.log, STRONG, number, row)
 
+    def find(self, event_id: str) -> Event | None:
+        known = self._value(self._keys.strong_id(event_id))
+        return self.get(known) if isinstance(known, int) else None
+
     async def append(self, event: Event, expected: int | None, timeout: float | None) -> Appended:
         """Append with the turn: where it is applied, the turn's receipt says. Raises
         `VersionConflict`."""
         buffer = self._port.turns.writing(self._keys.log)
         await self._port.cover("local", None, timeout)
+        found = None if event.event_id is None else self.find(event.event_id)
+        if found is not None:
+            return Appended(found, 0, 0, True)
         number, stamp = self._head()
         if expected is not None and expected != number:
             text = f"log {self._keys.log!r} is at version {number}, not {expected}"
             raise VersionConflict(text, number)
-        if event.event_id is not None:
-            known = self._value(self._keys.strong_id(event.event_id))
-            found = self.get(known) if isinstance(known, int) else None
-            if found is not None:
-                return Appended(found, 0, 0, True)
-        made = event._replace(number=number + 1, stamp=self._port.stamp(stamp))
+        made = event._replace(
+            strand=STRONG, number=number + 1, stamp=self._port.stamp(max(stamp, event.stamp))
+        )
         strong = Asked("strong")
         key = self._keys.event(STRONG, made.number)
         buffer.put(key, codec.encode_value(to_row(made)), strong)
@@ -360,7 +367,8 @@ class AgentLogs:
             parts = LogParts(port, name)
             parts.keys = keys
             parts.strong = cast(Any, StrongRecords(progress, port, keys))
-            parts.own = cast(Any, ActivationStrand(progress, port, keys))
+            parts.copies = Copies(port, keys, parts.strong)
+            parts.own = cast(Any, ActivationStrand(progress, port, keys, parts.copies))
             found = self._parts[name] = (parts, port)
         parts, port = found
         return EventLog(
