@@ -9,7 +9,6 @@ on by every stamp it hears of. A version of a log is how far each strand was rea
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, cast
 
@@ -191,16 +190,6 @@ def check_text(name: str, value: object) -> str | None:
     ):
         raise LimitExceeded(f"{name} has at most {NAME_BYTES_MAX // 2} bytes")
     return value
-
-
-_LOG_KEY: Final = re.compile(
-    r"[^\0]+\0(strands|e\0[0-9a-f.]+\0\d{12}|(i|copies)\0.+|s\0[0-9a-f]{32}\0\d)", re.DOTALL
-)
-
-
-def is_log_key(key: str) -> bool:
-    """Return whether a key of a store is one in which an event log keeps its data."""
-    return "\0" in key and _LOG_KEY.fullmatch(key) is not None
 
 
 class Keys:

@@ -11,8 +11,6 @@ import heapq
 from collections.abc import Callable
 from contextlib import suppress
 
-from quorate.consistency.events.event import is_log_key
-from quorate.consistency.ring.placement import TOGETHER
 from quorate.consistency.store.forward import KEYS, Forward
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.tokens import Past
@@ -132,8 +130,6 @@ class Listing:
         size = min(limit, PAGE_KEYS)
         while page := page_after(after, size):
             for key in filter(wanted, page):
-                if is_log_key(key) and not core.name.startswith(TOGETHER):
-                    continue  # a program that deletes all listed keys must not damage a log
                 if core.view(key).exists:
                     found.append(key)
                 else:

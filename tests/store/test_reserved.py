@@ -53,16 +53,3 @@ def test_every_store_that_quorate_makes_is_refused_on_a_host_and_over_http():
             await host.store("quorate.mine").put("k", 1)
 
     run_story(scenario())
-
-
-def test_the_keys_of_event_logs_are_not_listed():
-    async def scenario():
-        async with running(1) as (_, stores):
-            store = stores["a"]
-            log = store.events("log", snapshot_every=1)
-            await log.append(1, event_id="x")
-            await log.rebuild(lambda state, event: state + 1, 0)
-            await store.put("my\0key", 1)
-            assert await store.keys() == ["my\0key"]
-
-    run_story(scenario())
