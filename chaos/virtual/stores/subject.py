@@ -61,7 +61,7 @@ class StoresSubject(Subject):
             for number in range(self.load.sessions)
         ]
         self._copied: dict[str, set[Dot]] = {}
-        """By host: the acknowledged updates that the copy of its folder has."""
+        """By host: the acknowledged updates that every copy of its folder has."""
         self._healing = self._heal()
 
     def settings(self) -> dict[str, Any]:
@@ -77,7 +77,8 @@ class StoresSubject(Subject):
     def on_disk(self, machine: Machine, what: OnDisk) -> None:
         place = self.watch.places[machine.id]
         if what == "copied":
-            self._copied[machine.id] = self.watch.held_by(machine.id)
+            held = self.watch.held_by(machine.id)
+            self._copied[machine.id] = held & self._copied.get(machine.id, held)
         elif what == "wiped":
             self.watch.on_wiped(place)
         else:
