@@ -114,7 +114,7 @@ async def counted_once() -> None:
         late = Place(again)
         heal(again, [b.host, c.host])
         actor = agent.progress.plane.replica.actor
-        assert late.plane.replica.actor == actor, "the same folder: it brings what it had"
+        assert late.plane.replica.identity.actor == actor, "the same folder: it brings what it had"
         seq = max(agent.progress.redo_seqs.values())
         for place in (b, c):
             await until(place, lambda p=place: p.plane.replica.covers({actor: seq}))
