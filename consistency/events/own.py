@@ -38,6 +38,7 @@ class OwnStrand:
         self._next = 1
         self._last_stamp = 0
         self._doubtful: tuple[Event, dict[str, Any]] | None = None
+        self._folders_lost = 0
         self._turn = asyncio.Lock()
 
     async def append(self, event: Event, options: dict[str, Any], port: LogPort) -> Written:
@@ -47,9 +48,9 @@ class OwnStrand:
         if self.name and not self._turn.locked() and quick:
             return await self._append_now(event, options)
         async with self._turn:
-            if not self.name:
-                await self._open(options.get("timeout"))
             await self._settle()
+            if not self.name or self._may_have_gap():
+                await self._open(options.get("timeout"))
             if event.event_id is not None:
                 found = await self._copies.find(
                     event.event_id, options.get("session"), options.get("timeout")
@@ -127,11 +128,17 @@ class OwnStrand:
 
     # --- opening ----------------------------------------------------------------------------------
 
+    def _may_have_gap(self) -> bool:
+        """Whether a lost disk may have held the only copy of an event, which hides later ones."""
+        return self._folders_lost != self._port.group.folders_lost and not self._port.is_whole()
+
     async def _open(self, timeout: float | None) -> None:
         """Find this host's strand, or begin one."""
         port = self._port
         await port.wait_for_actor(timeout)
-        mine = f"{port.actor:x}.{INDEXED}"
+        # A recovered host owns every key, but may have only a share of its earlier strands.
+        mine = f"{port.actor ^ port.group.machine.first_revision:x}.{INDEXED}"
+        folders_lost = port.group.folders_lost
         known = [
             s for s in await port.elements(self._keys.strands, None, None) if s.startswith(mine)
         ]
@@ -141,7 +148,7 @@ class OwnStrand:
             return
         name = f"{mine}{port.stamp(0):x}"
         await port.add(self._keys.strands, name, {"consistency": "crdt"})
-        self.name = name
+        self.name, self._next, self._folders_lost = name, 1, folders_lost
 
     def _go_on(self, name: str) -> None:
         """Find the end of a strand that is all here: doubling, then halving."""

@@ -86,6 +86,9 @@ class Group:
         self.broken: QuorateError | None = None
         self.stopped = False
         self.quorum_reachable = True
+        self.folders_lost = 0
+        """How many data folders have left the group since this host started."""
+        self._folders: set[str] = set()
         self._owner = owner
         self._driver: GroupDriver | None = None
         self._storage_full = storage_full
@@ -265,6 +268,11 @@ class Group:
     def on_snapshot_installed(self) -> None:
         self.submitter.on_snapshot_installed()
         self.subscriptions.on_snapshot_installed()
+
+    def on_folders(self, folders: set[str]) -> None:
+        """Take note of the data folders that the members have now."""
+        self.folders_lost += len(self._folders - folders)
+        self._folders = folders - {""}
 
     def on_quorum(self, reachable: bool) -> None:
         """Whether this host has links to a majority of the voters, itself included."""

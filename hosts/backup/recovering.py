@@ -193,7 +193,8 @@ def _keep_log(folder: Path) -> Path:
     number = 1
     while (kept := folder / KEPT / str(number)).exists():
         number += 1
-    kept.mkdir(FOLDER_MODE, parents=True)
+    kept.parent.mkdir(FOLDER_MODE, exist_ok=True)
+    kept.mkdir(FOLDER_MODE)
     for name in (DATA_FILE, STORE_FILE):
         copy_durably(folder / LOG / name, kept / name)
     for changed in (kept, kept.parent, folder):
