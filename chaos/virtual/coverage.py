@@ -23,6 +23,7 @@ REQUIRED: dict[str, int] = {
     "store log limit reached": 300,
     "proposal limit reached": 300,
     "snapshot installed": 100,
+    "host left after handing over": 500,
     "learner admitted": 50,
     "agent moved": 50,
 }

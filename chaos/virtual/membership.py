@@ -21,6 +21,7 @@ from quorate.core.errors import QuorateError
 SETTLE_S = 3.0
 """Between a host's stop and its return under the same id."""
 ASK_S = 2.0
+LEAVE_S = 4.0
 CHANGES = ("change_members", "lonely_changes", "transfer", "compact")
 """The words of a plan that are for the operator."""
 
@@ -33,7 +34,7 @@ class Operator:
         self._busy_until = 0.0
         self._asked_until = 0.0
         self._has_changed = False
-        self.kinds: dict[str, Kind] = {word: getattr(self, word) for word in CHANGES}
+        self.kinds: dict[str, Kind] = {word: getattr(self, word) for word in (*CHANGES, "leave")}
 
     # --- asking -----------------------------------------------------------------------------------
 
@@ -44,7 +45,7 @@ class Operator:
         note = self._world.transcript.note
         note("operator: asks", machine.id, "to", what)
         if what.startswith("remove"):
-            self._asked_until = self._world.now + ASK_S
+            self._asked_until = max(self._asked_until, self._world.now + ASK_S)
 
         async def ask() -> None:
             try:
@@ -91,6 +92,22 @@ class Operator:
             self._ask(
                 leader, f"remove {gone}", lambda host: host.members.remove(gone, timeout=ASK_S)
             )
+
+    def leave(self, nemesis: Nemesis, dice: random.Random) -> None:
+        """A host hands its keys over and gives up its membership."""
+        known, machine = self._members(), nemesis.victim(dice)
+        if known is None or machine is None or self._world.now < self._busy_until:
+            return
+        staying = [one for one, role in known[1].items() if role == "voter" and one != machine.id]
+        if machine.id in known[1] and len(staying) >= 2:
+            self._has_changed = True
+            self._busy_until = self._asked_until = self._world.now + LEAVE_S
+
+            async def leave(host: Any) -> None:
+                await host.leave(timeout=LEAVE_S)
+                self._world.reached("host left after handing over")
+
+            self._ask(machine, "leave", leave)
 
     def lonely_changes(self, nemesis: Nemesis, dice: random.Random) -> None:
         """A leader is cut off, and is then told to remove the others one after the other."""

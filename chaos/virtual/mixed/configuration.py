@@ -76,7 +76,7 @@ class Configuration:
         """The kinds of fault that such a cluster must survive."""
         kinds = [*USUAL, "transfer", "compact"]
         if self.hosts - self.learners >= 3 and DISASTERS not in self.features:
-            kinds += [*LOSSES, *CHANGES]
+            kinds += [*LOSSES, *CHANGES, "leave"]
         return possible(tuple(dict.fromkeys(kinds)), self.hosts)
 
 

@@ -90,6 +90,9 @@ class Watch:
         self._ever: dict[str, Vector] = {}
         """By host: the most that it ever had applied, on whatever disk."""
         self._trimmed: Vector = {}
+        self.left: set[str] = set()
+        """The hosts whose `leave()` has returned. Their disks hold nothing that the others need."""
+        self._lost_a_disk = False
 
     def opened(self) -> list[Place]:
         """Where stores were ever opened."""
@@ -193,6 +196,10 @@ class Watch:
         else:
             host.on_put_back()
         self.lost_conflicts += self._told.pop(host.id, [])
+        self._lost_a_disk |= host.id not in self.left
+        self.left.discard(host.id)
+        if not self._lost_a_disk:
+            return
         for made in self.calls.made.values():
             others = [other for other in self.opened() if other is not host]
             if made.dot in self.known[host.id].held:

@@ -23,6 +23,7 @@ from quorate.core.machine.results import is_failed
 from quorate.core.machine.stamped import Stamped
 from quorate.core.storage.memory_engine import MemoryEngine, MemoryWriter
 from quorate.hosts import store_parts
+from quorate.hosts.host import Host
 from quorate.hosts.stores import Stores
 
 
@@ -33,6 +34,7 @@ def witnesses(watch: Watch) -> tuple[Change, ...]:
         told = watch
 
     send, put, conflict = Stores.send, Stamped.put, StoreContext.on_conflict
+    leave = Host.leave
 
     def told_send(stores: Any, peer: str, message: dict[str, Any], bulk: bool) -> bool:
         if len(codec.dumps(message)) > MESSAGE_BYTES_MAX:
@@ -51,7 +53,12 @@ def witnesses(watch: Watch) -> tuple[Change, ...]:
         watch.on_conflict(plane.host_id, met)
         conflict(plane, met)
 
+    async def told_leave(host: Host, **options: Any) -> None:
+        await leave(host, **options)
+        watch.left.add(host.id)
+
     return (
+        (Host, "leave", told_leave),
         (store_parts, "StoreReplica", Replica),
         (Stores, "send", told_send),
         (Stamped, "put", told_put),
