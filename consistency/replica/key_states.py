@@ -28,6 +28,8 @@ from quorate.core.storage.state_store import StateStore
 META, CONFLICTS, MERKLE, DEAD = "meta", "conflicts", "merkle", "dead"
 STATE_TABLES = (KEYS, META, CONFLICTS, MERKLE, DEAD)
 STORES_MAX = 65_000
+REMOVED_MAX_KEYS = 512
+"""Keys of a partition that are dropped in one turn of the loop."""
 POINTS_MAX = 400_000
 FORGET_RATIO = 1.05
 """Reads let states go when there are so many times more than shall be kept: some at a time."""
@@ -209,6 +211,11 @@ class StoreStates:
         self.order.on_removed(key)
         if key in self.candidates:
             self._mark(key, row_key)
+
+    def remove_some(self, partition: int) -> None:
+        """Remove the first `REMOVED_MAX_KEYS` keys of a partition."""
+        for key in list(islice(self.keys(partition), REMOVED_MAX_KEYS)):
+            self.remove(key)
 
     def save_pages(self) -> None:
         """Hand the changed pages of the tree to the disk's overlay."""

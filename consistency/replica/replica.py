@@ -375,10 +375,8 @@ class StoreReplica(ReplicaParts):
         self.exchange.advance(dict(vector), done)
 
     def forget(self, store: str, partition: int, done: Callable[[], None]) -> None:
-        """Drop what is here of a partition that others own."""
-        held = self.key_states.store(store)
-        for key in list(held.keys(partition)):
-            held.remove(key)
+        """Drop keys of a partition that others own; see `ring.ports`."""
+        self.key_states.store(store).remove_some(partition)
         self.flusher.plan()
         self.scheduler.call_soon(done)
 

@@ -205,10 +205,18 @@ class Dropping:
             if self._is_shown(placement, stray) and not self._site.data.in_use(*stray):
                 self._dropping = True
                 self._site.data.forget(*stray, self._dropped)
+                self._continue_with(stray)
                 return
 
+    def _continue_with(self, stray: Stray) -> None:
+        """Queue the rest of a partly dropped stray. The owners have it, since they had all."""
+        rest = self._checks[stray].digest = self._digest(stray)
+        if rest:
+            self._queue.appendleft(stray)
+        else:
+            self.dropped += 1
+
     def _dropped(self) -> None:
-        self.dropped += 1
         self._site.scheduler.call_later(self._site.config.drop_pause_s, self._drop_next)
 
     def statistics(self) -> dict[str, object]:

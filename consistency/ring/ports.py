@@ -36,7 +36,8 @@ class Movable(Data, Protocol):
         ...
 
     def forget(self, store: str, partition: int, done: Callable[[], None]) -> None:
-        """Drop what is here of a partition that others own; `done` when it is gone."""
+        """Drop keys of a partition that others own, at once: all of them, or as many as fit into
+        one turn of the loop. Calls `done` later."""
         ...
 
     def in_use(self, store: str, partition: int) -> bool:
