@@ -42,8 +42,34 @@ def serialisers(value: Any) -> Iterator[Callable[[], object]]:
         yield lambda: _adapter(kind).dump_python(value, mode="json", warnings=False)
         return
     yield value.model_dump  # the form of earlier releases, which their hosts and programs expect
+    yield lambda: _dump_without_changed_defaults(value)
     for options in _DUMP_OPTIONS:
         yield lambda options=options: value.model_dump(warnings=False, **options)
+
+
+def _dump_without_changed_defaults(model: Any) -> object:
+    """Omit only the defaults that validation would change, such as a member of an enum under
+    `use_enum_values`. Readers without the class still get all other fields."""
+    back = validate(model.__class__, model.model_dump(warnings=False))
+    return model.model_dump(exclude=_changed_defaults(model, back), warnings=False)
+
+
+def _changed_defaults(given: Any, back: Any) -> dict[Any, Any]:
+    """Return their places, in the form of Pydantic's `exclude=`."""
+    kind: Any = given.__class__
+    if is_model(kind):
+        ours, theirs, explicit = given.__dict__, back.__dict__, given.model_fields_set
+    elif kind in (list, tuple):
+        ours, theirs, explicit = dict[int, Any](enumerate(given)), back, range(len(given))
+    elif kind is dict:
+        ours, theirs, explicit = given, back, given
+    else:
+        return {}
+    return {
+        key: _changed_defaults(item, theirs[key]) if key in explicit else True
+        for key, item in ours.items()
+        if item != theirs[key]
+    }
 
 
 def validate(kind: Any, plain: object, *, lax: bool = False) -> Any:

@@ -238,6 +238,17 @@ class LooseDefault(BaseModel):
     url: HttpUrl = "http://example.com"
 
 
+class Paint(BaseModel):
+    model_config = ConfigDict(use_enum_values=True)
+    colour: Colour = Colour.RED
+    litres: int = 1
+
+
+class Shed(BaseModel):
+    paints: list[Paint]
+    locked: bool = True
+
+
 class NoneDefault(BaseModel):
     name: str = None
 

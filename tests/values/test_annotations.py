@@ -95,6 +95,13 @@ def test_an_argument_becomes_what_the_annotation_names(value, annotation, expect
     assert as_argument(value, annotation) == expected
 
 
+def test_only_a_default_that_validation_would_change_is_omitted():
+    shed = k.Shed(paints=[k.Paint(), k.Paint(colour="red")])
+    paints = [{"litres": 1}, {"colour": "red", "litres": 1}]
+    assert sent(shed) == {"paints": paints, "locked": True}
+    assert typed.read(sent(shed), k.Shed, "it") == shed
+
+
 def test_a_dict_beside_a_dataclass_keeps_its_order():
     assert list(sent([CARD, {"b": 1, "a": 2}])[1]) == ["b", "a"]
 
