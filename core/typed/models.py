@@ -60,7 +60,8 @@ def _changed_defaults(given: Any, back: Any) -> dict[Any, Any]:
     if is_model(kind):
         ours, theirs, explicit = given.__dict__, back.__dict__, given.model_fields_set
     elif kind in (list, tuple):
-        ours, theirs, explicit = dict[int, Any](enumerate(given)), back, range(len(given))
+        explicit = range(len(given))
+        ours, theirs = {at: given[at] for at in explicit}, back
     elif kind is dict:
         ours, theirs, explicit = given, back, given
     else:
