@@ -20,6 +20,7 @@ from typing import Any
 
 from quorate.chaos.virtual.catalogue import PLANTS, subject_of
 from quorate.chaos.virtual.draw import draw
+from quorate.chaos.virtual.heap import collected_once
 from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration, draw_options
 from quorate.chaos.virtual.options import SECONDS, Options
 from quorate.chaos.virtual.run import Report, Run
@@ -111,7 +112,8 @@ def _leave_interrupts_to_the_parent() -> None:
 
 def _timed(task: Task, seed: int) -> Done:
     began = time.process_time()
-    report = task.run(task.options(seed))
+    with collected_once():  # a run cannot collect its own world, which it still refers to
+        report = task.run(task.options(seed))
     return Done(report, time.process_time() - began)
 
 

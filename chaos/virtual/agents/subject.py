@@ -35,7 +35,9 @@ class AgentsSubject(Subject):
 
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)
-        self.mix = draw(options.seed, options.more)
+        mix = draw(options.seed, options.more)
+        # This rate is for the whole cluster, so it need not fall as fast as one for each host.
+        self.mix = replace(mix, calls_per_s=mix.calls_per_s / options.slowdown**0.5)
         self.record = Record()
         dice = random.Random(f"register {options.seed}")
         self.register = OutsideRegister(world.queue, dice, self.record)

@@ -51,7 +51,11 @@ class GroupSubject(Subject):
         rng = random.Random(f"{self.name} {options.seed}")
         load = options.more.get("load")
         drawn = draw_load(rng)
-        drawn = replace(drawn, writes_per_s=drawn.writes_per_s / options.slowdown)
+        drawn = replace(
+            drawn,
+            writes_per_s=drawn.writes_per_s / options.slowdown,
+            reads_per_s=drawn.reads_per_s / options.slowdown,
+        )
         self.callers = Callers(world, self.history, replace(drawn, **load) if load else drawn)
         self._raft = draw_raft(rng)
         self._counted_at = 0.0

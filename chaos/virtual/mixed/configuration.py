@@ -138,7 +138,8 @@ def draw_options(seed: int, configuration: Configuration, **how: Any) -> Options
         "audit": True,
     }
     features = configuration.features
-    options = draw(seed, (MIXED, *features.values()), **(defaults | how))
+    # The subject `mixed` comes last, so that its settings override those of the features.
+    options = draw(seed, (*features.values(), MIXED), **(defaults | how))
     return replace(
         options,
         learners=configuration.learners,

@@ -15,6 +15,11 @@ from quorate.chaos.virtual.stores.settings import load_of, small
 from quorate.chaos.virtual.stores.subject import StoresSubject
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
+from quorate.hosts.config import Settings
+
+LARGE_HOSTS = 5
+TIMERS = ("heartbeat_s", "election_min_s", "election_max_s", "agent_lease_s")
+"""Most subjects shorten these. Large clusters keep the defaults, which also costs far less CPU."""
 
 
 class MixedSubject(Subject):
@@ -27,7 +32,10 @@ class MixedSubject(Subject):
         self._guard = Guard(world)
 
     def settings(self) -> dict[str, float]:
-        return {"store_dead_after_s": load_of(self.options).dead_after_s}
+        settings = {"store_dead_after_s": load_of(self.options).dead_after_s}
+        if self.options.hosts >= LARGE_HOSTS:
+            settings |= {name: getattr(Settings(), name) for name in TIMERS}
+        return settings
 
     def changes(self) -> tuple[Change, ...]:
         options = self.options

@@ -21,7 +21,7 @@ from quorate.core.errors import QuorateError, Siblings
 
 SCRATCH_KEYS = 2
 """Deleted by each host, to leave tombstones."""
-TIMEOUT_S = 5.0
+TIMEOUT_S = 2.0
 MARK = 1_000_000
 """What the audit adds to a key. No client writes this number."""
 

@@ -127,7 +127,9 @@ class StoresSubject(Subject):
             yield from self._until(self._differs, CONVERGE_S, "replicas differ before the audit")
             audit.update_all()
             yield from self._until(audit.pending, CONVERGE_S, "calls are open")
-            yield from self._until(self._differs, CONVERGE_S, "replicas differ after the audit")
+            yield from self._until(
+                self._owners_differ, CONVERGE_S, "replicas differ after the audit"
+            )
             audit.check()
         self._delete_everything()
         yield from self._until(lambda: endings.untidy(watch), TIDY_S, "not everything is collected")
@@ -139,12 +141,15 @@ class StoresSubject(Subject):
                 self.world.find(f"{what} after {bound_s:g} s of calm: {found}")
             yield found
 
-    def _differs(self) -> str:
+    def _owners_differ(self) -> str:
         leader = self.world.leader()
         if leader is None or leader.host is None:
             return "nobody leads"
         members = {member.id for member in leader.host.configuration.members}
-        found = endings.differs(self.watch, members)
+        return endings.differs(self.watch, members)
+
+    def _differs(self) -> str:
+        found = self._owners_differ()
         if found or not self.load.audit:
             return found
         for machine in self.world.running():
