@@ -157,7 +157,7 @@ SHELLS: dict[str, str] = {
     **{f"consistency/events/{name}.py": _CALLERS for name in ("news", "own", "strong")},
     **{
         f"consistency/layers/{name}.py": _CALLERS
-        for name in ("cached", "caches", "flights", "follower")
+        for name in ("cached", "caches", "dependencies", "flights", "follower")
     },
 }
 """A module in one of `PURE` decides, unless it is here with the reason."""
