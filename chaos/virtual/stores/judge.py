@@ -200,7 +200,8 @@ def _lost_feed(watch: Watch, store: str, key: str) -> list[Any]:
 def _replaced(one: Made, by: Made) -> bool:
     """Whether an update was made by who had seen the other."""
     actor, seq = one.dot
-    return by is not one and by.overwrote.get(actor, 0) >= seq
+    follows = by.dot[0] == actor and by.dot[1] > seq  # also where the key was dropped in between
+    return by is not one and (follows or by.overwrote.get(actor, 0) >= seq)
 
 
 def _collected(watch: Watch, made: Made) -> bool:

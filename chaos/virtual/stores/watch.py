@@ -93,6 +93,7 @@ class Watch:
         self.left: set[str] = set()
         """The hosts whose `leave()` has returned. Their disks hold nothing that the others need."""
         self._lost_a_disk = False
+        self._deleted_at: dict[str, float] = {}
 
     def opened(self) -> list[Place]:
         """Where stores were ever opened."""
@@ -190,6 +191,7 @@ class Watch:
     def on_wiped(self, host: Place, held: set[Dot] | None = None) -> None:
         """Updates that lay on this disk only are nobody's fault any more, but for those that its
         older copy has (`held`)."""
+        lost = self.held_by(host.id)
         self.known[host.id] = Known(held=held or set())
         if held is None:
             host.on_wiped()
@@ -202,6 +204,8 @@ class Watch:
             return
         for made in self.calls.made.values():
             others = [other for other in self.opened() if other is not host]
+            if made.dot in lost:  # a non-owner may drop what it has handed over to that disk
+                others = [other for other in others if other.data.owns(made.store, made.key)]
             if made.dot in self.known[host.id].held:
                 continue
             if made.sure and not any(self._holds(other, made) for other in others):
@@ -221,8 +225,8 @@ class Watch:
         actor, seq = made.dot
         if not made.sure or host.data.applied.get(actor, 0) < seq:
             return False
-        if self._collected.get(actor, 0) >= seq and host.data.owns(made.store, made.key):
-            return True
+        if self._collected.get(actor, 0) >= seq and self._deleted_at.get(made.name, -1) >= made.at:
+            return host.data.owns(made.store, made.key)
         if not host.running:  # its disk failed, and nothing can be read there
             return host.data.owns(made.store, made.key)
         state = host.data.read(made.store, made.key)  # a newer value alone cannot give it back
@@ -242,6 +246,8 @@ class Watch:
             )
         rows.append(made)
         self.calls.made[made.dot] = made
+        if made.is_delete:
+            self._deleted_at[made.name] = made.at
 
     def on_acknowledged(self, call: Call) -> None:
         """A client was told that its update is there: it is on the disks that are named."""
