@@ -114,6 +114,12 @@ class Forward:
             answer = await self._plane.group.requests.ask(peer, method, args, timeout_s)
         except LimitExceeded:  # it did not leave
             answer = await self._ask_long(peer, method, args, timeout_s)
+        except UsageError as error:
+            if f"has no method {method!r}" not in str(error):
+                raise
+            raise NotCommitted(
+                f"host {peer!r} has not opened its stores yet; its disk may be full"
+            ) from error
         if isinstance(answer, list):
             parts = cast("list[Any]", answer)
             if len(parts) == 3 and parts[0] is True:

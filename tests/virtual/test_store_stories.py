@@ -5,6 +5,7 @@ from __future__ import annotations
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
 from quorate.core.errors import QuorateError
+from tests.virtual.stories import told
 
 
 def started(seed: int) -> tuple[World, Machine]:
@@ -37,3 +38,21 @@ def test_the_first_update_of_a_store_ends_by_its_timeout() -> None:
     world.go(2.0)
     world.end()
     assert took_s and took_s[0] < 0.4, took_s
+
+
+def test_an_owner_that_cannot_open_its_stores_is_passed_over() -> None:
+    world, leader = started(1)
+    full = next(machine for machine in world.machines.values() if machine is not leader)
+    full.disk.model.full = True
+
+    async def count(host):
+        store = host.store("counts", replicas=2)
+        for number in range(20):
+            await store.put(f"k{number}", number)
+            await store.update(f"k{number}", lambda value: value + 1)
+        return [await store.get(f"k{number}") for number in range(20)]
+
+    with world.logged():
+        assert told(world, leader, count, 30.0) == list(range(1, 21))
+    assert not full.host.stores.is_open
+    world.end()
