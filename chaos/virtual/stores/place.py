@@ -70,6 +70,12 @@ class Place:
             self.data.partition_of(store, key), self.data.stores()[store]
         )
 
+    @property
+    def gave_up_partitions(self) -> bool:
+        """Whether the host took over partitions without reaching any of their former owners."""
+        host = self.machine.host
+        return self.running and host is not None and host.stores.mover.gaining.given_up > 0
+
     # --- its disk ---------------------------------------------------------------------------------
 
     def look(self, log: Engine) -> None:

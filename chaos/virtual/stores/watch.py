@@ -226,7 +226,7 @@ class Watch:
         if not made.sure or host.data.applied.get(actor, 0) < seq:
             return False
         if self._collected.get(actor, 0) >= seq and self._deleted_at.get(made.name, -1) >= made.at:
-            return host.data.owns(made.store, made.key)
+            return host.data.owns(made.store, made.key) and not host.gave_up_partitions
         if not host.running:  # its disk failed, and nothing can be read there
             return host.data.owns(made.store, made.key)
         state = host.data.read(made.store, made.key)  # a newer value alone cannot give it back
