@@ -61,7 +61,8 @@ class Task:
             if self.hosts is not None:
                 more = {"hosts": self.hosts} | more
                 kinds = possible(kinds, self.hosts)
-            options = draw(seed, (subject,), **({"kinds": kinds} | more))
+            more.setdefault("kinds", kinds)
+            options = draw(seed, (subject,), **more)
         planned = [one for name in options.subjects for one in subject_of(name).planned(options)]
         in_order = sorted((*options.troubles, *planned), key=lambda trouble: trouble.at_s)
         options = replace(options, troubles=tuple(in_order))
