@@ -29,6 +29,7 @@ from quorate.core.raft.members import Change, Member, NotNow
 from quorate.core.retry import Retry
 from quorate.hosts.addresses import check_dialled
 from quorate.hosts.config import check_host_id
+from quorate.hosts.hand_over import HandOver
 from quorate.hosts.runtime import Runtime
 
 CHANGE = "change_members"
@@ -62,6 +63,7 @@ class Members:
         self._check, self._wait_until = check, wait_until
         self._moved: dict[str, str] = {}
         """Members that said here where they are now, for the leader to hear."""
+        self._hand_over = HandOver(runtime)
         runtime.group.once.on_turned_away = runtime.changes.notify
         runtime.group.requests.handle(CHANGE, self._on_change)
         runtime.group.requests.handle(TRANSFER, self._on_transfer)
@@ -147,6 +149,9 @@ class Members:
         refuses calls. Called again with the same `request_id` it leaves one alone that was added
         since.
 
+        If some keys of stores exist on no other member, a reachable host first hands them over.
+        `Timeout` is raised if that takes too long; `force=True` skips this step.
+
         Refused (`MembershipRefused`) when fewer than a majority of the voters left can be reached,
         since nothing could be written then. With `force=True` the absent voters first lose their
         votes, as many as necessary; each votes again once it is back and has caught up."""
@@ -160,7 +165,11 @@ class Members:
             if was is None:
                 was = await self._was(host_id, request_id, left_s)
             if present is not None and was[0] in ("", present.folder):
-                await self._change(Change("remove", host_id, force=force), left_s)
+                now = asyncio.get_running_loop().time
+                until = now() + left_s
+                if not force:
+                    await self._hand_over.before_removing(host_id, left_s)
+                await self._change(Change("remove", host_id, force=force), until - now())
 
         await self._again(attempt, {"timeout": timeout, "request_id": request_id, "retry": retry})
 

@@ -139,6 +139,17 @@ class Mover:
         """Return whether a shard's data may exist only on members that are unreachable."""
         return self.gaining.absent.is_orphaned((replicas, partition))
 
+    def depends_on(self, host: str) -> bool:
+        """Return whether `host` is the only member that holds some shard of an existing store."""
+        site = self._site
+        if site.placement is None or len(site.members) < 2:  # the last member cannot be removed
+            return False
+        return any(
+            site.members.intersection(site.placement.former(partition, replicas)) == {host}
+            for replicas in set(site.data.stores().values())
+            for partition in site.placement.held(host, replicas)
+        )
+
     def rescan_fields(self) -> dict[str, Any]:
         """Return what a new owner must learn along with this host's `rescanned` message."""
         orphans = self.gaining.absent.orphans

@@ -81,9 +81,11 @@ class Site:
         return frozenset(self.data.stores().values()) | {REPLICAS_DEFAULT}
 
     def is_gone(self, host: str) -> bool:
-        """Whether a host has been out of reach for so long that nobody waits for it."""
+        """Return whether a host is unreachable, and either removed or absent for too long."""
         if host in self.up:
             return False
+        if self.members and host not in self.members:
+            return True
         now = self.clock.monotonic()
         return now - self.down_since.setdefault(host, now) >= self.config.dead_after_s
 

@@ -113,6 +113,8 @@ class StoreContext(ReplicaHooks):
         """(partition, replica count): whether this host has all of that shard."""
         self.unheard: Callable[[int, int], frozenset[str]] = _all_heard
         """Members out of reach when a partition came here: what only they have of it is missing."""
+        self.orphaned: Callable[[int, int], bool] = lambda partition, replicas: False
+        """Whether a shard's data may exist only on members that are unreachable."""
         self.on_placement: list[Callable[[], None]] = []
         self.watcher: Watcher | None = None
         self._replica: StoreReplica | None = None
@@ -266,6 +268,11 @@ class StoreContext(ReplicaHooks):
         if self.host_id in now and self.host_id not in homes and self.ready(partition, replicas):
             return (*homes, self.host_id)
         return homes
+
+    def is_member(self, host: str) -> bool:
+        """Return whether `host` is a member. Nobody fetches the updates of a removed owner."""
+        members = self.replica.key_owners.members
+        return not members or host in members
 
     def nearest(self, hosts: Iterable[str]) -> list[str]:
         """Those of `hosts` that can be reached, the nearest first; without this one."""

@@ -167,7 +167,7 @@ class Forward:
         past = core.after_own_update(key, past)
         if call[0] == "op":
             call = [*call[:3], packed(call[3])]
-        for peer in plane.nearest(core.homes(key)):
+        for peer in plane.nearest(filter(plane.is_member, core.homes(key))):
             left_s = plane.left(wanted.until)
             options = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
             if wanted.request_id:

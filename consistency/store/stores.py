@@ -247,9 +247,9 @@ class HostStores:
         if method == wire.FETCH:
             if len(args) > 2:  # a host of the first release asks without a past
                 flat, strong, stamp, wait_ms = args[2:]
-                await parts.writes.caught_up(
-                    key, past_of(flat, strong, stamp), self._until(wait_ms)
-                )
+                past = past_of(flat, strong, stamp)
+                await parts.writes.caught_up(key, past, self._until(wait_ms))
+                parts.writes.refuse_missing(key, past)
             if not await parts.reads.synced(key, self.plane.clock.monotonic() + ASK_S):
                 raise NotCommitted(f"host {self.plane.host_id!r} has {key!r} in memory only as yet")
             return self.plane.replica.export_or_cut(parts.core.name, key)

@@ -122,6 +122,7 @@ class Writes:
         await self.caught_up(key, wanted.after, wanted.until)
         if wanted.request_id and await self._requests.find(core, key, wanted) is not None:
             return await self.make_here(key, made_before, wanted)
+        self.refuse_missing(key, wanted.after)
         view = core.view(key)
         if view.conflict:
             raise Siblings(
@@ -228,7 +229,7 @@ class Writes:
     async def for_another(self, key: str, call: Any, wanted: Wanted) -> Receipt:
         """An update that another host's program asked for, made here or not at all."""
         core = self._core
-        if not core.is_home(key):
+        if not core.is_home(key) or not self._plane.is_member(self._plane.host_id):
             raise NotCommitted(
                 f"{core.what(key)}: host {self._plane.host_id!r} is no owner in ring epoch "
                 f"{self._plane.epoch}"
@@ -254,6 +255,24 @@ class Writes:
                 return receipt
         await self.caught_up(key, wanted.after, wanted.until)
         return await self.make_here(key, make, wanted)
+
+    def refuse_missing(self, key: str, past: Past) -> None:
+        """Refuse to build on this owner's state of `key` if its value is on unreachable hosts.
+
+        Raises:
+            StaleReplica: The key may have a value, or an update in `past`, that is not here.
+        """
+        core, plane = self._core, self._plane
+        if core.whole:
+            return
+        shard = plane.replica.partition_of(core.name, key), core.definition.replicas
+        unknown = plane.orphaned(*shard) and core.view(key).version is None
+        if unknown or core.may_miss(key, past):
+            raise StaleReplica(
+                f"{core.what(key)}: its value may exist only on hosts that are unreachable "
+                f"({', '.join(sorted(plane.unheard(*shard)))}). Start them, or remove them from "
+                "the cluster if they are lost; nothing was written"
+            )
 
     async def caught_up(self, key: str, past: Past, until: float) -> None:
         """A session's update comes after all that the session wrote and saw."""

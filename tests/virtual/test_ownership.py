@@ -205,7 +205,7 @@ def orphans_return(meanwhile):
             block(cluster, "d", "e")
             await asyncio.sleep(10)
             assert cluster.hosts["a"].stores.replica.ring[1:] == (("a", "b", "c"), None)
-            await meanwhile(cluster)
+            await meanwhile(cluster, keys[0])
             await collect_tombstones(cluster)
             await rejoin(cluster)
             await asyncio.sleep(20)
@@ -214,22 +214,28 @@ def orphans_return(meanwhile):
     return run_story(scenario()) == {7}
 
 
-async def restart(cluster):
+async def restart(cluster, key):
     for name in "abc":
         await cluster.kill(name)
         await cluster.restart(name)
         await asyncio.sleep(2)
 
 
-async def move_on(cluster):
+async def move_on(cluster, key):
     await cluster.hosts["c"].stores.drain(30)
 
 
-async def wait(cluster):
+async def wait(cluster, key):
     await asyncio.sleep(1)
 
 
-@pytest.mark.parametrize("meanwhile", [wait, restart, move_on])
+async def update(cluster, key):
+    for name in "abc":
+        with pytest.raises(quorate.Unavailable, match=r"unreachable \(d, e\)"):
+            await cluster.hosts[name].store("s").update(key, increment, default=0)
+
+
+@pytest.mark.parametrize("meanwhile", [update, restart, move_on])
 def test_data_of_owners_that_were_all_away_returns_with_them(meanwhile):
     assert orphans_return(meanwhile)
 
@@ -275,6 +281,26 @@ def test_a_refilled_host_does_not_take_the_last_copy_for_deleted(monkeypatch):
     assert last_copy_survives_a_refill()
     monkeypatch.setattr(Upkeep, "_record_uncompared", lambda *args: None)
     assert not last_copy_survives_a_refill()
+
+
+@pytest.mark.parametrize(("replicas", "removed"), [(1, "d"), (2, "de"), (3, "cde")])
+def test_removing_running_hosts_loses_no_key(replicas, removed, monkeypatch):
+    async def scenario():
+        async with running(5, replicas=replicas) as (cluster, stores):
+            keys = [key_owned(cluster, by=removed, prefix=f"k{n}-") for n in range(6)]
+            for key in keys:
+                await stores["a"].put(key, 1, wait_for=replicas)
+            for name in removed:
+                await cluster.hosts["a"].members.remove(name, timeout=30)
+                await cluster.kill(name)
+            await asyncio.sleep(8)
+            assert cluster.hosts["a"].stores.replica.ring.before is None, "the move is finished"
+            return await stores["a"].keys() == keys
+
+    assert run_story(scenario())
+    if replicas == 1:
+        monkeypatch.setattr(Mover, "depends_on", lambda mover, host: False)
+        assert not run_story(scenario())
 
 
 class Tally(quorate.Agent):
