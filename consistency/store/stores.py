@@ -250,6 +250,8 @@ class HostStores:
                 past = past_of(flat, strong, stamp)
                 await parts.writes.caught_up(key, past, self._until(wait_ms))
                 parts.writes.refuse_missing(key, past)
+                if not parts.core.is_home(key):
+                    raise NotCommitted(f"key {key!r} has moved away from {self.plane.host_id!r}")
             if not await parts.reads.synced(key, self.plane.clock.monotonic() + ASK_S):
                 raise NotCommitted(f"host {self.plane.host_id!r} has {key!r} in memory only as yet")
             return self.plane.replica.export_or_cut(parts.core.name, key)

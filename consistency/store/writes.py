@@ -117,9 +117,11 @@ class Writes:
         core.refuse_crdt(key, "update")
         self._refuse_strong_id(key, wanted)
         core.refuse_cut_off(wanted.on_partition, key)
-        if not core.is_home(key):
+        if core.is_home(key):
+            await self.caught_up(key, wanted.after, wanted.until)
+        if not core.is_home(key):  # also if the key moved away during that wait
             await self._forward.fetch(core, key, wanted.until, wanted.after)
-        await self.caught_up(key, wanted.after, wanted.until)
+            await self.caught_up(key, wanted.after, wanted.until)
         if wanted.request_id and await self._requests.find(core, key, wanted) is not None:
             return await self.make_here(key, made_before, wanted)
         self.refuse_missing(key, wanted.after)
