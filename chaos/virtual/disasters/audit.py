@@ -39,11 +39,13 @@ def compare(ledger: Ledger, feature: str, found: Collection[str], host: str) -> 
 
 
 async def audit_stores(host: Host, ledger: Ledger) -> AsyncIterator[str]:
-    """Check the stores as `host` reads them."""
+    """Check the stores as a new session on `host` reads them."""
+    session = host.session()
     for name, replicas in STORES.items():
         store = host.store(name, replicas=replicas)
-        values = [key for key in ledger.required(f"values {name}") if await store.get(key) == key]
-        elements = await store.or_set(SET_KEY).value()
+        keys = ledger.required(f"values {name}")
+        values = [key for key in keys if await store.get(key, session=session) == key]
+        elements = await store.or_set(SET_KEY).value(session=session)
         for feature, found in ((f"values {name}", values), (f"set {name}", elements)):
             for problem in compare(ledger, feature, found, host.id):
                 yield problem

@@ -7,14 +7,13 @@ from typing import Any
 
 from quorate.chaos.virtual import backups
 from quorate.chaos.virtual.plant import Change, Plant
-from quorate.consistency.replica.identity import Identity
+from quorate.consistency.replica.vouching import Vouching
 from quorate.core.raft.entries import pack_configuration
+from quorate.core.raft.leader import LeaderRules
 from quorate.core.raft.members import Configuration
 from quorate.hosts.backup import recovering, revisions
-from quorate.hosts.backup.desk import BackupDesk
 from quorate.hosts.backup.info import Recovery
-
-become: Any = vars(Identity)["_become"]
+from quorate.hosts.backup.making import Making
 
 
 def keeps_the_old_log(survivor: recovering.Survivor, *more: Any) -> None:
@@ -41,39 +40,43 @@ def next_revision(known: int, *_: Any) -> int:
     return known + 1
 
 
-def keeps_its_actor(identity: Identity, actor: int) -> None:
-    """A data folder numbers its updates as one actor for ever."""
-    if not identity.actor:
-        become(identity, actor)
+def no_counts(_: Making) -> dict[str, int]:
+    """A backup asks for the keys of every store as if it had three replicas."""
+    return {}
 
 
-async def copies_at_once(*_: Any) -> None:
-    """A host is copied for a backup without waiting for the updates of the others."""
+def resumes_at_once(vouching: Any, head: int, logged: int) -> None:
+    """A restarted host continues as its previous actor, whatever its peers have of that actor."""
+    vouching._writer.begin(vouching._identity.actor, head, logged)
 
 
-def _plant(name: str, change: Change, disaster: str, **world: Any) -> Plant:
-    return Plant(name, "disasters", (change,), {"disasters": (disaster,), "history": (), **world})
+def ignores_peers(*_: object) -> None:
+    """It does not notice later either."""
+
+
+def _plant(name: str, disaster: str, *changes: Change, **world: Any) -> Plant:
+    return Plant(name, "disasters", changes, {"disasters": (disaster,), "history": (), **world})
+
+
+def _never(_: object) -> bool:
+    return False
 
 
 PLANTS = (
     _plant(
         "old-group-id-after-recovery",
-        (backups, "go_alone", keeps_the_old_log),
         "recover",
+        (backups, "go_alone", keeps_the_old_log),
+        (LeaderRules, "_find_recovery", _never),
         history=("member change",),
     ),
-    _plant("recovery-drops-log-tail", (backups, "plan_for", drops_the_tail), "recover"),
-    _plant("revision-not-raised", (revisions, "first_revision", next_revision), "restore"),
-    _plant(
-        "backup-without-catch-up",
-        (BackupDesk, "_catch_up", copies_at_once),
-        "restore",
-        kinds=("slow",),
-        per_s=3.0,
-    ),
+    _plant("recovery-drops-log-tail", "recover", (backups, "plan_for", drops_the_tail)),
+    _plant("revision-not-raised", "restore", (revisions, "first_revision", next_revision)),
+    _plant("backup-assumes-three-replicas", "restore", (Making, "_replicas", no_counts), hosts=5),
     _plant(
         "actor-reused-after-rollback",
-        (Identity, "_become", keeps_its_actor),
         "rollback of stores",
+        (Vouching, "begin", resumes_at_once),
+        (Vouching, "on_hello", ignores_peers),
     ),
 )

@@ -15,6 +15,7 @@ from quorate.chaos.virtual.disasters.ledger import Ledger
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.time import EPOCH_S
+from quorate.chaos.virtual.troubles import cut
 from quorate.core.errors import QuorateError
 from quorate.core.raft.journal import TABLES, Journal
 from quorate.core.storage.memory_engine import MemoryEngine
@@ -58,6 +59,11 @@ class Procedures:
         survivor = self._rng.choice([one for one in self._machines if [one] != voters])
         self._learners.discard(survivor.id)
         lost = [machine for machine in self._machines if machine is not survivor]
+        if self._rng.random() < 0.5 and not self._nemesis.over:  # the survivor falls behind first
+            links = self._world.network.of(survivor.id)
+            lagging = self._rng.sample(links, self._rng.randint(1, len(links)))
+            cut(self._nemesis, self._rng, lagging, f"cut links of {survivor.id}", (1.0, 1.0))
+            yield from self._sleep(0.2, 0.9)
         self._nemesis.note("all hosts but", survivor.id, "are lost")
         self._stop(lost)
         yield from self._sleep(0.0, 0.5)

@@ -18,9 +18,12 @@ from quorate.chaos.virtual.disasters.audit import audit_group, audit_stores
 from quorate.chaos.virtual.disasters.ledger import Ledger, Position
 from quorate.chaos.virtual.disasters.procedures import Procedures, Steps
 from quorate.chaos.virtual.disasters.workload import CALL_S, Account, Workload
+from quorate.chaos.virtual.group.subject import draw_raft, small_raft
 from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.mixed.configuration import MIXED
 from quorate.chaos.virtual.nemesis import Nemesis, Trouble
 from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.plant import Change
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.troubles import USUAL
 from quorate.chaos.virtual.world import World
@@ -73,6 +76,11 @@ class DisastersSubject(Subject):
         kinds: Sequence[str] = options.more.get("disasters", drawn)
         times = sorted(rng.uniform(0.2, 0.6) * options.seconds for _ in kinds)
         return [Trouble(*one, rng.getrandbits(32)) for one in zip(times, kinds, strict=True)]
+
+    def changes(self) -> tuple[Change, ...]:
+        if MIXED in self.options.subjects:
+            return ()  # it draws the limits
+        return small_raft(draw_raft(random.Random(f"{self.name} {self.options.seed}")))
 
     def settings(self) -> dict[str, Any]:
         quick = {"heartbeat_s": 0.1, "election_min_s": 0.35, "election_max_s": 0.7}

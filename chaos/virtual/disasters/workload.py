@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from quorate.chaos.virtual.disasters.ledger import Ledger, Position, Write
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
+from quorate.consistency.store.session import Session
 from quorate.core.errors import QuorateError
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
@@ -93,6 +94,7 @@ class Workload:
         self._ledger, self._hosts, self._committed, self._rng = ledger, hosts, committed, rng
         # With rendezvous hashing, an owner among all hosts is an owner in every smaller ring too.
         self._placement = Placement(Ring.of(1, hosts))
+        self._sessions: dict[Host, Session] = {}
         self.operations: dict[str, Callable[[Host, str], Awaitable[None]]] = {
             "keys": self._put_key,
             "locks": self._lock,
@@ -120,6 +122,14 @@ class Workload:
             with suppress(QuorateError):
                 await jobs(host).work(do, ttl=1.0)
             await asyncio.sleep(0.2)
+
+    def _session(self, host: Host) -> Session | None:
+        """Half of all updates are in the process's session, so they depend on earlier ones."""
+        if self._rng.random() < 0.5:
+            return None
+        if host not in self._sessions:
+            self._sessions[host] = host.session()
+        return self._sessions[host]
 
     # --- recording --------------------------------------------------------------------------------
 
@@ -159,11 +169,13 @@ class Workload:
             await store.put(label, label, consistency="strong")
             self._strong(f"values {name}", label)
         else:
-            self._on_receipt("values", name, label, label, await store.put(label, label))
+            receipt = await store.put(label, label, session=self._session(host))
+            self._on_receipt("values", name, label, label, receipt)
 
     async def _add_to_set(self, host: Host, label: str) -> None:
         name = self._rng.choice(list(STORES))
-        receipt = await host.store(name, replicas=STORES[name]).or_set(SET_KEY).add(label)
+        elements = host.store(name, replicas=STORES[name]).or_set(SET_KEY)
+        receipt = await elements.add(label, session=self._session(host))
         self._on_receipt("set", name, SET_KEY, label, receipt)
 
     async def _call_agent(self, host: Host, label: str) -> None:
