@@ -12,6 +12,7 @@ from typing import Any, cast
 
 from quorate.consistency.merkle.ports import Absorbed
 from quorate.consistency.replica import batches
+from quorate.consistency.replica.carried import seen_by
 from quorate.consistency.replica.definitions import ReplicaConfig, check_key, check_store_name
 from quorate.consistency.replica.flusher import Flusher
 from quorate.consistency.replica.freshness import Freshness
@@ -23,7 +24,6 @@ from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.staging import Staging
 from quorate.consistency.replica.states import (
     KeyState,
-    RegisterState,
     Vector,
     state_of,
     vector_from,
@@ -189,7 +189,7 @@ class ExchangeStates:
         merger = self._merger
         if isinstance(state, dict):
             return merger.drop_dead(name, key, state, group)
-        self._knowledge.saw_ahead(highest_of(state))
+        self._knowledge.saw_ahead(seen_by(state))
         return merger.join_state(name, key, state, group)
 
     def advance(self, vector: Vector, done: Callable[[], None]) -> None:
@@ -209,14 +209,6 @@ class ExchangeStates:
         self._done.append((group, done))
         self._freshness.on_seen()
         self._on_fresh()
-
-
-def highest_of(state: KeyState) -> Vector:
-    """Return the highest sequence number of each actor that a state has seen."""
-    if isinstance(state, RegisterState):
-        return state.context
-    context = state.crdt.context
-    return {actor: context.high(actor) for actor in context.actors()}
 
 
 def state_or_cut(wire: Any) -> KeyState | Vector:

@@ -194,6 +194,8 @@ class Incoming:
         for update in batch.updates:
             if update[batches.SEQ] > seen:
                 join(batch.actor, update, group)
+                if deps := update[batches.DEPS]:
+                    self._knowledge.saw_ahead(deps)
         self._log.append(body)
         self._counts["batches"] += 1
         self._counts["updates"] += len(batch.updates)

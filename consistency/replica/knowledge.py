@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from quorate.consistency.replica.states import BESIDE_LOGS, Vector, joined
+from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, Vector, joined
 
 
 @dataclass(slots=True)
@@ -36,12 +36,14 @@ class Knowledge:
     waiting: list[tuple[int, int, int]] = field(default_factory=list[tuple[int, int, int]])
     """(commit group, actor, seq): applied once the group is synced."""
     ahead: Vector = field(default_factory=dict[int, int])
-    """The highest sequence numbers that arrived out of order, in key states or in a rescan."""
+    """The highest sequence numbers that arrived out of order, in key states or in a rescan, or
+    that an update depends on."""
 
     def saw_ahead(self, vector: Mapping[int, int]) -> None:
         """Record that the last updates of `vector` arrived, perhaps without those before them."""
         for actor, seq in vector.items():
-            if actor < BESIDE_LOGS and seq > max(self.seen.get(actor, 0), self.ahead.get(actor, 0)):
+            known = max(self.seen.get(actor, 0), self.ahead.get(actor, 0))
+            if seq > known and GROUP < actor < BESIDE_LOGS:
                 self.ahead[actor] = seq
 
     def still_ahead(self) -> Vector:
@@ -87,7 +89,8 @@ class Knowledge:
 
     def buried(self, own: Iterable[int], others: Iterable[str], epoch: int) -> Vector:
         """See `StoreReplica.buried`."""
-        alive, highest = set(own), dict(self.applied)
+        # Reads of a key wait for every update that it names, and `ahead` may never arrive.
+        alive, highest = set(own), dict(joined(self.applied, self.ahead))
         for host in others:
             report = self.reports.get(host)
             if report is None or report.epoch != epoch:

@@ -86,6 +86,7 @@ class Recovery:
         if isinstance(record, batches.Batch):
             for update in record.updates:
                 self._merger.apply(record.actor, update, 0)
+                knowledge.saw_ahead(update[batches.DEPS] or {})
             if record.prev <= knowledge.seen.get(record.actor, 0):
                 knowledge.saw(record.actor, record.upto, group)
             else:
