@@ -60,6 +60,15 @@ class CopiedStates:
         rows, after = piece(self._engine, KEYS, start or first, stop)
         return [[key[4:].decode(), value[_DIGEST_BYTES:]] for key, value in rows], after
 
+    def partitions(self, store: str) -> bytes:
+        """Return the numbers of the store's partitions that hold keys, one byte each."""
+        prefix = self.stores[store].to_bytes(2, "big")
+        found, start = bytearray(), prefix
+        while (rows := self._engine.scan(KEYS, start, limit=1)) and rows[0][0][:2] == prefix:
+            found.append(rows[0][0][2])
+            start = (int.from_bytes(rows[0][0][:3], "big") + 1).to_bytes(3, "big")
+        return bytes(found)
+
     def conflicts(self, store: str, start: bytes = b"") -> Piece:
         """Conflicts of a store as bytes, oldest first, from `start` on."""
         number = self.stores.get(store)

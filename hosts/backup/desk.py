@@ -10,7 +10,8 @@ methods, and says so without harm.
     backup.release [number] -> whether that was so until now
     backup.copy [number, seconds]: the copy shows a moment when all that others had accepted before
         the question is here
-    backup.about [number] -> [stores, applied, actors, size in bytes]; None: it is not there yet
+    backup.about [number] -> [stores, applied, actors, size in bytes, {store: its partitions that
+        hold keys}]; None: it is not there yet
     backup.states [number, store, partition, start] -> [rows, where the next piece begins]
     backup.conflicts [number, store, start] -> the same
     backup.part [number, offset] -> bytes of the last answer, when that was only its length
@@ -197,7 +198,8 @@ class BackupDesk:
         except TimeoutError:
             return None
         found = await served.copy.read(served.look)
-        return [sorted(found.stores), found.applied, found.actors, size_bytes]
+        used = await served.copy.read(lambda _: {s: found.partitions(s) for s in found.stores})
+        return [sorted(found.stores), found.applied, found.actors, size_bytes, used]
 
     async def _states(self, args: list[Any]) -> object:
         number, store, partition, start = args

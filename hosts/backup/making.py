@@ -280,7 +280,7 @@ class Making:
         gathered: list[Any] = []
         size_bytes = 0
         for partition, host in enumerate(self._homes[replicas]):
-            start: bytes | None = b""
+            start = b"" if self._may_have_keys(host, store, partition) else None
             while start is not None:
                 rows, start = await self._piece(host, desk.STATES, [store, partition, start])
                 gathered += rows
@@ -290,6 +290,11 @@ class Making:
                     gathered, size_bytes = [], 0
         if gathered:
             yield gathered
+
+    def _may_have_keys(self, host: str, store: str, partition: int) -> bool:
+        """Saves a round trip for each empty partition. An earlier release does not report them."""
+        about = self._about[host]
+        return len(about) < 5 or partition in about[4].get(store, b"")
 
     async def _piece(self, host: str, method: str, args: list[Any]) -> Any:
         found = await self._persist(host, method, args)
