@@ -26,6 +26,10 @@ REQUIRED: dict[str, int] = {
     "host left after handing over": 500,
     "learner admitted": 50,
     "agent moved": 50,
+    "recovery": 200,
+    "recovery after a member change": 500,
+    "restore": 200,
+    "rollback": 100,
 }
 """Each situation, with the smallest batch (in seeds) in which it must occur. Choose a size at which
 about ten seeds reach it, so that a batch practically never misses it by chance."""

@@ -295,7 +295,7 @@ DISKS: dict[str, Kind] = {
     "failing_disk": failing_disk,
 }
 USUAL: dict[str, Kind] = {**PROCESSES, **LINKS, **CLOCKS, **DISKS}
-LOSSES: dict[str, Kind] = {"wipe": wipe, "put_back": ROLLBACKS["put_back"]}
+LOSSES: dict[str, Kind] = {"wipe": wipe, **ROLLBACKS}
 """What a host had told may be gone: a subject says that it knows of that (`Subject.kinds`)."""
 KINDS: dict[str, Kind] = {**USUAL, **LOSSES}
 """By the words of a plan."""

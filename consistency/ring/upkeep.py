@@ -11,6 +11,7 @@ keys move nothing is earned.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Mapping
 
@@ -113,6 +114,7 @@ class Upkeep:
             self._buried_at.update(dict.fromkeys(sorted(noticed), now))
             for peer in self._sharing_peers(placement):
                 self._want(peer)
+            self._bury(placement)  # at once if this host shares its keys with nobody
 
     def _sharing_peers(self, placement: Placement) -> list[str]:
         others = (host for host in placement.ring.hosts if host != self._site.host_id)
@@ -199,7 +201,7 @@ class Upkeep:
     def _bury(self, placement: Placement) -> None:
         """Take over what is known of folders that are gone, once compared with all."""
         others = self._sharing_peers(placement)
-        last = min((self._compared.get(host, 0.0) for host in others), default=0.0)
+        last = min((self._compared.get(host, 0.0) for host in others), default=math.inf)
         buried = self._site.data.buried().items()
         self._buried_at = {row: at for row, at in self._buried_at.items() if row in buried}
         self._advance(dict(row for row, since in self._buried_at.items() if last >= since))

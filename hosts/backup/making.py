@@ -62,7 +62,7 @@ class Making:
         self._replica_counts: dict[str, int] = {}
         """By store, at the moment of the copies."""
         self._about: dict[str, list[Any]] = {}
-        self.members = tuple(sorted(m.id for m in runtime.configuration.members))
+        self.members: tuple[str, ...] = ()
         self.missing: tuple[str, ...] = ()
         self.size_bytes = 0
         """Of the copies: about what the file will have."""
@@ -136,6 +136,12 @@ class Making:
     def _reached(self) -> list[str]:
         runtime = self._runtime
         me, is_up = runtime.host_id, runtime.mesh.is_up
+        self.members = tuple(sorted(m.id for m in runtime.configuration.members))
+        if me not in self.members:  # it would neither wait for the others nor name them as missing
+            raise Unavailable(
+                f"host {me!r} is not a member yet, or no longer: ask another host for the backup; "
+                "nothing was written"
+            )
         reached = [host for host in self.members if host == me or is_up(host)]
         self.missing = tuple(host for host in self.members if host not in reached)
         return reached

@@ -30,9 +30,9 @@ def keeps_the_old_log(survivor: recovering.Survivor, *more: Any) -> None:
 
 
 def drops_the_tail(survivor: recovering.Survivor) -> Recovery:
-    """A recovery keeps only the entries that the survivor knows to be committed."""
-    plan = recovering.plan_for(survivor)
-    return replace(plan, last_index=plan.committed_index)
+    """A recovery keeps the survivor's saved state, but not the log entries after it."""
+    plan, last = recovering.plan_for(survivor), survivor.applied_index
+    return replace(plan, committed_index=last, last_index=last)
 
 
 def next_revision(known: int, *_: Any) -> int:

@@ -96,6 +96,13 @@ class DisastersSubject(Subject):
         self._queued.append(disaster(self._procedures))
 
     def look(self) -> None:
+        groups = {
+            machine.folder.journal.group: machine.id
+            for machine in self.world.running()
+            if machine.folder and machine.folder.journal.group and not self._is_outdated(machine)
+        }
+        if len(groups) > 1:
+            self.world.find(f"hosts {' and '.join(groups.values())} have different group IDs")
         while self._queued:
             self._waits_for = next(self._queued[0], "")
             if self._waits_for:

@@ -28,7 +28,7 @@ FEATURES: dict[str, tuple[str, ...]] = {
 """Each feature, with the subjects that exercise it. A run draws one of them."""
 DISASTERS = "disasters"
 """A subject that uses every feature itself. It may lose data, so no other runs beside it."""
-DISASTERS_SHARE = 0.0
+DISASTERS_SHARE = 0.15
 HOSTS = (1, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7)
 REPLICAS = (1, 2, 2, 3, 3, 5, 9)
 """The last is more than any run has hosts."""
