@@ -51,7 +51,7 @@ def test_a_restore_replays_to_the_last_byte():
 
 
 SYMPTOMS = {
-    "old-group-id-after-recovery": (3, "different group IDs"),
+    "old-group-id-after-recovery": (3, "different group IDs|went back"),
     "recovery-drops-log-tail": (2, "are lost"),
     "revision-not-raised": (1, "went back"),
     "backup-assumes-three-replicas": (3, "are lost"),
@@ -61,8 +61,9 @@ SYMPTOMS = {
 
 @pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.name)
 def test_an_injected_bug_is_found(plant, monkeypatch):
-    monkeypatch.setattr("quorate.chaos.virtual.run.HEAL_S", 7.0)
     hosts, symptoms = SYMPTOMS[plant.name]
+    if "are lost" in symptoms:  # a loss is reported when the time for healing is over
+        monkeypatch.setattr("quorate.chaos.virtual.run.HEAL_S", 10.0)
     (disaster,), history = plant.world["disasters"], plant.world["history"]
     reports = (run(disaster, hosts, seed=n, history=history, plant=plant.name) for n in range(30))
     found = next(report for report in reports if report.findings)

@@ -10,12 +10,11 @@ from quorate.hosts.backup.desk import BackupDesk
 from tests.virtual.rollbacks import Hosts
 
 
-def replace_disk(hosts, name):
+def replace_disk(hosts, name, **settings):
     hosts.stop(name)
     machine = hosts.world.machines[name]
     machine.disk.wipe(machine.rng)
-    hosts.start(name)
-    hosts.ready(name)
+    hosts.start(name, **settings)
 
 
 async def put_keys(host):
@@ -30,17 +29,21 @@ def keys_in_backup(hosts, name):
 
 def back_up_after_a_lost_disk(count):
     with Hosts(count) as hosts:
-        hosts.call("b", put_keys)
-        hosts.world.go(1)
-        replace_disk(hosts, "b")
-        assert hosts.world.go_until(lambda: bool(hosts["b"].configuration.get("b")), 10)
-        return keys_in_backup(hosts, "b")
+        for name in hosts.names:
+            hosts.call(name, put_keys)
+        hosts.world.go(1.1)
+        hosts.call("a", lambda host: host.members.remove("c"))
+        replace_disk(hosts, "c", join=True, peers={})
+        hosts.call("a", lambda host: host.members.add("c", "c:1"))
+        hosts.ready("c")
+        return keys_in_backup(hosts, "c")
 
 
 def test_a_host_that_does_not_know_the_members_yet_refuses_a_backup():
     with Hosts(3) as hosts:
         hosts.call("b", put_keys)
         replace_disk(hosts, "b")
+        hosts.ready("b")
         assert not hosts["b"].configuration.members
         with pytest.raises(Unavailable, match="not a member yet"):
             keys_in_backup(hosts, "b")
@@ -56,7 +59,8 @@ def test_injected_bug_only_periodic_repair_covers_a_lost_disk(monkeypatch):
 
     def without_comparing(upkeep, *args):
         wanted = upkeep._wanted.copy()
-        notice(upkeep, *args)
+        if upkeep._compared:  # it notices only at the end of an exchange
+            notice(upkeep, *args)
         upkeep._wanted = wanted
 
     monkeypatch.setattr(Upkeep, "_notice_lost_folders", without_comparing)
