@@ -17,6 +17,7 @@ from quorate.chaos.virtual.membership import Operator
 from quorate.chaos.virtual.nemesis import Kind, Nemesis, OnDisk
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.plant import changed
+from quorate.chaos.virtual.rollbacks import ROLLBACKS
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.troubles import KINDS
 from quorate.chaos.virtual.world import World
@@ -82,7 +83,7 @@ class Run:
         self.nemesis = Nemesis(
             self.world,
             options.troubles,
-            {**kinds, **self.operator.kinds, **own},
+            {**ROLLBACKS, **kinds, **self.operator.kinds, **own},
             on_start=self._on_start,
             on_kill=self._on_kill,
             on_disk=self._on_disk,

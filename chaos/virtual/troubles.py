@@ -295,7 +295,7 @@ DISKS: dict[str, Kind] = {
     "failing_disk": failing_disk,
 }
 USUAL: dict[str, Kind] = {**PROCESSES, **LINKS, **CLOCKS, **DISKS}
-LOSSES: dict[str, Kind] = {"wipe": wipe, **ROLLBACKS}
+LOSSES: dict[str, Kind] = {"wipe": wipe, "put_back": ROLLBACKS["put_back"]}
 """What a host had told may be gone: a subject says that it knows of that (`Subject.kinds`)."""
 KINDS: dict[str, Kind] = {**USUAL, **LOSSES}
 """By the words of a plan."""
@@ -303,4 +303,4 @@ KINDS: dict[str, Kind] = {**USUAL, **LOSSES}
 
 def possible(kinds: Sequence[str], hosts: int) -> tuple[str, ...]:
     """Omit the faults that need more hosts: one host has no links, and no copy of its disk."""
-    return tuple(kind for kind in kinds if hosts > 1 or kind not in (*LINKS, *LOSSES))
+    return tuple(kind for kind in kinds if hosts > 1 or kind not in (*LINKS, *LOSSES, *ROLLBACKS))

@@ -10,6 +10,7 @@ from typing import Any
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.rollbacks import ROLLBACKS
 from quorate.chaos.virtual.stores.settings import STORES, StoreKind
 from quorate.chaos.virtual.troubles import LOSSES, USUAL, possible
 from quorate.consistency.store.levels import OnPartition
@@ -76,7 +77,7 @@ class Configuration:
         """The kinds of fault that such a cluster must survive."""
         kinds = [*USUAL, "transfer", "compact"]
         if self.hosts - self.learners >= 3 and DISASTERS not in self.features:
-            kinds += [*LOSSES, *CHANGES, "leave"]
+            kinds += [*LOSSES, *ROLLBACKS, *CHANGES, "leave"]
         return possible(tuple(dict.fromkeys(kinds)), self.hosts)
 
 
