@@ -19,7 +19,7 @@ from quorate.core.wire.links import OpenLinks
 from quorate.core.wire.mesh import Mesh
 from quorate.hosts.agents.model.environment import Probe
 from quorate.hosts.agents.placement.probe import SystemProbe
-from quorate.hosts.backup.copies import Copies
+from quorate.hosts.backup.copies import Copies, OpenStores
 from quorate.hosts.folder import DataFolder
 from quorate.hosts.waking import Waking
 
@@ -40,8 +40,7 @@ class Seams:
     open_mesh: OpenLinks = Mesh
     open_folder: Callable[..., DataFolder] = DataFolder
     """Takes what `DataFolder` takes."""
-    make_copies: Callable[..., Copies] = Copies
-    """Takes what `Copies` takes."""
+    make_copies: Callable[[DataFolder, OpenStores], Copies] = Copies
     make_probe: Callable[[], Probe] = SystemProbe
     make_waking: Callable[[asyncio.AbstractEventLoop, Callable[[], object]], Waker] = Waking
     faults: StorageFaults = NO_FAULTS

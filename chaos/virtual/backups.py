@@ -1,84 +1,35 @@
 """Backup, restore and recover on simulated disks.
 
 The product's own code makes the backup, writes the new data folders and edits the survivor's log.
-This module replaces only files, threads and random IDs.
+This module replaces only files, the clock and random IDs.
 """
 
 from __future__ import annotations
 
-import asyncio
 import io
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, TypeVar, cast
+from typing import Any, BinaryIO, cast
 
 from quorate.chaos.virtual.disk import MachineDisk
+from quorate.chaos.virtual.machine import Machine
 from quorate.core.clock import Scheduler
-from quorate.core.errors import Unavailable
 from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.storage.disk_model import DiskImage, DiskModel
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.memory_engine import MemoryEngine
-from quorate.core.storage.state_store import StateStore
-from quorate.hosts.backup.copies import Copies, Copy
 from quorate.hosts.backup.disks import Disks
 from quorate.hosts.backup.info import Recovery
 from quorate.hosts.backup.making import Making
-from quorate.hosts.backup.new_stores import NO_LOOP
 from quorate.hosts.backup.reading import BackupFile
 from quorate.hosts.backup.recovering import go_alone, plan_for, read_survivor
 from quorate.hosts.backup.restoring import Restored, Restoring
-from quorate.hosts.folder import LOG, STORES, DataFolder
-
-if TYPE_CHECKING:
-    from quorate.chaos.virtual.machine import Machine
-    from quorate.hosts.host import Host
-    from quorate.hosts.stores import Stores
-
-T = TypeVar("T")
+from quorate.hosts.folder import LOG, STORES
+from quorate.hosts.host import Host
 
 # --- backup ---------------------------------------------------------------------------------------
-
-
-class VirtualCopies(Copies):
-    """The copies that a running host makes for a backup, kept on its simulated disk."""
-
-    def __init__(self, disk: DiskModel, data: DataFolder, stores: Stores) -> None:
-        super().__init__(data, stores)
-        self._disk = disk
-        disk.copies.clear()  # left by a crash
-
-    def _new(self, name: str, of: StateStore, tables: Iterable[str], version: int) -> Copy:
-        return _VirtualCopy(self._disk, self._folder / name, tables)
-
-
-class _VirtualCopy(Copy):
-    def __init__(self, disk: DiskModel, folder: Path, tables: Iterable[str]) -> None:
-        self._disk, self._folder, self._tables = disk, folder, tuple(tables)
-        self._copied = asyncio.get_running_loop().create_future()
-        self._reader: MemoryEngine | None = None
-        self._closed = False
-
-    async def ready(self) -> int:
-        await asyncio.shield(self._copied)
-        if self._closed:
-            raise Unavailable("the copy was closed while it was read: start the backup again")
-        if self._reader is None:
-            image = self._disk.copies[self.file]
-            self._reader = MemoryEngine(self._tables, NO_LOOP, self._disk, image=image)
-        return sum(map(self._reader.size_bytes, self._tables))
-
-    async def read(self, look: Callable[[Engine], T]) -> T:
-        await self.ready()
-        assert self._reader is not None
-        return look(self._reader)
-
-    async def close(self) -> None:
-        self._closed = True
-        await asyncio.wait([self._copied])
-        self._disk.copies.pop(self.file, None)
 
 
 class VirtualBackup(BackupFile):

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, Protocol
 
-from quorate.chaos.virtual.backups import VirtualCopies
+from quorate.chaos.virtual.copies import VirtualCopies
 from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
 from quorate.chaos.virtual.links import Door, VirtualLinks
 from quorate.chaos.virtual.loop import LifeLoop

@@ -11,9 +11,9 @@ import asyncio
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
-from quorate.consistency.replica.replica import STATE_TABLES
+from quorate.consistency.replica.replica import STATE_TABLES, StoreReplica
 from quorate.core.errors import StorageFull, Unavailable
 from quorate.core.machine.store import TABLES
 from quorate.core.raft.replicated import STATE_FORMAT
@@ -22,15 +22,26 @@ from quorate.core.storage.engine import Engine
 from quorate.core.storage.folder import DATA_FILE, free_bytes, remove_tree
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.state_store import StateStore
-from quorate.hosts.folder import COPIES, STORES_FORMAT, DataFolder
-
-if TYPE_CHECKING:
-    from quorate.hosts.stores import Stores
+from quorate.hosts.folder import COPIES, STORES_FORMAT, DataFolder, StoreFolder
 
 RESERVE_BYTES: Final = 64 << 20
 """Stay free beside a copy."""
 
 T = TypeVar("T")
+
+
+class _StoreParts(Protocol):
+    @property
+    def folder(self) -> StoreFolder: ...
+    @property
+    def replica(self) -> StoreReplica: ...
+
+
+class OpenStores(Protocol):
+    """What `Copies` needs of a host's stores."""
+
+    @property
+    def parts(self) -> _StoreParts: ...
 
 
 class Copy:
@@ -100,7 +111,7 @@ class Copies:
     """Makes the copies of one host. Each call returns as soon as the moment is certain that the
     copy shows. Raises `StorageFull`, `StorageFailed`."""
 
-    def __init__(self, data: DataFolder, stores: Stores) -> None:
+    def __init__(self, data: DataFolder, stores: OpenStores) -> None:
         self._data, self._stores = data, stores
         self._folder = data.path / COPIES
         if self._folder.exists():
