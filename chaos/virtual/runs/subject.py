@@ -76,7 +76,7 @@ class RunsSubject(Subject):
             except QuorateError:
                 await asyncio.sleep(DRAINED_MAX_S)
                 continue
-            await asyncio.sleep(dice.random() * UNDRAINED_MAX_S)
+            await asyncio.sleep(dice.random() * UNDRAINED_MAX_S * self.options.slowdown**0.5)
             if self._over:
                 return
             with suppress(QuorateError):

@@ -65,7 +65,8 @@ class TopicsSubject(Subject):
     async def _begin(self, machine: Machine) -> None:
         assert machine.host is not None
         machine.host.agents.register(programs.Desk)
-        for act in (self._send, self._send, self._read, self._take, self._take, self._take):
+        acts = (self._send, self._send, self._read, self._take, self._take, self._take)
+        for act in acts if self.options.slowdown < 2 else acts[::2]:
             machine.spawn(self._again(act, machine.host))
         if machine.id == min(self.world.machines):
             machine.spawn(self._again(self._end, machine.host))
