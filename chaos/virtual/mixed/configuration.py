@@ -100,9 +100,11 @@ def draw_configuration(
     subjects = {name: rng.choice(choices) for name, choices in FEATURES.items()}
     if hosts == 1 and subjects["guards"] == "barriers":
         subjects["guards"] = "limits"  # one host has too few programs to fill a barrier
-    shares = dict.fromkeys(FEATURES, FEATURE_SHARE) | {"stores": STORES_SHARE}
-    drawn = [name for name, share in shares.items() if rng.random() < share]
-    fallback = rng.sample(list(FEATURES), 2)
+    # A seed costs about hosts times features, so large clusters run fewer features at once.
+    share = FEATURE_SHARE * min(1.0, (3 / drawn_hosts) ** 1.5)
+    shares = dict.fromkeys(FEATURES, share) | {"stores": STORES_SHARE}
+    drawn = [name for name in shares if rng.random() < shares[name]]
+    fallback = rng.sample(list(FEATURES), 1)
     chosen = features or drawn or fallback
     if not features and random.Random(f"{DISASTERS} {seed}").random() < DISASTERS_SHARE:
         chosen = [DISASTERS]
