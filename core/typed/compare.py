@@ -46,6 +46,8 @@ def _difference(given: Any, back: Any, allowed: Tolerance) -> str | None:
     kind, other = _class_of(given), _class_of(back)
     if kind in ATOMS and kind is other:
         return None if given == back or (given != given and back != back) else _changed(given, back)
+    if isinstance(given, Enum) and back is None:  # it cannot be told from a missing value
+        return _changed(given, back)
     if kind not in PLAIN and other in PLAIN and allowed.flattened:
         return None
     if is_model(kind) or is_dataclass(kind):
