@@ -8,6 +8,7 @@ move. A host is never called dead by a steward without a quorum behind it.
     no ring                              -> the members
     moving, all hosts ready              -> the same hosts, stable
     moving, a host dead or leaving       -> without it; keys still move away from the same `before`
+    moving, all hosts removed            -> the members; keys still move away from the same `before`
     stable, a host removed or dead       -> without it, moving
     stable, a host asks to leave         -> without it, moving
     stable, a member present, not in it  -> with it, moving
@@ -70,12 +71,7 @@ def decide(view: View, config: StewardConfig) -> Proposal | None:
         rest = [other for other in ring.hosts if other != host]
         if _anyone(view, rest, config):
             return Proposal(Ring.of(ring.epoch + 1, rest, ring.hosts), f"{host} {why}")
-    room = HOSTS_MAX_HOSTS - len(ring.hosts)
-    joiners = sorted(
-        host
-        for host in view.members - view.leaving - view.silent - set(ring.hosts)
-        if view.absent_s.get(host, config.dead_after_s) < min(config.present_s, config.dead_after_s)
-    )[:room]
+    joiners = _joiners(view, ring, config)
     if joiners:
         hosts = [*ring.hosts, *joiners]
         why = f"{', '.join(joiners)} came"
@@ -91,7 +87,17 @@ def _moving(view: View, ring: Ring, config: StewardConfig) -> Proposal | None:
         if host not in view.ready and _anyone(view, rest, config):
             # All keys are still with the owners under `before`: move away from the same hosts.
             return Proposal(Ring.of(ring.epoch + 1, rest, ring.before), f"{host} {why}")
+    if view.members.isdisjoint(ring.hosts) and (joiners := _joiners(view, ring, config)):
+        return Proposal(Ring.of(ring.epoch + 1, joiners, ring.before), "all owners were removed")
     return None
+
+
+def _joiners(view: View, ring: Ring, config: StewardConfig) -> list[str]:
+    """Return the members that are present and should be added to the ring."""
+    within_s = min(config.present_s, config.dead_after_s)
+    candidates = view.members - view.leaving - view.silent - set(ring.hosts)
+    present = [host for host in candidates if view.absent_s.get(host, within_s) < within_s]
+    return sorted(present)[: HOSTS_MAX_HOSTS - len(ring.hosts)]
 
 
 def _goers(view: View, ring: Ring, config: StewardConfig) -> list[tuple[str, str]]:

@@ -186,6 +186,8 @@ class HostStores:
         if not settled() and not plane.world.cut_off():
             now = plane.clock.monotonic()
             await plane.news.until(settled, min(until, now + PROVISIONAL_AFTER_S))
+            # A group that is only slow is worth waiting for: without a ring, no owner is known.
+            await plane.news.until(lambda: settled() or plane.world.cut_off(), (now + until) / 2)
         plane.check()
         if name in self._refused:
             raise self._refused[name]

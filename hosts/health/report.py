@@ -27,8 +27,15 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "disk": _disk(runtime),
         "stores_full": stores.is_open and stores.replica.log.full,
         "store_peers": peers,
+        "store_owners": _store_owners(runtime),
         "waits_for_copies": runtime.founding.waits_for_copies(),
     }
+
+
+def _store_owners(runtime: Runtime) -> list[str]:
+    """Return the hosts that own keys of stores, or that did before the move in progress."""
+    ring = runtime.stores.replica.ring if runtime.stores.is_open else None
+    return [] if ring is None else sorted({*ring.hosts, *(ring.before or ())})
 
 
 def _disk(runtime: Runtime) -> dict[str, int] | None:

@@ -37,7 +37,12 @@ STATES: Final = {
     "clock": "clock",
 }
 """How the hosts of a problem of each kind are marked in tables; the worst first."""
-KINDS: Final = (*dict.fromkeys((*CRITICAL, *STATES)), "agents_unplaced", "agents_failed")
+KINDS: Final = (
+    *dict.fromkeys((*CRITICAL, *STATES)),
+    "keys_moving",
+    "agents_unplaced",
+    "agents_failed",
+)
 NETWORK: Final = (
     "Check firewalls, routes and addresses; `quorate reachability` says why a link fails."
 )
@@ -71,6 +76,7 @@ def judge(found: Findings) -> dict[str, Any]:
         problems = [*_of_the_group(found), *_of_the_absent(found), *_of_links(found)]
         for host, report in sorted(found.reports.items()):
             problems += [*_of_host(found, host, report), *_of_certificates(host, report)]
+        problems += _of_stores(found)
         problems += _of_agents(found.agents or {})
     problems.sort(key=lambda one: KINDS.index(one.kind))
     told = [one.to_json() for one in problems]
@@ -226,6 +232,14 @@ def _of_lag(found: Findings, host: str, report: Report) -> Iterator[Found]:
     elif updates >= BEHIND_UPDATES:
         what = f"the stores of host {host} are {updates:,} updates behind"
         yield Found("behind", [host], what, remedy)
+
+
+def _of_stores(found: Findings) -> Iterator[Found]:
+    removed = [host for host in found.own.get("store_owners", ()) if host not in found.members]
+    if removed:
+        what = f"keys of stores have fewer copies since the removal of {_names(removed)}"
+        remedy = "They are being copied to their new owners. Wait before you stop another host."
+        yield Found("keys_moving", [], what, remedy)
 
 
 def _of_certificates(host: str, report: Report) -> Iterator[Found]:

@@ -94,7 +94,11 @@ def test_whatever_happens_one_change_runs_at_a_time_and_epochs_grow(seed: int) -
             elif after.before is None:
                 assert after.hosts == ring.hosts and set(ready) >= set(ring.hosts)
             else:
-                assert after.before == ring.before and set(after.hosts) < set(ring.hosts)
+                assert after.before == ring.before
+                if seen.members.isdisjoint(ring.hosts):
+                    assert set(after.hosts) <= seen.members
+                else:
+                    assert set(after.hosts) < set(ring.hosts)
         ring = after
 
 
@@ -157,6 +161,11 @@ def test_a_new_leader_waits_for_reports_even_with_a_short_timeout() -> None:
     desk.steward.on_leader(True)
     assert desk.beat(2, "ab") == []
     assert [ring.hosts for ring in desk.beat(10, "ab")] == [("a", "b")] * 2
+
+
+def test_a_move_to_hosts_that_were_all_removed_goes_on_to_the_members() -> None:
+    proposal = decide(view(Ring.of(4, "bc", "abc"), "de"), CONFIG)
+    assert proposal is not None and proposal.ring == Ring.of(5, "de", "abc")
 
 
 def test_a_steward_that_slept_blames_nobody() -> None:

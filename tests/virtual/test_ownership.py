@@ -303,6 +303,28 @@ def test_removing_running_hosts_loses_no_key(replicas, removed, monkeypatch):
         assert not run_story(scenario())
 
 
+def test_hosts_can_be_replaced_one_by_one_while_health_says_when():
+    async def scenario():
+        async with running(3, replicas=2) as (cluster, stores):
+            for key in KEYS:
+                await stores["a"].put(key, 1, wait_for=2)
+            for old, new, via in ("cda", "bea", "afd"):
+                host = cluster.hosts[via]
+                await cluster.stop_host(old)
+                await host.members.remove(old, timeout=20)
+                await host.wait_until(lambda h=host, o=old: not h.members.get(o) or None, 5, "")
+                assert [problem.kind for problem in (await host.health()).problems] == [
+                    "keys_moving"
+                ]
+                joiner = await cluster.restart(new, peers={}, join=True)
+                await host.members.add(new, joiner.address, timeout=20)
+                await asyncio.sleep(6)
+                assert (await host.health()).ok
+            assert await cluster.hosts["f"].store("s").keys() == sorted(KEYS)
+
+    run_story(scenario())
+
+
 class Tally(quorate.Agent):
     async def count(self, tag: str) -> tuple[int, list[str]]:
         counter, tags = self.state.pn_counter("n"), self.state.or_set("tags")
