@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from typing import Any
 
 from quorate.chaos.virtual.stores import endings
@@ -17,7 +18,7 @@ from quorate.chaos.virtual.stores.watch import Watch
 from quorate.chaos.virtual.world import World
 from quorate.consistency.store.views import View
 from quorate.core import codec
-from quorate.core.errors import QuorateError, Siblings
+from quorate.core.errors import QuorateError, Siblings, StorageFull
 
 SCRATCH_KEYS = 2
 """Deleted by each host, to leave tombstones."""
@@ -91,7 +92,8 @@ class Audit:
         host.place.machine.spawn(run())
 
     async def _scratch(self, host: HostCalls, store: str, key: str) -> None:
-        await host.open_stores()[store].delete(key, timeout=TIMEOUT_S)
+        with suppress(StorageFull):  # a host notices free space only at its next retry
+            await host.open_stores()[store].delete(key, timeout=TIMEOUT_S)
 
     async def _update(self, host: HostCalls, store: str, key: str, view: View, what: str) -> None:
         held = _value(view)
