@@ -46,6 +46,7 @@ class TopicsSubject(Subject):
         self._ending: dict[str, Any] = {"log": [], "sums": {}, "busy": True}
         self._calm_at = 0.0
         self._healed = False
+        self._sending: dict[str, Host] = {}
         self._eventual: defaultdict[str, list[str]] = defaultdict(list)
         """By host, the messages that were acknowledged from its disk alone."""
 
@@ -82,7 +83,7 @@ class TopicsSubject(Subject):
         if self._calm_at:
             return
         value = programs.value_of(self._dice, name, next(self._numbers))
-        self._sent[value] = "unknown"
+        self._sent[value], self._sending[value] = "unknown", host
         try:
             await programs.send(host, value)
             self._sent[value] = "ok"
@@ -91,6 +92,7 @@ class TopicsSubject(Subject):
         except QuorateError as error:
             if isinstance(error, AgentError) or error.outcome == "not_applied":
                 self._sent[value] = "fail"
+        del self._sending[value]
 
     async def _read(self, host: Host, name: str) -> None:
         watch = self._dice.choice(list(self._seen))
@@ -121,6 +123,8 @@ class TopicsSubject(Subject):
         return waiting
 
     def _waiting(self) -> str:
+        if any(self.world.machines[one.id].host is one for one in self._sending.values()):
+            return "a message is still being published"
         if self._ending["busy"]:
             return "messages wait for their position, the group or a handler"
         log = set(self._ending["log"])
