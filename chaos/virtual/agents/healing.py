@@ -84,6 +84,8 @@ class Healing:
         for machine in self._machines:
             if not serves(machine):
                 return f"{machine.id} does not run"
+            if machine.host is not None and machine.host.configuration.get(machine.id) is None:
+                return f"{machine.id} lost its disk and has not been added again"
             if lease_of(machine).state != "held":
                 return f"{machine.id} is {lease_of(machine).state}"
         return ""
