@@ -23,6 +23,8 @@ TIMEOUT_S = 1.0
 QUIET_ROUNDS = 6
 QUIET_DEADLINE_S = 6.0
 """Long enough for a queue of strong writes and moves over slow links."""
+CLOCK_ERROR_MIN_S = 60.0
+"""No program sets a reminder this far ahead."""
 LATE_S = 0.5
 """So much later than somewhere else a host may hear of the end of a life."""
 
@@ -112,9 +114,20 @@ class Healing:
                 present = self._witness.present.get(call.name)
                 if present is None or present.life != life:
                     continue
-                if -call.id not in self._witness.logs.get(life, []):
+                if -call.id in self._witness.logs.get(life, []):
+                    continue
+                if not self._is_postponed(call):
                     return f"the one that call {call.id} set in {call.name}"
+                self._witness.postponed.add(call.id)
         return ""
+
+    def _is_postponed(self, call: AgentCall) -> bool:
+        """Whether the reminder is stored but not due, because the clock that set it was ahead."""
+        host = self._machines[0].host
+        stored = None if host is None else host.group.machine.reminder(call.name, f"r{call.id}")
+        if host is None or stored is None:
+            return False
+        return stored.due_ms / 1000 - host.group.clock.wall() > CLOCK_ERROR_MIN_S
 
     # --- nothing goes wrong any more --------------------------------------------------------------
 

@@ -193,6 +193,8 @@ def reminders_once(record: Record, witness: Witness) -> Iterator[str]:
     for call in record.calls.values():
         if call.kind != "ask" or call.outcome != "ok" or "remind_s" not in call.plan:
             continue
+        if call.id in witness.postponed:
+            continue
         life = witness.lives[call.name, call.value[0]]
         if life.ended is None and -call.id not in witness.logs.get(life.life, []):
             yield f"the reminder that call {call.id} set in {call.name} did not fire"

@@ -46,6 +46,8 @@ class Witness:
         self.present: dict[str, AgentRecord] = {}
         self.logs: dict[int, list[Any]] = {}
         """Life -> the strong list that its agent wrote."""
+        self.postponed: set[int] = set()
+        """The calls whose reminders were set by a wall clock that was far ahead."""
         self._epochs: dict[str, int] = {}
         self.ended_leases: dict[int, float] = {}
         self.leases: dict[tuple[str, int], int] = {}
