@@ -92,11 +92,16 @@ class Ledger:
 
     def on_recover(self, journal: Journal) -> None:
         """Only the log `journal` is left."""
+        lost: set[str] = set()
         for write in self.writes:
             if write.position is not None:
                 index, term = write.position
                 if index > journal.base_index and journal.term_at(index) != term:
                     write.waived = True
+                    lost.add(write.label)
+        for write in self.writes:
+            if write.position is None and write.label in lost:  # the other half of a lost turn
+                write.waived = True
 
     def on_disks_left(self, machines: Collection[Machine]) -> None:
         """Data was destroyed, and only the disks of `machines` remain."""

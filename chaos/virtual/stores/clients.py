@@ -17,6 +17,7 @@ from quorate.chaos.virtual.stores.host_calls import HostCalls
 from quorate.chaos.virtual.stores.settings import LEDGER, TEXT_ITEM_CHARS, TEXT_ITEMS, Load
 from quorate.chaos.virtual.time import EventQueue
 from quorate.chaos.virtual.transcript import Transcript
+from quorate.core.errors import SessionLost
 
 DEADLINE_S = 1.5
 MOVE_PROBABILITY = 0.25
@@ -104,6 +105,9 @@ class Client:
             if call.key.startswith(LEDGER) and call.outcome == "unknown":
                 self._ledger += 1  # that update may still arrive, as a second writer
             self.token = token or self.token
+            if call.reason.startswith(SessionLost.__name__):  # its guarantees end here
+                self._session += 1
+                self.token = None
 
     # --- what it does ---------------------------------------------------------------------------
 

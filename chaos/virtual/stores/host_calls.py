@@ -21,7 +21,7 @@ from quorate.consistency.store.receipts import Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.core import codec
-from quorate.core.errors import QuorateError, Refused, UsageError
+from quorate.core.errors import QuorateError, Refused, SessionLost, UsageError
 from quorate.hosts.host import Host
 
 Done = Callable[[Call, bytes | None], object]
@@ -91,9 +91,13 @@ class HostCalls:
             store = self.open_stores()[call.store]
             call.on_owner = self.place.data.owns(call.store, call.key)
             session = host.session(token) if call.level in ("session", "strong") else None
+            if session is not None:  # otherwise `session.token` could fail after the call
+                await session.ready(call.deadline - call.called)
             await self._handlers()[call.kind](store, call, session)
             if session is not None:
                 token = session.token
+        except SessionLost as error:
+            outcome, reason = "no", f"{SessionLost.__name__}: {error}"
         except Refused as error:
             outcome, reason = "no", str(error)
         except UsageError as error:

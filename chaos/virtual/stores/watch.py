@@ -221,6 +221,11 @@ class Watch:
             return made.dot in self.known[host.id].held
         return self._has(host, made)
 
+    def _removed(self, host: Place, made: Made) -> bool:
+        """Whether the update left the cluster with the members that held it."""
+        holders = {other.id for other in self.opened() if self._holds(other, made)}
+        return bool(holders) and holders.isdisjoint(host.data.key_owners.members)
+
     def _has(self, host: Place, made: Made) -> bool:
         actor, seq = made.dot
         if not made.sure or host.data.applied.get(actor, 0) < seq:
@@ -382,7 +387,7 @@ class Watch:
                 if made.host in host.unheard(made.store, made.key):
                     continue  # nor does it show that to a session
                 state = replica.read(made.store, made.key)
-                if state is not None and not covers(state, made):
+                if state is not None and not covers(state, made) and not self._removed(host, made):
                     self.find(
                         f"{host.id} says it applied {actor}:{seq}, and {made.name} there has not "
                         f"seen {made.dot[1]}, made on {made.host}"
