@@ -73,6 +73,9 @@ class Absent:
         self._turn = 0
         """Incremented whenever the comparisons in progress become obsolete."""
         self._running: set[str] = set()
+        self._reporting = False
+        self._accepted: set[str] = set()
+        """The removed members whose lost shards have been reported."""
         self._retry_at: dict[str, float] = {}
 
     # --- queries --------------------------------------------------------------------------------
@@ -161,10 +164,32 @@ class Absent:
             if room > 0 and now >= self._retry_at.get(peer, 0.0):
                 room -= 1
                 self._sync_with(peer, placement)
-        if self._spoke and all(self._is_done_with(peer) for peer in sources):
+        if self._spoke and all(map(self._is_done_with, sources)) and self._losses_are_accepted():
             heard, self._spoke = self._spoke, set()
+            self._accepted.clear()
             self._keep(lambda member, _: member not in heard)
             self._on_change()
+
+    def _losses_are_accepted(self) -> bool:
+        """Report the shards that only removed hosts had. Return True once that is done."""
+        site = self._site
+        removed = self._spoke - site.members - self._compared
+        kept = NO_SHARDS.union(*(s for member, s in self.orphans.items() if member not in removed))
+        counts = set(site.data.stores().values())
+        hosts = sorted(
+            member
+            for member in removed - self._accepted
+            if any(n in counts for n, _ in self.orphans.get(member, NO_SHARDS) - kept)
+        )
+        if hosts and not self._reporting:
+            self._reporting = True
+
+            def accepted() -> None:
+                self._reporting = False
+                self._accepted.update(hosts)
+
+            site.hooks.on_lost(hosts, accepted)
+        return self._accepted.issuperset(hosts)
 
     def _is_done_with(self, peer: str) -> bool:
         if peer in self._compared:

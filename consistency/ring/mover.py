@@ -7,7 +7,7 @@ The law of this file: it tells its parts what happened and beats for them; each 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from quorate.consistency.merkle.exchange import Exchange
@@ -226,6 +226,9 @@ class Mover:
     def met_problem(self, text: str) -> None:
         self._hooks.on_problem(text)
 
+    def lost_shards(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
+        self._hooks.on_lost(hosts, done)
+
 
 class _Inner(MoverHooks):
     """What the parts tell their mover."""
@@ -241,3 +244,6 @@ class _Inner(MoverHooks):
 
     def on_problem(self, text: str) -> None:
         self._mover.met_problem(text)
+
+    def on_lost(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
+        self._mover.lost_shards(hosts, done)

@@ -33,6 +33,10 @@ class MoverHooks:
 
     def on_problem(self, text: str) -> None: ...
 
+    def on_lost(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
+        """These removed hosts were the last holders of some shards. Call `done` to accept that."""
+        done()
+
 
 @dataclass(frozen=True, slots=True)
 class MoverConfig:

@@ -20,6 +20,7 @@ from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
 from quorate.consistency.store.catalog import NAMESPACE, Catalog
 from quorate.consistency.store.hidden import HiddenValues
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
+from quorate.consistency.store.losses import Losses
 from quorate.consistency.store.waits import DurableQueue, HeldQueue, News
 from quorate.consistency.strong import StrongPlane
 from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout
@@ -99,6 +100,7 @@ class StoreContext(ReplicaHooks):
             stable=self.stable,
         )
         self.catalog = Catalog(group, kv, lambda definition: self.replica.define(definition))
+        self.losses = Losses(group)
         self.placement: Placement | None = None
         self.strong_fresh_at = float("-inf")
         """Everything strong that was acknowledged by then (monotonic) is in this host's copy."""

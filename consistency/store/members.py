@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -41,7 +41,9 @@ async def heads_of(plane: StoreContext, hosts: Sequence[str], until: float) -> V
 
 def needs_check(plane: StoreContext, session: Session) -> bool:
     """Return whether `check_session` has anything to do; cheap enough for every call."""
-    return not session.is_read or bool(_may_be_lost(plane, session))
+    if not session.is_read or plane.losses.unknown_to(session.past) is not None:
+        return True
+    return bool(_may_be_lost(plane, session))
 
 
 async def check_session(plane: StoreContext, session: Session, until: float) -> None:
@@ -54,6 +56,33 @@ async def check_session(plane: StoreContext, session: Session, until: float) -> 
     if not session.is_read:
         await session.ready(plane.left(until))
     await _drop_lost_writes(plane, session, until)
+    refuse_after_loss(plane, session)
+
+
+def refuse_after_loss(plane: StoreContext, session: Session) -> None:
+    """Tell a session, once, that keys which it may have used were lost with all their owners.
+
+    Raises:
+        SessionLost: The session began before such a loss. It is usable again.
+    """
+    if (loss := plane.losses.unknown_to(session.past)) is not None:
+        raise _session_lost(plane, session, "may have used keys that were lost with", loss.hosts)
+
+
+def _session_lost(
+    plane: StoreContext, session: Session, what: str, hosts: Iterable[str]
+) -> SessionLost:
+    if (loss := plane.losses.latest) is not None:
+        session.saw({}, loss.log_index)
+    names = ", ".join(sorted(hosts))
+    error = SessionLost(
+        f"this session {what} a removed host or a replaced disk (host: {names}). "
+        "This call did nothing. The session now continues without those updates: check your last "
+        "writes and repeat them. More replicas and wait_for=2 prevent this loss"
+    )
+    with suppress(Unavailable):
+        error.session_token = session.token
+    return error
 
 
 def _may_be_lost(plane: StoreContext, session: Session) -> list[int]:
@@ -90,15 +119,8 @@ async def _drop_lost_writes(plane: StoreContext, session: Session, until: float)
     if not lost:
         return
     session.rewind({actor: surviving.get(actor, 0) for actor in lost})
-    hosts = ", ".join(sorted({knowledge.actors.get(actor, "unknown") for actor in lost}))
-    error = SessionLost(
-        f"this session wrote or read updates that were lost with a removed host or a replaced disk "
-        f"(host: {hosts}). This call did nothing. The session now continues without those "
-        "updates: check your last writes and repeat them. wait_for=2 prevents this loss"
-    )
-    with suppress(Unavailable):
-        error.session_token = session.token
-    raise error
+    hosts = {knowledge.actors.get(actor, "unknown") for actor in lost}
+    raise _session_lost(plane, session, "wrote or read updates that were lost with", hosts)
 
 
 def _others(plane: StoreContext) -> list[str]:

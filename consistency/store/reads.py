@@ -14,7 +14,7 @@ from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.consistency.store.forward import Forward
 from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel
-from quorate.consistency.store.members import heads_of, probe
+from quorate.consistency.store.members import heads_of, probe, refuse_after_loss
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
@@ -75,6 +75,7 @@ class Reads:
             past = NO_PAST if session is None else session.past
             seen = await self._elsewhere_or_here(key, level, past, until)
         if session is not None:
+            refuse_after_loss(self._plane, session)  # it may have become known during the read
             self._saw(session, key, seen)
         return seen
 
@@ -96,7 +97,7 @@ class Reads:
         if type(state) is not RegisterState or state.lsn > plane.replica.synced_lsn:
             return None
         entries = state.entries
-        if len(entries) != 1 or not session.is_read:
+        if len(entries) != 1 or not session.is_read or plane.losses.unknown_to(session.past):
             return None
         if not session.is_known_covered(plane):
             past = session.past

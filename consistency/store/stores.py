@@ -211,7 +211,10 @@ class HostStores:
         return await self.forward.versions((parts or self._asked_for(name)).core, check_key(key))
 
     def session(self, token: bytes | None = None) -> Session:
-        return Session(self.plane.keyring, token)
+        session = Session(self.plane.keyring, token)
+        if token is None and (loss := self.plane.losses.latest) is not None:
+            session.saw({}, loss.log_index)  # it began after the loss
+        return session
 
     # --- news -------------------------------------------------------------------------------------
 

@@ -325,6 +325,48 @@ def test_hosts_can_be_replaced_one_by_one_while_health_says_when():
     run_story(scenario())
 
 
+def session_hears_of_lost_keys(replicas, lost, dead_after_s):
+    async def scenario():
+        async with VirtualCluster.local(5, store_dead_after_s=dead_after_s, **FAST) as cluster:
+            a, b = cluster.hosts["a"], cluster.hosts["b"]
+            store, session = a.store("s", replicas=replicas), a.session()
+            await store.get("any")
+            await asyncio.sleep(4)
+            key, other = key_owned(cluster, by=lost), key_owned(cluster, by="a")
+            await store.put(other, 1, wait_for=replicas)
+            await store.update(key, increment, default=0, session=session)
+            await asyncio.sleep(13)
+            for name in lost:
+                await cluster.kill(name)
+            await asyncio.sleep(6)
+            for name in lost:
+                await a.members.remove(name)
+            try:  # this call is in progress while the loss is recorded
+                await b.store("s").get(key, session=b.session(session.token), timeout=20)
+            except quorate.SessionLost as error:
+                session = a.session(error.session_token)
+            else:
+                return False
+            await asyncio.sleep(5)
+            assert await store.get(key, session=session) is None
+            receipt = await store.put(key, 2)
+            for later in (b.session(), b.session(receipt.token)):
+                assert [await b.store("s").get(other, session=later) for _ in "12"] == [1, 1]
+            return True
+
+    return run_story(scenario())
+
+
+@pytest.mark.parametrize("settings", [(1, "e", 60), (2, "de", 3)])
+def test_a_session_fails_once_when_all_owners_of_its_key_are_removed(settings):
+    assert session_hears_of_lost_keys(*settings)
+
+
+def test_injected_silence_about_lost_keys_is_noticed(monkeypatch):
+    monkeypatch.setattr(Absent, "_losses_are_accepted", lambda absent: True)
+    assert not session_hears_of_lost_keys(1, "e", 60)
+
+
 class Tally(quorate.Agent):
     async def count(self, tag: str) -> tuple[int, list[str]]:
         counter, tags = self.state.pn_counter("n"), self.state.or_set("tags")

@@ -1,0 +1,75 @@
+"""Records in the group that keys were lost because all of their owners were removed.
+
+A session knows how far each host's updates go, but not which keys they wrote. After such a loss it
+would therefore read a missing key without noticing. Instead, every session that began before the
+loss fails once with `SessionLost`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from quorate.consistency.replica.merge import MS_SHIFT
+from quorate.consistency.store.catalog import NAMESPACE
+from quorate.consistency.store.tokens import Past
+from quorate.core.group.group import Group
+from quorate.core.group.kv import KV, record_of
+
+KEY = "lost"
+SAME_LOSS_MS = 60_000
+"""Each new owner reports a loss. Reports of the same hosts within this time are one loss."""
+
+
+class Loss(NamedTuple):
+    """The latest loss."""
+
+    first_revision: int
+    """Identifies the group, because a restored or recovered group numbers its log from 0."""
+    log_index: int
+    """A session that has seen the group's log up to here knows of the loss."""
+    stamp: int
+    hosts: list[str]
+
+
+class Losses:
+    """One host's view of the record."""
+
+    def __init__(self, group: Group) -> None:
+        self._group = group
+        self._revision = -1
+        self._latest: Loss | None = None
+
+    @property
+    def latest(self) -> Loss | None:
+        """The latest loss in this group, according to this host's copy of its state."""
+        machine = self._group.machine
+        if machine.revision != self._revision:
+            self._revision = machine.revision
+            row = machine.kv_get(KEY, NAMESPACE)
+            loss = None if row is None else Loss(*record_of(row).value[: len(Loss._fields)])
+            self._latest = loss if loss and loss.first_revision == machine.first_revision else None
+        return self._latest
+
+    def unknown_to(self, past: Past) -> Loss | None:
+        """Return the latest loss if a session with this past may have had updates in it."""
+        loss = self.latest
+        if loss is None or not past.vector:
+            return None
+        return loss if past.strong < loss.log_index and past.stamp < loss.stamp else None
+
+    async def record(self, hosts: Collection[str], stamp: int) -> None:
+        """Record that keys were lost with `hosts`, unless another host has just done so.
+
+        Raises:
+            Unavailable: The group could not be reached.
+            Refused: Another host recorded a loss at the same time.
+        """
+        machine = await self._group.read_point("linearizable", None)
+        known, row = self.latest, machine.kv_get(KEY, NAMESPACE)
+        is_recent = known is not None and (stamp - known.stamp) >> MS_SHIFT < SAME_LOSS_MS
+        if known is not None and is_recent and set(hosts) <= set(known.hosts):
+            return
+        loss = Loss(machine.first_revision, machine.applied_index + 1, stamp, sorted(hosts))
+        version = 0 if row is None else row.version
+        await KV(self._group, NAMESPACE).cas(KEY, list(loss), version=version)
