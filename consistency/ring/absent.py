@@ -61,9 +61,9 @@ class Absent:
     def __init__(self, site: Site, on_change: Callable[[], None]) -> None:
         self._site = site
         self._on_change = on_change
-        shards, orphans = site.data.load_absent() or ({}, {})
-        self._shards = from_plain(shards)
-        self.orphans = from_plain(orphans)
+        saved = site.data.load_absent()
+        self._shards: ByMember = {} if saved is None else from_plain(saved[0])
+        self.orphans: ByMember = {} if saved is None else from_plain(saved[1])
         """The subset of each member's shards that no reachable host had."""
         self._saves = self._saved = 0
         self._spoke: set[str] = set()

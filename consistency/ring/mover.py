@@ -145,7 +145,7 @@ class Mover:
         if site.placement is None or len(site.members) < 2:  # the last member cannot be removed
             return False
         return any(
-            site.members.intersection(site.placement.former(partition, replicas)) == {host}
+            [h for h in site.placement.former(partition, replicas) if h in site.members] == [host]
             for replicas in set(site.data.stores().values())
             for partition in site.placement.held(host, replicas)
         )
