@@ -145,7 +145,7 @@ class Procedures:
         self._nemesis.note("replace member", machine.id)
         while (roles := self._roles()) is None or machine.id in roles:
             yield from self._on_leader(
-                f"remove {machine.id}", lambda host: host.members.remove(machine.id, timeout=CALL_S)
+                f"remove {machine.id}", lambda host: host.members.remove(machine.id)
             )
         self._stop([machine])
         others = [one for one in self._machines if one is not machine]
