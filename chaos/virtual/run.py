@@ -150,7 +150,8 @@ class Run:
         self.world.queue.after(LOOK_S, self._look)
 
     def _missing(self) -> str:
-        members = self.operator.missing(self.nemesis)
+        busy = (subject.operating() for subject in self.subjects)
+        members = self.operator.missing(self.nemesis) or next(filter(None, busy), "")
         if members:
             self._heal_by = min(self.world.now, self._calm_at + HEAL_S) + HEAL_S
             return members

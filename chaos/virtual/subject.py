@@ -66,6 +66,10 @@ class Subject:
     def calm(self) -> None:
         """Trouble is over: no new calls."""
 
+    def operating(self) -> str:
+        """Return the operator's procedure that must finish before healing starts, or ""."""
+        return ""
+
     def missing(self) -> str:
         """While everything heals: what is not yet as it must be in the end; "" when it is."""
         return ""

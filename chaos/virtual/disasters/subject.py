@@ -154,12 +154,13 @@ class DisastersSubject(Subject):
 
     # --- healing ----------------------------------------------------------------------------------
 
+    def operating(self) -> str:
+        return f"the operator waits for {self._waits_for}" if self._queued else ""
+
     def missing(self) -> str:
         return next(self._healing, "")
 
     def _heal(self) -> Iterator[str]:
-        while self._queued:
-            yield f"the operator waits for {self._waits_for}"
         self._clients_stopped = True
         yield from self._on_every_host(self._use_every_feature)
         yield from self._on_every_host(self._audit)

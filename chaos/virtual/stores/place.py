@@ -6,9 +6,11 @@ replica says. The last replica is kept when its process is gone: it tells what w
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.stores.calls import Made
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.core.storage.disk_model import Op
@@ -22,6 +24,7 @@ class Place:
 
     def __init__(self, machine: Machine) -> None:
         self.id, self.machine = machine.id, machine
+        self.was_put_back = False
         self.upto: Vector = {}
         """Actor -> the furthest of its updates in a log record that lay on this disk."""
         self.ever: Vector = {}
@@ -101,6 +104,12 @@ class Place:
             self.upto[actor] = max(seq, self.upto.get(actor, 0))
             self.ever[actor] = max(seq, self.ever.get(actor, 0))
 
+    def may_reuse(self, made: Made, places: Iterable[Place]) -> bool:
+        """Whether a rollback of this host erased the only trace of the update's number."""
+        actor, seq = made.dot
+        others = (place for place in places if place is not self)
+        return self.was_put_back and all(other.ever.get(actor, 0) < seq for other in others)
+
     def on_wiped(self) -> None:
         """The disk was emptied."""
         self.upto = {}
@@ -108,4 +117,5 @@ class Place:
     def on_put_back(self) -> None:
         """An older copy lies there now. What it lacks of its own comes from the others, and not by
         its log."""
+        self.was_put_back = True
         self.upto = dict(self.ever)

@@ -243,6 +243,9 @@ class Watch:
         """A replica made an update: its dot was never given before."""
         actor, seq = made.dot
         rows = self._by_actor.setdefault(actor, [])
+        maker, places = self.places[made.host], self.places.values()
+        while rows and seq <= rows[-1].dot[1] and maker.may_reuse(rows[-1], places):
+            self.calls.made.pop(rows.pop().dot, None)
         if rows and seq <= rows[-1].dot[1]:
             other = rows[-1]
             self.find(
