@@ -23,7 +23,7 @@ from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.losses import Losses
 from quorate.consistency.store.waits import DurableQueue, HeldQueue, News
 from quorate.consistency.strong import StrongPlane
-from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout
+from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout, Unavailable
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
 from quorate.core.prefixes import Prefixes
@@ -189,12 +189,12 @@ class StoreContext(ReplicaHooks):
         return task
 
     async def gather(self, questions: Iterable[Awaitable[Any]]) -> list[Any]:
-        """Ask several hosts at once, and return the answers of those that gave one."""
+        """Ask several hosts at once, and return the answers of those that are available."""
         answers = await asyncio.gather(*questions, return_exceptions=True)
         for answer in answers:
-            if isinstance(answer, BaseException) and not isinstance(answer, QuorateError):
+            if isinstance(answer, BaseException) and not isinstance(answer, Unavailable):
                 raise answer
-        return [answer for answer in answers if not isinstance(answer, QuorateError)]
+        return [answer for answer in answers if not isinstance(answer, Unavailable)]
 
     async def stop(self) -> None:
         """End everything that waits; safe to call twice."""

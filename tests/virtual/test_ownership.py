@@ -1,6 +1,7 @@
 """Hosts that do not own a key never lose or resurrect its value, whatever the replica counts."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -132,6 +133,20 @@ def test_listings_agree_with_reads_on_every_host():
             for store in stores.values():
                 assert await store.keys() == KEYS[:3]
                 assert await store.keys(after="k0", limit=1) == ["k1"]
+
+    run_story(scenario())
+
+
+def test_a_listing_skips_unavailable_hosts_but_not_other_errors():
+    async def scenario():
+        async with running(3, replicas=2) as (cluster, stores):
+            await stores["a"].put("k", 1, wait_for=2)
+            listing = cluster.hosts["b"].stores.desk.parts("s").listing
+            listing.for_peer = Mock(side_effect=quorate.NotCommitted("not now"))
+            assert await stores["a"].keys() == ["k"]
+            listing.for_peer = Mock(side_effect=quorate.UsageError("bad request"))
+            with pytest.raises(quorate.UsageError, match="bad request"):
+                await stores["a"].keys()
 
     run_story(scenario())
 
