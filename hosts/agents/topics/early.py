@@ -17,7 +17,7 @@ from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.replica.writing import Update
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.topics import rows
-from quorate.hosts.agents.topics.chores import ROUND_STEPS, Chores, Work
+from quorate.hosts.agents.topics.chores import ROUND_STEPS, Chores, Step, Work
 from quorate.hosts.agents.topics.logs import Logs
 from quorate.hosts.agents.topics.rows import Row
 
@@ -171,13 +171,25 @@ class Early:
             strand.placed_before = strand.placed
             self._follow(name)
 
+    def _steps(self, strand: Strand) -> Iterator[Step]:
+        if strand.waiting:
+            yield from ((row.number, [row]) for row in strand.waiting)
+            return
+        # A recovery or a restore can lose messages between the last position and those in the
+        # store. They never arrive, so skip them. The first revision is that time in microseconds.
+        first = min((number for number in strand.stored if number > strand.placed), default=None)
+        group = self._chores.group
+        began_at_ms, now_ms = group.machine.first_revision / 1000, group.clock.wall() * 1000
+        if first is not None and strand.stored[first].at_ms < began_at_ms < now_ms:
+            yield first - 1, []
+
     async def _place(self, name: str) -> None:
         await self._declared()
         strand = self.strands.get(name)
         if strand is None:
             return
         key, mark = rows.key_of(rows.STRAND, name), strand.placed or None
-        await self._chores.advance(key, mark, ((row.number, [row]) for row in strand.waiting))
+        await self._chores.advance(key, mark, self._steps(strand))
         replica = self._desk().plane.replica
         over = [number for number in strand.stored if number <= strand.placed]
         for number in over[:ROUND_STEPS]:
