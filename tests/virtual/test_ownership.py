@@ -11,6 +11,8 @@ from quorate.consistency.replica.key_states import StoreStates
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.store.keyspace import Keyspace
+from quorate.hosts.agents.reminders import delivery
+from quorate.hosts.agents.state.reading import StateReads
 from tests.store.sides import isolate, key_owned, rejoin, running
 from tests.stories import FAST, run_story
 from tests.virtual.owners import KEYS, collect_tombstones, increment, stall_replication
@@ -230,3 +232,35 @@ def test_a_cached_value_follows_its_dependency_on_every_host(size, replicas):
             assert {await cache.get(key, "no") for cache in caches for key in KEYS} == {"no"}
 
     run_story(scenario())
+
+
+class Inbox(quorate.Agent):
+    async def post(self, item: str) -> None:
+        self.agents.get(self.name).options(delivery="exactly_once", retry=2).tell.add(item)
+
+    async def add(self, item: str) -> None:
+        await self.state.put("items", [*await self.items(), item], consistency="strong")
+
+    async def items(self) -> list[str]:
+        return await self.state.get("items", default=[], level="linearizable")
+
+
+def message_outlasts_unreachable_state(monkeypatch):
+    async def scenario():
+        async with VirtualCluster.local(1, **FAST) as cluster:
+            inbox = await cluster.hosts["a"].agents.start(Inbox, "inbox")
+            with monkeypatch.context() as patch:
+                unreachable = Mock(side_effect=quorate.NotCommitted("no owner could be asked"))
+                patch.setattr(StateReads, "_strong", unreachable)
+                await inbox.post("x")
+                await asyncio.sleep(20)
+            await asyncio.sleep(10)
+            return await inbox.items() == ["x"]
+
+    return run_story(scenario())
+
+
+def test_unreachable_agent_state_does_not_use_up_attempts(monkeypatch):
+    assert message_outlasts_unreachable_state(monkeypatch)
+    monkeypatch.setattr(delivery, "out_of_reach", {})
+    assert not message_outlasts_unreachable_state(monkeypatch)

@@ -14,10 +14,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import Timer
-from quorate.core.errors import AgentError, Fenced, QuorateError, UsageError
+from quorate.core.errors import AgentError, Fenced, QuorateError, Unavailable, UsageError
 from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.retries import FAILURES_MAX, gap_ms, said, trouble_ms
 from quorate.hosts.agents.reminders.schedule import Delivery, Key, Schedule
+from quorate.hosts.agents.state.reading import out_of_reach
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -196,7 +197,7 @@ class Deliveries:
     def _on_done(self, delivery: Delivery, attempt: _Try, error: BaseException | None) -> None:
         self._running -= 1
         self._refresh(delivery)
-        if error is not None and _is_own(error, attempt):
+        if error is not None and _is_own(error, attempt, delivery.name):
             self._on_failure(delivery, error)
         else:
             self._counts["done"] += error is None and attempt.returned
@@ -265,8 +266,10 @@ class Deliveries:
         }
 
 
-def _is_own(error: BaseException, attempt: _Try) -> bool:
+def _is_own(error: BaseException, attempt: _Try, agent: str) -> bool:
     """Whether the agent's own code failed, or wrote what cannot be kept; else the world did."""
     if isinstance(error, Fenced) or not attempt.began:
+        return False
+    if isinstance(error, Unavailable) and out_of_reach.get(error) == agent:
         return False
     return not attempt.returned or isinstance(error, UsageError | AgentError)
