@@ -114,8 +114,8 @@ class Activations:
         """What runs of agents that are not here any more, and what is done for them."""
         self._to_look_at: list[Activation] = []
         self._slice_agents = 0
-        self._checkpoints: dict[tuple[str, int], Any] = {}
-        """(name, life) -> what is to be restored when the binding comes here."""
+        self._checkpoints: dict[tuple[str, int], tuple[int, Any]] = {}
+        """(name, life) -> (epoch, checkpoint), to be restored if the next binding is here."""
         self._failed_starts: dict[str, int] = {}
         """Agents whose start failed, and the epoch: their life is about to be ended."""
         self._counts = dict.fromkeys(
@@ -164,16 +164,18 @@ class Activations:
         """A new activation for a binding to this host. Raises `UnknownClass`, `UsageError`."""
         activation = Activation(self, record, self._classes.find(record.kind), spec_of(record.spec))
         key = (record.name, record.life)
-        kept = self._checkpoints.pop(key, None)
+        _, kept = self._checkpoints.pop(key, (0, None))
         activation.restored = restored if restored is not None else kept
         self.here[record.name] = activation
         self._counts["brought_up"] += 1
         activation.start()
         return activation
 
-    def prepare(self, name: str, life: int, checkpoint: Any) -> None:
-        """Keep what is to be restored when the agent's binding comes here."""
-        self._checkpoints[name, life] = checkpoint
+    def prepare(self, name: str, life: int, epoch: int, checkpoint: Any) -> None:
+        """Keep a checkpoint that was made at `epoch`, unless the agent has moved on since."""
+        record = self.world.group.machine.agent(name)
+        if record is None or record.epoch <= epoch:
+            self._checkpoints[name, life] = epoch, checkpoint
 
     def forget(self, name: str, life: int) -> None:
         """The move was given up."""
@@ -239,6 +241,9 @@ class Activations:
                     self._on_died(activation, why.partition(" ")[2])
                 continue
             mine = record.host == self.world.host_id and record.lease == self._lease.lease
+            kept = self._checkpoints.get((name, record.life))
+            if kept is not None and not mine and record.epoch > kept[0]:
+                self.forget(name, record.life)  # the source may have failed to say so
             if activation is None:
                 if mine and self._wanted(record):
                     self._bring_up_quietly(record)

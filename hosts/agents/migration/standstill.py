@@ -75,7 +75,7 @@ async def _quiesce(activation: Activation, until: float) -> bool:
 
 
 async def checkpoint_of(activation: Activation | None, how: str) -> list[Any]:
-    """[whether there is one, the object's own, its local layer, its session]"""
+    """[the epoch at which it was made or False, the object's own, its local layer, its session]"""
     if activation is None:
         return [False, b"", b"", b""]
     token = await activation.state.token()
@@ -91,4 +91,4 @@ async def checkpoint_of(activation: Activation | None, how: str) -> list[Any]:
             f"agent {activation.name!r}: its checkpoint has {len(data) + len(local)} bytes, "
             f"{CHECKPOINT_BYTES_MAX} at most: keep large things in self.state"
         )
-    return [True, data, local, token]
+    return [activation.epoch, data, local, token]

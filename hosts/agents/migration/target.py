@@ -70,16 +70,20 @@ class MigrationTarget:
         self._answer(self._prepare(str(name), int(life), str(kind), checkpoint), reply)
 
     async def _prepare(self, name: str, life: int, kind: str, checkpoint: list[Any]) -> bool:
-        there, data, local, token = checkpoint
+        epoch, data, local, token = checkpoint
         self._classes.find(kind)
         if self._lease.draining:
             raise Refused(f"host {self._world.host_id!r} is being drained")
         if not self._lease.valid():
             raise NotCommitted(f"host {self._world.host_id!r} cannot run agents now")
         await self._cover(bytes(token))
-        if there:
+        if epoch is True:  # earlier releases do not send the epoch
+            await self._world.group.read_point("linearizable", CALL_TIMEOUT_S)
+            record = self._world.group.machine.agent(name)
+            epoch = record.epoch if record else 0
+        if epoch:
             value = (codec.decode_value(data), codec.decode_value(local))
-            self._activations.prepare(name, life, value)
+            self._activations.prepare(name, life, int(epoch), value)
         self.received += 1
         return True
 
