@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from itertools import count
 
 from quorate.chaos.virtual.machine import Machine
+from quorate.consistency.replica.redo_log import LOG
 from quorate.core.raft.journal import Journal
 
 Position = tuple[int, int]
@@ -106,15 +107,20 @@ class Ledger:
     def on_disks_left(self, machines: Collection[Machine]) -> None:
         """Data was destroyed, and only the disks of `machines` remain."""
         contents = {one.id: b"\0".join(_store_records(one)) for one in machines}
+        # A topic message becomes a strong write, and its key is deleted. The redo log may still
+        # show the value on a host that got the delete but not the Raft entry.
+        states = {one.id: b"\0".join(_store_records(one, but=LOG)) for one in machines}
         for write in self.writes:
             if write.position is None:
                 label = write.label.encode()
-                if not any(label in contents.get(host, b"") for host in write.owners):
+                disks = states if write.feature == "messages" else contents
+                if not any(label in disks.get(host, b"") for host in write.owners):
                     write.waived = True
 
 
-def _store_records(machine: Machine) -> Iterator[bytes]:
+def _store_records(machine: Machine, but: str = "") -> Iterator[bytes]:
     """The raw records are searched, so that the checker does not rely on the code under test."""
     for image in machine.store_images():
-        for rows in image.tables.values():
-            yield from rows.values()
+        for table, rows in image.tables.items():
+            if table != but:
+                yield from rows.values()

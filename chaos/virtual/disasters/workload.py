@@ -208,5 +208,5 @@ class Workload:
         self._strong("jobs", label)
 
     async def _pass_guards(self, host: Host, label: str) -> None:
-        async with host.breaker("service", on=OSError):
+        async with host.breaker("service", rest=2.0, on=OSError):
             await host.limit("service", 50, per=1.0).take(timeout=CALL_S)

@@ -40,6 +40,7 @@ class JobsSubject(Subject):
         self._taken: list[Take] = []
         self._accepted: list[Take] = []
         self._over = False
+        self._awaited: set[str] = set()
 
     def settings(self) -> dict[str, Any]:
         return {"timeout_s": 1.0, "heartbeat_s": 0.05, "election_min_s": 0.2, "election_max_s": 0.4}
@@ -93,10 +94,17 @@ class JobsSubject(Subject):
         }
 
     def missing(self) -> str:
-        return next(judge((), (), (), self._ends()), "")
+        ends = self._ends()
+        self._awaited = set(ends)
+        return next(judge((), (), (), ends), "")
 
     def judge(self) -> list[str]:
-        return list(judge(self._put, self._taken, self._accepted, self._ends()))
+        ends = self._ends()
+        # A put that was in flight at the calm may commit after the last job has ended.
+        late = {job for job, end in ends.items() if end is None and job not in self._awaited}
+        ends = {job: end for job, end in ends.items() if job not in late}
+        put = [job for job in self._put if job not in late]
+        return list(judge(put, self._taken, self._accepted, ends))
 
     def counts(self) -> dict[str, int]:
         return {"answered": len(self._put) + len(self._accepted), "takes": len(self._taken)}

@@ -155,6 +155,9 @@ class StoresSubject(Subject):
         for machine in self.world.running():
             if machine.host is not None and machine.host.stores.cut_off():
                 return f"{machine.id} has not heard from the leader"
+        for host in endings.owners_of_data(self.watch):
+            if host.data.writer.clock_error is not None:
+                return f"{host.id} has not noticed that its clock is accepted again"
         return endings.strays(self.watch)
 
     def _delete_everything(self) -> None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.chaos.virtual.stores.calls import Call, Calls, Dot, Made, Vector
+from quorate.chaos.virtual.stores.contexts import context_of, covers
 from quorate.chaos.virtual.stores.place import Place
 from quorate.chaos.virtual.stores.record import StrongWritten
 from quorate.chaos.virtual.stores.settings import RETAINED_RECORDS, Load
@@ -19,7 +20,7 @@ from quorate.consistency.merkle.messages import STATE_DEPTH
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.replica import StoreReplica
-from quorate.consistency.replica.states import KeyState, RegisterState, state_of
+from quorate.consistency.replica.states import state_of
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.strong import NAMESPACE_PREFIX
 from quorate.core import codec
@@ -36,30 +37,7 @@ class Known:
     """While it is down: the acknowledged updates that its disk has."""
     began: Vector = field(default_factory=dict[int, int])
     """The last number given out by its present actor that it found on its disk when it started."""
-
-
-LAST_WINS = ("last",)
-
-
-def covers(state: KeyState, made: Made) -> bool:
-    """Whether the update was seen by this key's state, or where the last write wins lost to it."""
-    actor, seq = made.dot
-    if not isinstance(state, RegisterState):
-        return state.crdt.context.contains(actor, seq)
-    if state.context.get(actor, 0) >= seq:
-        return True
-    winner = state.winner
-    if made.store not in LAST_WINS or winner is None:
-        return False
-    return (winner.stamp, winner.actor, winner.seq) > (made.stamp, actor, seq)
-
-
-def context_of(state: KeyState) -> Vector:
-    """Of each actor, the last update that this key's state has seen."""
-    if isinstance(state, RegisterState):
-        return dict(state.context)
-    context = state.crdt.context
-    return {actor: context.high(actor) for actor in context.actors()}
+    members: set[str] = field(default_factory=set[str])
 
 
 class Watch:
@@ -92,6 +70,8 @@ class Watch:
         self._trimmed: Vector = {}
         self.left: set[str] = set()
         """The hosts whose `leave()` has returned. Their disks hold nothing that the others need."""
+        self.forced: set[str] = set()
+        """The hosts that somebody asked to remove with `force=True`, which skips the hand-over."""
         self._lost_a_disk = False
         self._deleted_at: dict[str, float] = {}
 
@@ -334,8 +314,18 @@ class Watch:
             if applied.get(actor, 0) < seq:
                 self.find(f"{host.id} had applied {actor}:{seq} and now {applied.get(actor, 0)}")
         known.applied = dict(applied)
+        self._excuse_forced_removals(host, known)
         self._check_applied(host, known)
         self._check_hints(host)
+
+    def _excuse_forced_removals(self, host: Place, known: Known) -> None:
+        members = set(host.data.key_owners.members)
+        removed, known.members = known.members - members, members
+        if members and removed & self.forced:
+            for made in self.calls.made.values():
+                holders = {other.id for other in self.opened() if self._holds(other, made)}
+                if holders and holders <= self.forced - members:
+                    made.excused = "only hosts that were removed by force held it"
 
     def _had(self, host_id: str, actor: int) -> int:
         """How much of an actor a host ever had on a disk."""

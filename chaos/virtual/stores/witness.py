@@ -24,6 +24,7 @@ from quorate.core.machine.stamped import Stamped
 from quorate.core.storage.memory_engine import MemoryEngine, MemoryWriter
 from quorate.hosts import store_parts
 from quorate.hosts.host import Host
+from quorate.hosts.members import Members
 from quorate.hosts.stores import Stores
 
 
@@ -34,7 +35,7 @@ def witnesses(watch: Watch) -> tuple[Change, ...]:
         told = watch
 
     send, put, conflict = Stores.send, Stamped.put, StoreContext.on_conflict
-    leave = Host.leave
+    leave, remove = Host.leave, Members.remove
 
     def told_send(stores: Any, peer: str, message: dict[str, Any], bulk: bool) -> bool:
         if len(codec.dumps(message)) > MESSAGE_BYTES_MAX:
@@ -57,7 +58,13 @@ def witnesses(watch: Watch) -> tuple[Change, ...]:
         await leave(host, **options)
         watch.left.add(host.id)
 
+    async def told_remove(members: Members, host_id: str, **options: Any) -> None:
+        if options.get("force"):
+            watch.forced.add(host_id)
+        await remove(members, host_id, **options)
+
     return (
+        (Members, "remove", told_remove),
         (Host, "leave", told_leave),
         (store_parts, "StoreReplica", Replica),
         (Stores, "send", told_send),

@@ -1,0 +1,29 @@
+"""Which updates the stored state of a key has seen."""
+
+from __future__ import annotations
+
+from quorate.chaos.virtual.stores.calls import Made, Vector
+from quorate.consistency.replica.states import KeyState, RegisterState
+
+LAST_WINS = ("last",)
+
+
+def covers(state: KeyState, made: Made) -> bool:
+    """Whether the update was seen by this key's state, or where the last write wins lost to it."""
+    actor, seq = made.dot
+    if not isinstance(state, RegisterState):
+        return state.crdt.context.contains(actor, seq)
+    if state.context.get(actor, 0) >= seq:
+        return True
+    winner = state.winner
+    if made.store not in LAST_WINS or winner is None:
+        return False
+    return (winner.stamp, winner.actor, winner.seq) > (made.stamp, actor, seq)
+
+
+def context_of(state: KeyState) -> Vector:
+    """Of each actor, the last update that this key's state has seen."""
+    if isinstance(state, RegisterState):
+        return dict(state.context)
+    context = state.crdt.context
+    return {actor: context.high(actor) for actor in context.actors()}
