@@ -105,7 +105,10 @@ class ReplicaParts:
             times_ms=self.hlc.times_ms,
             now=clock.monotonic,
         )
-        self.hlc.walls_agree = self.outgoing.walls_agree
+        # The only member has nobody to compare clocks with, so its own wall clock decides.
+        self.hlc.walls_agree = lambda: (
+            self.key_owners.members == (host_id,) or self.outgoing.walls_agree()
+        )
         self.freshness = Freshness(self.knowledge.seen, clock.monotonic)
         self.collector = Collector(
             host_id, self.key_states, self.merger, self.knowledge, scheduler, lambda: self.ring
