@@ -97,6 +97,7 @@ class StoreContext(ReplicaHooks):
             kv,
             peek=self._peek_key,
             fresh_bytes=world.fresh_bytes,
+            now=group.clock.monotonic,
             stable=self.stable,
         )
         self.catalog = Catalog(group, kv, lambda definition: self.replica.define(definition))

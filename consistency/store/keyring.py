@@ -29,12 +29,14 @@ class Keyring:
         peek: Callable[[], object],
         fresh_bytes: Callable[[int], bytes],
         stable: Callable[[], Mapping[int, int]],
+        now: Callable[[], float],
     ) -> None:
         self._cluster = cluster
         self._kv = kv
         self._peek = peek
         self._fresh_bytes = fresh_bytes
         self._stable = stable
+        self._now = now
         self._mint = None if secret is None else TokenMint(cluster, key_of_secret(secret))
 
     def is_ready(self) -> bool:
@@ -48,11 +50,13 @@ class Keyring:
         """Make sure the key is here, `timeout` in seconds. Raises `Unavailable`."""
         if self.is_ready():
             return
+        began = self._now()
         try:
             key: object = self._fresh_bytes(KEY_BYTES)
             await self._kv.cas(KEY_NAME, key, version=0, timeout=timeout)
         except Refused:
-            key = await self._kv.get(KEY_NAME, timeout=timeout)
+            left_s = None if timeout is None else max(0.001, timeout - (self._now() - began))
+            key = await self._kv.get(KEY_NAME, timeout=left_s)
         if isinstance(key, bytes) and len(key) == KEY_BYTES:
             self._mint = TokenMint(self._cluster, key)
 
