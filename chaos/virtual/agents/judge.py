@@ -215,7 +215,12 @@ def _reason(record: Record, row: LifeRow) -> bool:
     starts = [c for c in record.calls.values() if c.kind == "start" and c.name == row.name]
     if row.reason == "replaced":
         return any(_in_time(call, row) and call.plan["policy"] == "replace" for call in starts)
-    return row.reason.startswith("on_start failed") and not row.begun
+    # If the commit of on_start times out, the start fails although the commit may have happened.
+    in_doubt = "the deadline passed" in row.reason and not any(
+        call.kind == "ask" and call.outcome == "ok" and call.value[0] == row.life
+        for call in record.calls.values()
+    )
+    return row.reason.startswith("on_start failed") and (not row.begun or in_doubt)
 
 
 def _in_time(call: AgentCall, row: LifeRow) -> bool:

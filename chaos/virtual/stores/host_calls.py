@@ -143,10 +143,13 @@ class HostCalls:
             "promote": self._promote,
         }
 
+    def _left_s(self, call: Call) -> float:
+        return max(0.001, call.deadline - self._watch.now())
+
     def _options(self, call: Call, session: Session | None) -> dict[str, Any]:
         options: dict[str, Any] = {
             "consistency": call.level,
-            "timeout": call.deadline - call.called,
+            "timeout": self._left_s(call),
         }
         if session is not None:
             options["session"] = session
@@ -176,19 +179,21 @@ class HostCalls:
         self._told(call, await store.operate(call.key, *call.operation, **options))
 
     async def _promote(self, store: Store, call: Call, session: Session | None) -> None:
-        timeout = call.deadline - call.called
+        timeout = self._left_s(call)
         self._told(call, await store.promote(call.key, timeout=timeout, session=session))
 
     async def _get(self, store: SeeingStore, call: Call, session: Session | None) -> None:
         level: Any = {"bounded": bounded(ms=max(1, call.bound_ms)), "strong": "linearizable"}.get(
             call.level, call.level
         )
-        options: dict[str, Any] = {"level": level, "timeout": call.deadline - call.called}
+        options: dict[str, Any] = {"level": level, "timeout": self._left_s(call)}
         if session is not None:
             options["session"] = session
         answer = await store.seen(call.key, options)
         view, host, call.degraded = answer.view, answer.host, answer.degraded
-        call.unreachable = answer.unreachable
+        # A host that was removed by force may go on acknowledging writes until it learns of that.
+        removed = self._watch.forced.difference(self.place.data.key_owners.members)
+        call.unreachable = (*answer.unreachable, *sorted(removed))
         value = None if view.value is None else codec.decode_value(view.value)
         siblings = [codec.decode_value(one) for one in view.siblings]
         context = self._watch.seen(self._watch.places[host].data, call.store, call.key)
