@@ -92,10 +92,8 @@ class AgentState(TypedKeys):
         """Delete a plain value, or everything of a CRDT. Raises like `put`."""
         full = self._keys.full(key)
         buffer = self._writing(key)
-        draft = buffer.drafts.get(full)
-        state = self._plane.replica.read(self._progress.core.name, full)
-        if draft is not None:
-            return await self.operate(key, draft.kind, "reset", [], **options)
+        await self._reads.bring(full, self._plane.until(options.get("timeout")))
+        state = buffer.drafts.get(full) or self._plane.replica.read(self._progress.core.name, full)
         if state is None or isinstance(state, RegisterState):
             return await self._put(key, None, options)
         return await self.operate(key, state.kind, "reset", [], **options)
@@ -150,8 +148,9 @@ class AgentState(TypedKeys):
         full = self._keys.full(key)
         buffer = self._writing(key)
         self._refuse_degraded(key)
-        self._reads.refuse_crdt(full)
         until = self._plane.until(None)
+        await self._reads.bring(full, until)
+        self._reads.refuse_crdt(full)
         view = await self._reads.view(full, "linearizable", buffer, None, until)
         present = view.version.seq if view.version is not None and view.exists else 0
         if version != present:

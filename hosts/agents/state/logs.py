@@ -161,7 +161,7 @@ class AgentPort:
 
     async def put(self, key: str, value: Any, options: dict[str, Any]) -> Kept:
         """A snapshot of a rebuilt state: kept with a turn, not kept outside of one."""
-        buffer = self.turns.writing(key)
+        buffer = await self._buffer_for(key, options)
         receipt = buffer.put(key, codec.encode_value(value), Asked("eventual"))
         return Kept(True, self._plane.me, lambda: receipt.token)
 
@@ -174,9 +174,17 @@ class AgentPort:
         return [one for one in found or () if isinstance(one, str)]
 
     async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
-        buffer = self.turns.writing(key)
+        buffer = await self._buffer_for(key, options)
         state = self._reads.state_of(key, "g_set")
         buffer.operate(key, "g_set", "add", [element], state, Asked("crdt"))
+
+    async def _buffer_for(self, key: str, options: dict[str, Any]) -> TurnBuffer:
+        """Return the turn's buffer once this host has the owners' state of `key`.
+
+        The turn's later reads of a CRDT apply its operations to this host's copy."""
+        buffer = self.turns.writing(key)
+        await self._reads.bring(key, self._plane.until(options.get("timeout")))
+        return buffer
 
     def saw(self, event: Event, session: Any) -> None:
         """An agent reads its own writes without a session."""
@@ -221,7 +229,7 @@ class ActivationStrand:
             if found is not None:
                 return Written(found, Kept(True, (found.host,), None), True)
         if not self._is_told:
-            await self._tell()
+            await self._tell(options.get("timeout"))
         number = self._next()
         self._last_stamp = self._port.stamp(self._last_stamp)
         made = event._replace(strand=self.name, number=number, stamp=self._last_stamp)
@@ -232,11 +240,11 @@ class ActivationStrand:
         receipt = buffer.put(key, codec.encode_value(to_row(made)), wanted)
         return Written(made, Kept(wanted.durable, (port.host,), lambda: receipt.token), False)
 
-    async def _tell(self) -> None:
+    async def _tell(self, timeout: float | None) -> None:
         """Have the log know the strand: with this turn, unless an earlier one was committed."""
-        strands = await self._port.elements(self._keys.strands, None, None)
+        strands = await self._port.elements(self._keys.strands, None, timeout)
         if self.name not in strands:
-            await self._port.add(self._keys.strands, self.name, {})
+            await self._port.add(self._keys.strands, self.name, {"timeout": timeout})
         elif self._port.turns.mine() is None or not self._is_new():
             self._is_told = True
 
