@@ -375,6 +375,8 @@ class Watch:
                     break
                 if made.dot[1] > seq or not made.sure or not replica.owns(made.store, made.key):
                     continue
+                if host.id not in replica.owners(made.store, made.key):
+                    continue  # `owns` is true of every key while the store's definition is a guess
                 if collected.get(actor, 0) >= made.dot[1]:
                     continue
                 if made.host in host.unheard(made.store, made.key):
