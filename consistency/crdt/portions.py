@@ -10,6 +10,7 @@ What was seen is all that a transfer needs to go on where it broke off.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple, cast
 
@@ -31,6 +32,9 @@ Place = tuple[int, int, int]
 START: Final[Place] = (NEWS, 0, 0)
 NUMBER_BYTES: Final = 10
 """What a number or the head of a text costs at most, and so does one end of an interval."""
+DOTS_MAX = 4096
+"""Dots in one portion. A portion is built in one turn of the event loop, and the time that takes
+depends on the number of elements rather than on their bytes."""
 
 Path = tuple[tuple[str, Crdt], ...]
 """The keys of maps in maps, each with what is there."""
@@ -59,12 +63,13 @@ def alive_bytes(crdt: Crdt, bytes_max: int) -> int:
 def portion(
     crdt: Crdt, bytes_max: int, *, after: Place = START, seen: CausalContext | None = None
 ) -> Portion:
-    """What comes `after` a place, up to about `bytes_max` (one element may be longer), for who has
-    `seen` so much already; None: nothing."""
+    """What comes `after` a place, up to about `bytes_max` (one element may be longer) and about
+    `DOTS_MAX` elements, for who has `seen` so much already; None: nothing."""
     cut = _Cut(crdt, bytes_max, {} if seen is None else seen.spans)
     phase, actor, seq = after
     if phase == NEWS:
         end = cut.walk(cut.news, actor, seq)
+        cut.settle()
         if end is not None:
             return Portion(cut.part, (NEWS, *end))
         actor = seq = 0
@@ -80,7 +85,14 @@ class _Cut:
         self._leaves = list(_leaves(crdt))
         self._bytes_max = bytes_max
         self._bytes = 0
+        # Every portion of a map lists all its fields, so a large map must not need too many.
+        self._dots_left = DOTS_MAX + len(self._leaves) // 8
         self.part = _like(crdt, CausalContext())
+
+    def settle(self) -> None:
+        """Update the indexes of the portion, once all its dots are in."""
+        for _, leaf in _leaves(self.part):
+            leaf.settle()
 
     def walk(self, tell: Any, actor: int, seq: int) -> tuple[int, int] | None:
         """`tell(actor, seq)` of each actor from a place on; where it stopped, None at the end."""
@@ -95,17 +107,18 @@ class _Cut:
         """What was never seen, alive or not, and what has a newer version."""
         spans, seen = self._whole.context.spans[actor], self._seen.get(actor, ())
         end: int | None = None
-        for seq, (path, leaf) in self._alive(actor, low):
+        for seq, (path, leaf) in self._alive(actor, low, skip=seen):
             payload = leaf.dots[actor][seq]
             version = leaf.version_of(payload)
             known = bool(seen) and inside(seen, seq)
             if known and version is None:
                 continue
             cost = _cost(path, payload)
-            if self._bytes and self._bytes + cost > self._bytes_max:
+            if not self._dots_left or (self._bytes and self._bytes + cost > self._bytes_max):
                 end = seq - 1
                 break
             self._bytes += cost
+            self._dots_left -= 1
             self._put(path, leaf, actor, seq)
             if version is not None:  # its dot, and that of its last change, are spoken of with it
                 self._speak_of(actor, (seq - 1, seq))
@@ -128,12 +141,19 @@ class _Cut:
         self._speak_of(actor, told)
         return told[-1] if len(told) < len(dead) else None
 
-    def _alive(self, actor: int, low: int) -> Iterable[tuple[int, Leaf]]:
-        """The actor's dots above `low`, in order, each with the leaf that has it."""
+    def _alive(self, actor: int, low: int, skip: Spans = ()) -> Iterable[tuple[int, Leaf]]:
+        """The actor's dots above `low`, in order, each with the leaf that has it. Dots in `skip`
+        may be left out if their payloads never change."""
         having = [leaf for leaf in self._leaves if actor in leaf[1].dots]
         if len(having) == 1:
             only = having[0]
-            return ((seq, only) for seq in sorted(s for s in only[1].dots[actor] if s > low))
+            held = only[1].dots[actor]
+            seqs = sorted(held)
+            if low >= seqs[-1]:
+                return ()
+            if only[1].version_of(held[seqs[0]]) is not None:
+                skip = ()
+            return ((seq, only) for seq in _within(seqs, without((low, seqs[-1]), skip)))
         found = [
             (seq, at) for at, leaf in enumerate(having) for seq in leaf[1].dots[actor] if seq > low
         ]
@@ -152,9 +172,7 @@ class _Cut:
             home = kinds.get(like.code) or kinds.setdefault(
                 like.code, _like(like, self.part.context)
             )
-        same = cast("Dotted[Any]", home)
-        same.put_dot(actor, seq, leaf.dots[actor][seq])
-        same.settle()
+        cast("Dotted[Any]", home).put_dot(actor, seq, leaf.dots[actor][seq])
 
 
 def _like(crdt: Crdt, context: CausalContext) -> Crdt:
@@ -188,6 +206,13 @@ def _size(payload: Any) -> int:
     if type(payload) is tuple:
         return sum(map(_size, cast("tuple[Any, ...]", payload)))
     return NUMBER_BYTES
+
+
+def _within(seqs: list[int], spans: Spans) -> Iterator[int]:
+    """Yield those of the ascending `seqs` that lie in `spans`, without visiting the others."""
+    for low, high in zip(spans[::2], spans[1::2], strict=True):
+        for at in range(bisect_right(seqs, low), bisect_right(seqs, high)):
+            yield seqs[at]
 
 
 def _spans_of(seqs: Iterable[int]) -> Spans:

@@ -80,7 +80,7 @@ class Sequence(Dotted[Item]):
         """Bring `order` up to date with `cells`."""
         order, added, gone = self.order, self._added, self._gone
         if len(added) + len(gone) > _FEW:
-            order = [place for place in order if place not in gone]
+            order = [place for place in order if place not in gone] if gone else order.copy()
             order += added
             order.sort()
             self.order = order
