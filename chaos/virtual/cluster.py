@@ -230,6 +230,12 @@ class VirtualCluster(Cluster):
         self._machine(taken.id).unplug()
         await taken.kill()
 
+    async def stop_host(self, host: Host | str) -> None:
+        taken = self._take(host)
+        await taken.stop()
+        # Otherwise the network reconnects the idle machine, and its next host gets no handshake.
+        self._machine(taken.id).unplug()
+
     def _machine(self, host_id: str) -> SharedMachine:
         machines = self.world.machines
         if host_id not in machines:
