@@ -27,6 +27,7 @@ from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.state.keys import NAMESPACE, Keys, scope_of
 
 CLERKS = 200
+STARTERS = 8
 FEWEST_CLERKS = 10
 PROGRAMS = 4
 """On each host."""
@@ -139,13 +140,14 @@ class MessagesSubject(Subject):
             return
         self._starting = self.world.now + TIMEOUT_S
 
-        async def start(name: str) -> None:
+        async def start(some: list[str]) -> None:
             assert running[0].host is not None
-            with suppress(QuorateError):
-                await running[0].host.agents.start(Clerk.kind, name, on_conflict="use_existing")
+            for name in some:
+                with suppress(QuorateError):
+                    await running[0].host.agents.start(Clerk.kind, name, on_conflict="use_existing")
 
-        for name in names:
-            running[0].spawn(start(name))
+        for first in range(STARTERS):  # all at once would exceed the smallest drawn limits
+            running[0].spawn(start(names[first::STARTERS]))
 
     def judge(self) -> list[str]:
         return list(judge(self._books(), self.answered))
