@@ -277,11 +277,11 @@ class StoreContext(ReplicaHooks):
         members = self.replica.key_owners.members
         return not members or host in members
 
-    def nearest(self, hosts: Iterable[str]) -> list[str]:
-        """Those of `hosts` that can be reached, the nearest first; without this one."""
+    def nearest(self, hosts: Iterable[str], first: str = "") -> list[str]:
+        """Return the other `hosts` that can be reached: `first`, then the nearest."""
         world = self.world
         reached = [h for h in hosts if h != self.host_id and world.is_up(h)]
-        return sorted(reached, key=lambda host: (world.rtt_s(host) or 0.0, host))
+        return sorted(reached, key=lambda host: (host != first, world.rtt_s(host) or 0.0, host))
 
     # --- hooks of the replica ---------------------------------------------------------------------
 

@@ -218,13 +218,15 @@ class Forward:
             self._plane.keyring,
         )
 
-    async def fetch(self, core: Keyspace, key: str, until: float, past: Past = NO_PAST) -> None:
+    async def fetch(
+        self, core: Keyspace, key: str, until: float, past: Past = NO_PAST, *, first: str = ""
+    ) -> None:
         """Bring a key's state here from an owner that has all of `past`: of what concerns only the
         owners, this host cannot know that it lacks it. Raises `NotCommitted` when none answered."""
         plane = self._plane
         plane.replica.retain(core.name, key, until)
         last: QuorateError | None = None
-        for peer in plane.nearest(core.homes(key)):
+        for peer in plane.nearest(core.homes(key), first):
             try:
                 wire = await self._state_at(peer, core, key, past, plane.left(until))
             except Unavailable as error:

@@ -81,6 +81,20 @@ class Listing:
                 return view.exists
         return exists_here
 
+    async def at_owner(
+        self, owner: str, key: str, prefix: str, after: str, limit: int, *, until: float
+    ) -> list[str]:
+        """Ask `owner` for a page of keys that are all in the partition of `key`.
+
+        Raises:
+            Unavailable: The host did not answer, or no longer owns the partition.
+        """
+        core, left = self._core, self._core.plane.left
+        page = await self._forward.ask(owner, KEYS, [core.name, prefix, after, limit], left(until))
+        # A host that has given up the partition lists nothing, but it refuses a read.
+        await self._forward.read(core, owner, key, "local", Past({}), left(until))
+        return page
+
     def for_peer(self, prefix: str, after: str, limit: int) -> list[str]:
         """List the keys that this host answers for: its own, and those with no owner in reach."""
         core, plane = self._core, self._core.plane

@@ -79,6 +79,12 @@ class Reads:
             self._saw(session, key, seen)
         return seen
 
+    async def after(self, key: str, session: Session, until: float, *, first: str) -> Seen:
+        """Read at the session level, asking the owner `first` before the others."""
+        seen = await self._elsewhere_or_here(key, "session", session.past, until, first)
+        refuse_after_loss(self._plane, session)
+        return seen
+
     def at_once(self, key: str, options: ReadOptions) -> RegisterEntry | None:
         """The one plain value of a session's read, if this host has every key of the store and can
         show it without waiting: everything that the session saw is on this disk, and so is the
@@ -188,7 +194,7 @@ class Reads:
     # --- session and bounded ----------------------------------------------------------------------
 
     async def _elsewhere_or_here(
-        self, key: str, level: ReadLevel, past: Past, until: float
+        self, key: str, level: ReadLevel, past: Past, until: float, first: str = ""
     ) -> Seen:
         """Here if this host has what must be seen, soon; otherwise at an owner that has it."""
         core, plane = self._core, self._plane
@@ -211,7 +217,7 @@ class Reads:
                     return Seen(await self.here(key, level, past, patience), plane.host_id)
                 except StaleReplica as stale:
                     here = stale
-            for peer in plane.nearest(core.homes(key)):
+            for peer in plane.nearest(core.homes(key), first):
                 share_s = min(plane.left(until), max(PATIENCE_S * 4, left_s / 4))
                 if not share_s:
                     break

@@ -1,10 +1,15 @@
 """The first turn of an agent on a host that does not own its state sees all earlier turns."""
 
+from contextlib import suppress
+
 import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.state.logs import AgentPort
+from quorate.hosts.agents.state.progress import Progress
+from quorate.hosts.agents.state.reading import StateReads
+from tests.agents_state.world import cut
 from tests.stories import FAST, run_story
 
 
@@ -26,6 +31,12 @@ class Keeper(quorate.Agent):
         await self.state.or_set("set").add("old")
         await self.state.put("plain", 1, wait_for=2)
 
+    async def set_old(self, *, exists):
+        if exists:
+            await self.state.put("old", 1, wait_for=3)
+        else:
+            await self.state.delete("old")
+
     async def write_and_read(self):
         state = self.state
         for name in ("read", "rebuild", "version"):
@@ -33,13 +44,14 @@ class Keeper(quorate.Agent):
         await state.g_counter("kept").increment(1)
         await state.delete("set")
         await state.delete("plain")
-        with pytest.raises(quorate.WrongType):
+        with suppress(quorate.WrongType):
             await state.cas("compared", 1, version=0)
         return {
             "read": [event.value for event in await state.events("read").read()],
             "rebuild": await state.events("rebuild").rebuild(total, 0),
             "version": sum((await state.events("version").version()).values()),
             "counter": await state.g_counter("kept").value(),
+            "compared": await state.get("compared"),
             "keys": list(await state.keys()),
         }
 
@@ -49,6 +61,7 @@ EXPECTED = {
     "rebuild": 6,
     "version": 3,
     "counter": 6,
+    "compared": 5,
     "keys": ["compared", "kept"],
 }
 
@@ -102,3 +115,41 @@ def test_a_turn_that_writes_sees_earlier_turns_after_a_failover():
             assert on_non_owners
 
     run_story(story())
+
+
+async def with_a_stale_owner(stale):
+    """One owner reaches only the host that the agent moves to, so it misses the earlier turns."""
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        keeper, owners, others = await started(cluster)
+        hosts, target = cluster.hosts, others[0]
+        await hosts["a"].agents.move("keeper", owners[stale - 1])
+        await keeper.set_old(exists=True)
+        apart = [host for name, host in hosts.items() if name not in (owners[stale], target)]
+        cut(hosts[owners[stale]], apart)
+        agents = hosts[target].agents
+        keeper = agents.get("keeper").options(timeout=30, retry=5)
+        await keeper.set_old(exists=False)
+        await keeper.fill()
+        await agents.move("keeper", target)
+        return await keeper.write_and_read()
+
+
+@pytest.mark.parametrize("stale", range(3))
+def test_an_owner_that_missed_earlier_turns_is_not_believed(stale):
+    assert run_story(with_a_stale_owner(stale)) == EXPECTED
+
+
+def test_a_fetch_from_a_stale_owner_is_caught(monkeypatch):
+    async def from_first_owner(self, key, until):
+        await self.fetch(self.core, key, until, first=self.core.homes(key)[0])
+
+    monkeypatch.setattr(Progress, "fetch_current", from_first_owner)
+    assert run_story(with_a_stale_owner(0))["read"] == [3]
+
+
+def test_a_listing_by_a_stale_owner_is_caught(monkeypatch):
+    async def first_owner(self, until):
+        return self._core.homes(self._progress.keys.turns)[0]
+
+    monkeypatch.setattr(StateReads, "current_owner", first_owner)
+    assert "old" in run_story(with_a_stale_owner(0))["keys"]

@@ -184,7 +184,7 @@ def test_an_update_in_a_session_comes_after_all_of_it_also_by_an_owner_that_is_b
             async with a.session() as session:
                 ahead = others[0].store("s", resolver="siblings")
                 await ahead.update(key, lambda v: v + 1, session=session)
-                a.stores.desk.plane.nearest = lambda names: sorted(  # type: ignore[method-assign]
+                a.stores.desk.plane.nearest = lambda names, first="": sorted(  # type: ignore[method-assign]
                     set(names), key=lambda name: name != late.id
                 )
                 await store.update(key, lambda v: v + 1, session=session, timeout=2)

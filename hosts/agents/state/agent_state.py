@@ -71,7 +71,7 @@ class AgentState(TypedKeys):
         self._committer = Committer(progress, settling, pause)
         self.once = self._committer.once
         self._reads = StateReads(progress, settling, parts.reads)
-        self._listing = StateListing(progress, parts.listing)
+        self._listing = StateListing(progress, parts.listing, self._reads)
         self._logs = AgentLogs(progress, settling, self._reads, Turns(self._writing, self._mine))
         self._consistency = consistency
         self._cache = cache

@@ -7,12 +7,14 @@ The system's own keys are not shown.
 from __future__ import annotations
 
 import heapq
+from contextlib import suppress
 from typing import Any, Final
 
 from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
-from quorate.core.errors import StaleReplica, UsageError
+from quorate.core.errors import StaleReplica, Unavailable, UsageError
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
+from quorate.hosts.agents.state.reading import StateReads
 
 MORE_KEYS: Final = 64
 """Asked for beside what is wanted: some are the system's own."""
@@ -21,11 +23,12 @@ MORE_KEYS: Final = 64
 class StateListing:
     """Of one activation."""
 
-    __slots__ = ("_listing", "_progress")
+    __slots__ = ("_listing", "_progress", "_reads")
 
-    def __init__(self, progress: Progress, listing: Listing) -> None:
+    def __init__(self, progress: Progress, listing: Listing, reads: StateReads) -> None:
         self._progress = progress
         self._listing = listing
+        self._reads = reads
 
     async def keys(
         self, prefix: str, after: str, limit: int, buffer: TurnBuffer | None, until: float
@@ -63,7 +66,13 @@ class StateListing:
                 f"cannot list the keys of agent {progress.keys.agent!r}: none of the hosts that "
                 f"keep its state ({', '.join(owners)}) is reachable"
             )
-        return await self._listing.keys(prefix, after, limit, until)
+        # One owner answers, because another may still list keys that the agent has deleted.
+        while (owner := await self._reads.current_owner(until)) != progress.plane.host_id:
+            with suppress(Unavailable):  # `current_owner` raises at the deadline
+                return await self._listing.at_owner(
+                    owner, progress.keys.turns, prefix, after, limit, until=until
+                )
+        return self._listing.here(prefix, after, limit)
 
     def _written(self, buffer: TurnBuffer | None, prefix: str, after: str) -> dict[str, bool]:
         """Key -> whether it exists, of what the turn wrote."""

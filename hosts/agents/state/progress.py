@@ -1,7 +1,7 @@
 """What one activation knows of its own state: how far its turns are, what it has seen, what is in
 doubt.
 
-The law of this file: values of one activation, changed by who opens and commits; nothing here
+The law of this file: values of one activation, changed by who opens and commits; only a fetch
 waits.
 """
 
@@ -32,9 +32,11 @@ __all__ = ["Bindings", "Fetch", "Mark", "Progress", "Write"]
 
 
 class Fetch(Protocol):
-    """Brings a key's state here from an owner."""
+    """Brings a key's state here from an owner that has all of `past`."""
 
-    async def __call__(self, core: Keyspace, key: str, until: float) -> None: ...
+    async def __call__(
+        self, core: Keyspace, key: str, until: float, past: Past, *, first: str
+    ) -> None: ...
 
 
 class Progress:
@@ -53,6 +55,7 @@ class Progress:
         "keys",
         "last",
         "mark",
+        "owner",
         "plane",
         "redo",
         "redo_due",
@@ -102,6 +105,8 @@ class Progress:
         """Place of a turn -> this host's own update with which its local part was here."""
         self.brought: set[str] = set()
         """Keys of which this host, that owns them not, has what their owners had."""
+        self.owner = ""
+        """The owner that was last found up to date. It is asked first: a stale one costs a wait."""
 
     @property
     def in_doubt(self) -> bool:
@@ -188,6 +193,18 @@ class Progress:
         vector = dict(self.seen.vector)
         vector[actor] = max(seq, vector.get(actor, 0))
         return self.seen._replace(vector=vector)
+
+    async def fetch_current(self, key: str, until: float) -> None:
+        """Fetch `key` from an owner that has the agent's writes. Raises `NotCommitted`."""
+        await self.fetch(self.core, key, until, self.past_elsewhere, first=self.owner)
+
+    @property
+    def past_elsewhere(self) -> Past:
+        """The updates of `past` that other hosts made: an owner must have them to be fetched from.
+
+        This host's own are in its replica already, so a fetch does not wait for them."""
+        own = self.plane.replica.actor
+        return Past({actor: seq for actor, seq in self.past.vector.items() if actor != own})
 
     def wrote(self, actor: int, seq: int) -> None:
         """The agent's last local update is this one."""

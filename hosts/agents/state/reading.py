@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 
 from quorate.consistency.replica.states import GROUP, CrdtState, RegisterState
 from quorate.consistency.store.levels import ReadLevel
-from quorate.consistency.store.reads import Reads
+from quorate.consistency.store.reads import Reads, Seen
 from quorate.consistency.store.receipts import Version
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.views import REGISTER, View, strong_view
@@ -97,14 +97,25 @@ class StateReads:
         """From an owner that has all that the agent wrote and saw. Of strong writes this host's
         copy of the group knows no less: an activation that has just come up has seen nothing
         itself, and the owner may be behind."""
-        session = Session(self._plane.keyring)
-        past = self._progress.past
-        session.saw(past.vector, past.strong, past.stamp)
-        seen = await self._reads.read(key, "session", session, "continue", until)
+        seen = await self._read_after_past(key, 0, until)
         record = self._core.record(key)
         if record.version and seen.view.type == REGISTER and record.stamp >= seen.view.stamp:
             return strong_view(record)
         return seen.view
+
+    async def current_owner(self, until: float) -> str:
+        """Return an owner that has all of the agent's writes. Raises `Unavailable`."""
+        strong = self._plane.strong
+        index = strong.applied_index if strong.has_any(self._core.name) else 0
+        return (await self._read_after_past(self._progress.keys.turns, index, until)).host
+
+    async def _read_after_past(self, key: str, strong_index: int, until: float) -> Seen:
+        session = Session(self._plane.keyring)
+        past = self._progress.past
+        session.saw(past.vector, max(past.strong, strong_index), past.stamp)
+        seen = await self._reads.after(key, session, until, first=self._progress.owner)
+        self._progress.owner = seen.host
+        return seen
 
     async def _tell(self, session: Session, key: str, view: View, until: float) -> None:
         if not session.is_read:
@@ -127,7 +138,7 @@ class StateReads:
                 and key not in progress.brought
                 and not progress.holder.degraded
             ):
-                await progress.fetch(self._core, key, until)
+                await progress.fetch_current(key, until)
                 progress.brought.add(key)
         except Unavailable as error:
             out_of_reach[error] = progress.holder.name

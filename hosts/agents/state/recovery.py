@@ -150,20 +150,21 @@ class Recovery:
             return_exceptions=True,
         )
         best = find_last(plane, keys.scope)
-        answered = False
-        for answer in answers:
+        places: dict[str, tuple[int, int]] = {}
+        for owner, answer in zip(owners, answers, strict=True):
             if isinstance(answer, QuorateError):
                 continue
             if isinstance(answer, BaseException):
                 raise answer
-            answered = True
+            places[owner] = answer.mark.place
             if answer.mark.place > best.mark.place:
                 best = answer
-        if not answered:
+        if not places:
             raise NotCommitted(
                 f"agent {keys.agent!r}: none of the owners of its state, "
                 f"{', '.join(core.homes(keys.turns))}, can be asked now"
             )
+        progress.owner = max(places, key=places.__getitem__)
         self._go_on_from(progress, best)
 
     async def _ask_to_gather(self, owner: str, scope: str, until: float) -> Found:

@@ -83,7 +83,7 @@ class Settling:
         part = applying.from_redo(one, progress.keys.prefix)
         if not progress.is_home:
             for key in (*(put.key for put in part.puts), *(d.key for d in part.deltas)):
-                await progress.fetch(progress.core, key, until)
+                await progress.fetch_current(key, until)
         while True:
             if not progress.holder.holds:
                 raise Fenced(f"agent {progress.holder.name!r}: this host does not run it any more")
