@@ -111,6 +111,8 @@ class StateReads:
 
     async def _read_after_past(self, key: str, strong_index: int, until: float) -> Seen:
         session = Session(self._plane.keyring)
+        if (loss := self._plane.losses.latest) is not None:
+            session.saw({}, loss.log_index)  # each read has a new session, so each would fail
         past = self._progress.past
         session.saw(past.vector, max(past.strong, strong_index), past.stamp)
         seen = await self._reads.after(key, session, until, first=self._progress.owner)
