@@ -255,7 +255,13 @@ class Writes:
             receipt = await self._forward.write(core, key, call, wanted)
             if receipt is not None:
                 return receipt
+        reached = core.is_home(key) or bool(self._plane.nearest(core.homes(key)))
         await self.caught_up(key, wanted.after, wanted.until)
+        if not reached and self._plane.nearest(core.homes(key)):
+            # A host that has just started connects to the owners during that wait.
+            receipt = await self._forward.write(core, key, call, wanted)
+            if receipt is not None:
+                return receipt
         return await self.make_here(key, make, wanted)
 
     def refuse_missing(self, key: str, past: Past) -> None:
