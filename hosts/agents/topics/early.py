@@ -173,7 +173,8 @@ class Early:
 
     def _steps(self, strand: Strand) -> Iterator[Step]:
         if strand.waiting:
-            yield from ((row.number, [row]) for row in strand.waiting)
+            for row in strand.waiting:
+                yield row.number, [row]
             return
         # A recovery or a restore can lose messages between the last position and those in the
         # store. They never arrive, so skip them. The first revision is that time in microseconds.
