@@ -29,7 +29,7 @@ KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "context-dropped": (1, ("differ", "superseded", "has not seen")),
     "range-skipped": (7, ("differ",)),
     "resolver-not-deterministic": (5, ("phantom", "diverged")),
-    "copy-keeps-its-name": (2, ("names two updates",)),
+    "copy-keeps-its-name": (2, ("names two updates", "too-old", "phantom")),
     "dot-reused": (0, ("phantom", "names two updates", "differ")),
 }
 """A seed that finds the plant, and words of what it finds."""
