@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from quorate.chaos.virtual.stores.calls import Call, Calls, Made
+from quorate.chaos.virtual.stores.contexts import LAST_WINS
 from quorate.consistency.check.history import NEVER, History, Operation, Outcome
 from quorate.consistency.replica.states import GROUP
 
 STRONG = "strong"
 """The strong plane's name among the actors of a version vector."""
-LAST_WINS = ("last",)
 Versions = dict[Any, int]
 
 

@@ -373,7 +373,7 @@ class Watch:
             for made in reversed(self._by_actor.get(actor, ())):
                 if made.dot[1] <= since:
                     break
-                if made.dot[1] > seq or not made.sure or not replica.owns(made.store, made.key):
+                if made.dot[1] > seq or not made.sure:
                     continue
                 if host.id not in replica.owners(made.store, made.key):
                     continue  # `owns` is true of every key while the store's definition is a guess
