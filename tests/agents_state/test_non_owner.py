@@ -99,7 +99,7 @@ def test_an_append_that_does_not_fetch_the_strands_is_caught(monkeypatch):
 
 
 def test_a_turn_that_writes_sees_earlier_turns_after_a_failover():
-    async def story():
+    async def scenario():
         async with VirtualCluster.local(5, **FAST) as cluster:
             await started(cluster)
             agents = cluster.hosts["a"].agents
@@ -114,7 +114,7 @@ def test_a_turn_that_writes_sees_earlier_turns_after_a_failover():
                 on_non_owners += (await agents.whereis(name)).host not in await keeper.owners()
             assert on_non_owners
 
-    run_story(story())
+    run_story(scenario())
 
 
 async def with_a_stale_owner(stale):

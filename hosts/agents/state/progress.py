@@ -1,8 +1,7 @@
 """What one activation knows of its own state: how far its turns are, what it has seen, what is in
 doubt.
 
-The law of this file: values of one activation, changed by who opens and commits; only a fetch
-waits.
+Recovery and commits update these values. Only `fetch_current` waits.
 """
 
 from __future__ import annotations
