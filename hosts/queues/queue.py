@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 TAKE_TTL_S: Final = 30.0
 WORK_TTL_S: Final = 10.0
-Work = Callable[[Any], Awaitable[Any]]
+Work = Callable[[Any], Any]
 
 
 class QueueOptions(TypedDict, total=False):
@@ -114,15 +114,24 @@ class Queue(Generic[T]):
 
     async def work(
         self,
-        fn: Callable[[T], Awaitable[Any]] | None = None,
+        fn: Callable[[T], Any] | None = None,
         *,
         concurrency: int = 1,
         timeout: float | None = None,
         ttl: float = WORK_TTL_S,
     ) -> None:
-        """Do jobs with `fn`, so many at once, until this is cancelled; of a pipeline all stages,
-        or the one whose function is `fn`. `timeout`: seconds for one try. `ttl`: so long after this
-        process died others get its jobs. Raises `Stopped` with its host."""
+        """Process jobs with `fn` until this call is cancelled.
+
+        Args:
+            fn: The handler. A plain (not async) function runs in a thread. For a pipeline, the
+                function of the one stage to process; by default all stages are processed.
+            concurrency: How many jobs are processed at once.
+            timeout: Seconds for one attempt.
+            ttl: Seconds after this process dies until other workers get its jobs.
+
+        Raises:
+            Stopped: The host has stopped.
+        """
         checks.seconds("ttl", ttl, 0.1)
         checks.seconds("timeout", timeout or 0, 0)
         checks.number("concurrency=", concurrency, WORKERS_MAX)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
@@ -24,9 +25,12 @@ from quorate.core.retry import Retry, retry_of
 from quorate.core.typed.scopes import function_hints
 from quorate.hosts.agents.model.durable import request_id
 from quorate.hosts.agents.model.failures import text_of
+from quorate.hosts.agents.model.functions import abandoned_threads, call_function
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Job
 from quorate.hosts.queues.patience import patiently
+
+log = logging.getLogger("quorate.queues")
 
 WORKERS_MAX: Final = 1024
 RELEASE_S: Final = 1.0
@@ -56,14 +60,13 @@ class Stage:
     async def call(self, value: Any) -> Any:
         if self._read is not None and self._read.converts:
             value = self._read.again(value)
-        result = self.fn(value)
-        return await result if inspect.isawaitable(result) else result
+        return await call_function(self.fn, value)
 
 
 async def do(
     job: Job[Any], stage: Stage, *, queue: str, ttl_s: float, timeout_s: float | None
 ) -> None:
-    """One try, to its end."""
+    """Make one attempt at a job. Return only when its thread, if it has one, has ended."""
 
     async def call() -> Any:
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
@@ -77,7 +80,8 @@ async def do(
                     raise
                 raise Timeout(f"it took longer than {timeout_s:g} s") from error
 
-    work = asyncio.ensure_future(call())
+    with abandoned_threads() as threads:
+        work = asyncio.ensure_future(call())
     try:
         with suppress(JobLost):
             while not (await asyncio.wait([work], timeout=ttl_s / 3))[0]:
@@ -91,6 +95,16 @@ async def do(
         raise
     finally:
         work.cancel()
+    if not work.done():  # the job was lost; let the cancellation reach the handler
+        await asyncio.wait([work], timeout=RELEASE_S)
+    if running := [one for one in threads if not one.done()]:
+        log.warning(
+            "queue %r: the handler of job %r timed out or lost its job, but its thread is still "
+            "running; this worker takes no job until the thread ends",
+            queue,
+            job.id,
+        )
+        await asyncio.wait(running)
 
 
 async def _end(job: Job[Any], stage: Stage, work: asyncio.Future[Any]) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
-from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
+from concurrent.futures import CancelledError, Future
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import ContextVar
 from copy import copy
@@ -19,8 +19,6 @@ from typing import Any, Final, TypeVar
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
 
 T = TypeVar("T")
-THREADS_MAX: Final = 1024
-"""For the program's functions: jobs, and what caches compute."""
 LAST_TASKS_S: Final = 2.0
 _blocks: ContextVar[tuple[Block, ...]] = ContextVar("quorate_blocks", default=())
 
@@ -30,7 +28,6 @@ class Bridge:
 
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
-        self.threads = ThreadPoolExecutor(THREADS_MAX, "quorate work")
         self.closed = self.forked = False
         self._lock = threading.RLock()  # a signal's handler may call while its thread has it
         self._waiting: set[Future[Any]] = set()
@@ -50,7 +47,6 @@ class Bridge:
                 self.closed = True
             for future in self._waiting.copy():
                 future.cancel()
-            self.threads.shutdown(wait=False, cancel_futures=True)
             loop.close()
 
     def check_thread(self) -> None:

@@ -6,16 +6,14 @@ no face is a value, and is handed over as it is.
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 from collections.abc import AsyncIterable, Awaitable, Callable
-from concurrent.futures import Executor
-from contextvars import copy_context
 from copy import copy
 from functools import lru_cache, update_wrapper
 from typing import Any, Final
 
 from quorate.core.retry import Retry
+from quorate.hosts.agents.model.functions import call_in_thread
 from quorate.hosts.queues.working import Stage
 
 WITHOUT_COROUTINES: Final = frozenset(
@@ -42,20 +40,12 @@ def is_face(cls: type) -> bool:
 class _InThread:
     """Has the annotations of its function, and equals another of the same."""
 
-    def __init__(self, function: Callable[..., Any], threads: Executor) -> None:
+    def __init__(self, function: Callable[..., Any]) -> None:
         update_wrapper(self, function, updated=())
-        self._function, self._threads = function, threads
+        self._function = function
 
     async def __call__(self, *args: Any) -> Any:
-        loop, context = asyncio.get_running_loop(), copy_context()
-        result = await loop.run_in_executor(self._threads, lambda: context.run(self._call, args))
-        return await result if inspect.isawaitable(result) else result
-
-    def _call(self, args: tuple[Any, ...]) -> Any:
-        try:
-            return self._function(*args)
-        except (StopIteration, SystemExit) as error:  # no future takes the one, no loop the other
-            raise RuntimeError(f"it raised {error!r}") from error
+        return await call_in_thread(self._function, *args)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, _InThread) and other._function == self._function
@@ -64,10 +54,10 @@ class _InThread:
         return hash(self._function)
 
 
-def in_threads(given: Any, threads: Executor) -> Any:
+def in_threads(given: Any) -> Any:
     """An argument of `TAKE_WORK`, with its function beside the loop."""
     if isinstance(given, Stage):
         stage = copy(given)
-        stage.fn = _InThread(given.fn, threads)
+        stage.fn = _InThread(given.fn)
         return stage
-    return _InThread(given, threads) if callable(given) else given
+    return _InThread(given) if callable(given) else given

@@ -73,9 +73,9 @@ class Handle:
         given = [one._here()[1] if isinstance(one, Handle) else one for one in args]
         named = {key: _faces_of(one) for key, one in kwargs.items()}
         if name in TAKE_WORK:
-            given = [in_threads(one, bridge.threads) for one in given]
+            given = [in_threads(one) for one in given]
             if "fn" in named:
-                named["fn"] = in_threads(named["fn"], bridge.threads)
+                named["fn"] = in_threads(named["fn"])
 
         async def call() -> tuple[Any, bool]:
             """(what it gives, whether making that again changes nothing)"""

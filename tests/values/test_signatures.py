@@ -142,7 +142,7 @@ def test_results_are_read_whatever_the_callable_is():
 
     def blocking(key) -> Card: ...
 
-    wrapped = in_threads(functools.partial(blocking, 1), None)
+    wrapped = in_threads(functools.partial(blocking, 1))
     for function in (fetch, later, functools.partial(fetch, 1), Fetcher(), Shop().stream, wrapped):
         assert answer_reader(function)({"last4": "1234"}) == CARD
     assert answer_reader(Shop().put)([{"last4": "1234"}]) == [CARD]
