@@ -27,6 +27,7 @@ class LifeLoop(asyncio.AbstractEventLoop):
     def __init__(self, life: Process, on_error: Callable[[str], object]) -> None:
         self._life = life
         self._on_error = on_error
+        self._task_factory: Callable[..., Any] | None = None
         life.around = self.run
 
     def run(self, act: Callable[[], object]) -> None:
@@ -87,15 +88,26 @@ class LifeLoop(asyncio.AbstractEventLoop):
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
         return
 
-    def get_task_factory(self) -> None:
-        """Libraries that stand on AnyIO ask."""
+    def get_task_factory(self) -> Any:
+        return self._task_factory
+
+    def set_task_factory(self, factory: Any) -> None:
+        self._task_factory = factory
 
     def create_future(self) -> asyncio.Future[Any]:
         return asyncio.Future(loop=self)
 
     def create_task(self, coro: Any, **kwargs: Any) -> Any:
-        task = asyncio.Task[Any](coro, loop=self, name=kwargs.get("name"))
-        if self._life.over:  # somebody cleans up while he is closed: his process is gone
+        name, context = kwargs.get("name"), kwargs.get("context")
+        if self._task_factory is None or self._life.over:
+            task = asyncio.Task[Any](coro, loop=self, name=name, context=context)
+        else:
+            task = self._task_factory(
+                self, coro, **({} if context is None else {"context": context})
+            )
+            if name is not None:
+                task.set_name(name)
+        if self._life.over:  # clean-up code of a process that is gone
             coro.close()
         return task
 

@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.runs.runs_here import RunsHere
 
 R = TypeVar("R")
-STATUSES = ("", "waiting", "running", "done", "failed", "cancelled")
+STATUSES = ("", "waiting", "running", "suspended", "done", "failed", "cancelled")
 PAGE_ROWS_MAX = 100_000
-FIELD_NAMES = "id agent method status started changed error steps"
+FIELD_NAMES = "id agent method status started changed error suspended steps"
 """A client gets these with every run of a page."""
 
 
@@ -208,7 +208,9 @@ class Runs:
             run = Run[Any](self._group, row.key)
             if fnmatch.fnmatchcase(row.key, pattern) and (not status or run.status == status):
                 kept = read_run(row.value)
-                fits = budget.take((row.key, kept.agent, kept.method, kept.error, FIELD_NAMES))
+                fits = budget.take(
+                    (row.key, kept.agent, kept.method, kept.error, kept.suspended, FIELD_NAMES)
+                )
                 if fits:
                     found.append(run)
                 if not fits or len(found) == limit:
