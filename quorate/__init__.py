@@ -116,6 +116,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.model.durable import TakenBack, durable, request_id
     from quorate.hosts.agents.model.hooks import options, shared
     from quorate.hosts.agents.model.published import Message, on
+    from quorate.hosts.agents.model.renaming import former_names
     from quorate.hosts.agents.model.timing import Goal, within
     from quorate.hosts.agents.runs.following import Progress
     from quorate.hosts.agents.runs.run import Run
@@ -240,6 +241,7 @@ _HOMES = {
     "quorate.hosts.agents.directory.directory": ("Location",),
     "quorate.hosts.agents.model.durable": ("TakenBack", "durable", "request_id"),
     "quorate.hosts.agents.model.hooks": ("options", "shared"),
+    "quorate.hosts.agents.model.renaming": ("former_names",),
     "quorate.hosts.agents.model.published": ("Message", "on"),
     "quorate.hosts.agents.topics.topic": ("Topic", "TopicWatch"),
     "quorate.hosts.agents.runs.run": ("Run",),
@@ -401,6 +403,7 @@ __all__ = [
     "durable",
     "emit",
     "exists",
+    "former_names",
     "get",
     "get_prefix",
     "host_of",

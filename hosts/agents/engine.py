@@ -87,9 +87,8 @@ class AgentEngine:
             lease.tell_soon()
 
     def _tell_handlers(self) -> None:
-        classes = self.parts.classes
-        for kind in classes.versions():
-            self.parts.topics.declared.handlers(classes.find(kind))
+        for cls in self.parts.classes.all():
+            self.parts.topics.declared.handlers(cls)
 
     def _on_beat(self) -> None:
         if self._stopped:

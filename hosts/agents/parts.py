@@ -69,7 +69,7 @@ class Parts:
         self.bindings = Bindings(world.group)
         self.hosts = AgentHosts(world.group)
         self.directory = Directory(world.group, self.hosts, world.loop)
-        self.lease = HostLease(world, self.classes.versions)
+        self.lease = HostLease(world, self.classes)
         self.states = AgentStates(world, self.bindings)
         self.dead_letters = DeadLetters(world.settings.dead_letters_max, world.group.clock.wall)
         self.topics: Topics = Topics(world, self._bring_up)
@@ -116,6 +116,7 @@ class Parts:
             self.runs,
             self.topics,
             self.calls.method_of,
+            self.calls.common_name,
         )
 
     def _add_activations(self, world: AgentWorld) -> None:

@@ -103,6 +103,10 @@ class RemoteCalls:
     def method_of(self, target: str, method: str) -> None:
         """A client knows only the classes that its proxies were given."""
 
+    def common_name(self, target: str, method: str, options: dict[str, Any] | None = None) -> str:
+        """Return the name unchanged: the host that gets the call chooses among former names."""
+        return method
+
     def ask(
         self,
         target: str,

@@ -57,10 +57,11 @@ async def _kind(agents: Agents, text: str, timeout_s: float) -> str:
     except UnknownClass:
         module, _, name = text.partition(":")
         kinds = [kind.partition(":") for kind in agents.classes()]
-        same = [one for one in kinds if name and one[2] == name and MAIN in (module, one[0])]
+        near = [one for one in kinds if name and one[2] == name and MAIN in (module, one[0])]
+        same = {agents.given("".join(one)) for one in near}  # a former kind is the same class
         if len(same) != 1:
             raise
-        return "".join(same[0])
+        return same.pop()
 
 
 def opened(

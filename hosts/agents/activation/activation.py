@@ -534,7 +534,7 @@ class Activation:
         """The method, then the commit. Returns the answer."""
         once = None
         if message.options is not None and "request_id" in message.options and not turn.shared:
-            once = self.state.once(message)
+            once = self.state.once(message, () if method is None else method.names)
             first = await once.first_answer(self.host.now() + COMMIT_TIMEOUT_S)
             if first is not None:
                 return first.value

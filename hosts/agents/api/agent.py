@@ -43,6 +43,8 @@ class AgentServices:
     topics: Topics
     method_of: Callable[[str, str], Method | None]
     """(agent, name): as far as this host knows the class."""
+    common_name: Callable[[str, str], str]
+    """(agent, method): the name of the method that every host accepts."""
 
 
 def _services(activation: Activation) -> AgentServices:

@@ -197,7 +197,7 @@ class Agents:
 
     def kinds(self) -> list[str]:
         """The kinds of agents that this host can run."""
-        return sorted(self._classes.versions().keys() - {BUILT_IN})
+        return sorted({one.kind for one in self._classes.all()} - {BUILT_IN})
 
     def classes(self) -> dict[str, dict[str, int]]:
         """What can run where: kind -> {host: version}, of all hosts."""

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.group.group import Group
 from quorate.core.machine.records import AgentRecord
-from quorate.hosts.agents.directory.hosts import AgentHosts
+from quorate.hosts.agents.directory.hosts import AgentHosts, missing_class
 
 CACHED_RECORDS_MAX: Final = 262_144
 ENDED_RECORDS_MAX: Final = 1024
@@ -81,6 +81,25 @@ class Directory:
     def speaks(self, host: str) -> int:
         """What messages for agents this host understands: see `hosts.SPEAKS`."""
         return self._hosts.speaks(host)
+
+    def missing_class(self, name: str) -> str:
+        """Return the cause and the remedy if no host has this agent's class; otherwise ""."""
+        record = self.peek(name)
+        if record is None or self.runs(record):
+            return ""
+        return missing_class(self._hosts.rows.values(), record)
+
+    def accepted_methods(self, kinds: Iterable[str]) -> list[list[str] | None]:
+        """Return the method names that each other host accepts for these kinds.
+
+        None stands for a host that has the kind and does not publish its methods.
+        """
+        return [
+            None if row.methods is None else row.methods.get(kind, "").split()
+            for kind in kinds
+            for row in self._hosts.rows.values()
+            if kind in row.classes and row.id != self._group.host_id
+        ]
 
     # --- news -------------------------------------------------------------------------------------
 

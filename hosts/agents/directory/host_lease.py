@@ -30,6 +30,7 @@ from quorate.hosts.agents.directory.hosts import (
     read_row,
     row_value,
 )
+from quorate.hosts.agents.model.classes import Classes
 from quorate.hosts.agents.model.environment import AgentWorld
 
 if TYPE_CHECKING:
@@ -45,9 +46,9 @@ Listener = Callable[[str], None]
 
 
 class HostLease:
-    """`labels`, `capacity`, `classes()` and `draining` are written into the host's row."""
+    """`labels`, `capacity`, `classes` and `draining` are written into the host's row."""
 
-    def __init__(self, world: AgentWorld, classes: Callable[[], dict[str, int]]) -> None:
+    def __init__(self, world: AgentWorld, classes: Classes) -> None:
         self._world = world
         self._group = world.group
         self._ttl_s = world.settings.lease_s
@@ -170,9 +171,10 @@ class HostLease:
             self._run,
             dict(self.labels),
             dict(self.capacity),
-            self._classes(),
+            self._classes.versions(),
             self.draining,
             SPEAKS,
+            self._classes.method_names(),
         )
 
     async def _tell(self, timeout_s: float) -> None:

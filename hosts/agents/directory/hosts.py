@@ -6,12 +6,14 @@ row is on that lease and goes with it. Read from memory, never from the network.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
+from quorate.core.machine.records import AgentRecord
+from quorate.hosts.agents.model.spec import spec_of
 
 NAMESPACE: Final = "quorate"
 PREFIX: Final = "host/"
@@ -35,6 +37,8 @@ class HostRow(NamedTuple):
     draining: bool
     speaks: int = 1
     """See `SPEAKS`; hosts of the first release do not tell."""
+    methods: dict[str, str] | None = None
+    """Kind -> the method names that it accepts, separated by spaces; None in older releases."""
 
 
 def row_value(row: HostRow) -> bytes:
@@ -55,6 +59,36 @@ def read_row(data: bytes) -> HostRow | None:
     if not set(HostRow._fields) - set(HostRow._field_defaults) <= set(told):
         return None
     return HostRow(**told)
+
+
+def missing_class(rows: Iterable[HostRow], record: AgentRecord) -> str:
+    """Return the cause and the remedy if no host has the agent's class; otherwise ""."""
+    kind = record.kind
+    newest = max((row.classes.get(kind, 0) for row in rows), default=0)
+    if not newest:
+        return f"no host has the class {kind!r}. {class_remedy(kind)}"
+    if newest < (needed := needed_version(record)):
+        return (
+            f"no host has version {needed} of the class {kind!r}; the newest is {newest}. "
+            f"Register the class with version = {needed} or higher on a host"
+        )
+    return ""
+
+
+def class_remedy(kind: str) -> str:
+    """Return the advice for a class that no host has."""
+    return (
+        "Register it on a host. If it was renamed or moved, add "
+        f"former_kinds = ({kind!r},) to the new class"
+    )
+
+
+def needed_version(record: AgentRecord) -> int:
+    """Return the lowest version of its class that can run the agent."""
+    try:
+        return spec_of(record.spec).version
+    except UsageError:
+        return 1
 
 
 class AgentHosts:

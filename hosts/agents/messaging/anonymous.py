@@ -44,7 +44,7 @@ class NoState:
             f"self.state.{name}: an agent without a name has no state; start it under a name"
         )
 
-    def once(self, message: Message) -> Once:
+    def once(self, message: Message, names: tuple[str, ...]) -> Once:
         """Its memory is all that it has, also for the answers it gave."""
         return _InMemory(self._answers, message)
 

@@ -16,10 +16,8 @@ from quorate.core.errors import (
     MailboxFull,
     OutcomeUnknown,
     Overloaded,
-    Partitioned,
     QuorateError,
     Stopped,
-    Timeout,
 )
 from quorate.core.histogram import Histogram
 from quorate.core.tracing import along, in_use
@@ -71,7 +69,8 @@ class Calls:
         self._here = activations.here
         self._methods = MethodsHere(activations.here, directory, classes)
         self.method_of, self._said_s = self._methods.find, self._methods.timeout_s
-        self._slow, self._typed = classes.slow, classes.typed
+        self.common_name = self._methods.common_name
+        self._slow, self._checked = classes.slow, classes.checked
         self._on_dead = dead_letters.add
         self._deadlines = world.group.deadlines
         self._own_loop = world.group.own_loop
@@ -98,7 +97,7 @@ class Calls:
         self._routes = self.finder.routes
         self._repeats = Repeats(world.loop, world.group.rng, self._timeout_s, self.ask)
         self.named = self._repeats.named
-        giving_up = self.giving_up = GivingUp(world, activations.here, self._pending, outbox)
+        giving_up = self.giving_up = GivingUp(world, self._here, self._pending, outbox, directory)
         self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
         self.tell_host_of = giving_up.tell_host_of
         self.guaranteed = Guaranteed(world, directory, self.ask, dead_letters)
@@ -118,8 +117,8 @@ class Calls:
     ) -> Asked:
         """Ask a question, repeatedly if the options say so; its `future` gets the answer. `sender`:
         if it is not the turn that runs. Raises `UsageError`, `Overloaded`, `Stopped`."""
-        if method in self._typed:
-            self._methods.check(target, method, args, kwargs, options)
+        if method in self._checked:
+            method = self._methods.check(target, method, args, kwargs, options)
         if options is not None and is_repeated(options):
             return self._repeats.ask(target, method, args, kwargs, options)
         future = self._own_loop.create_future()
@@ -158,7 +157,7 @@ class Calls:
         when the agent lives here: both ends are the same then."""
         if self.asks >= self.asks_max:
             raise self._too_many(target, method)
-        self._methods.check(target, method, args, kwargs, options)
+        method = self._methods.check(target, method, args, kwargs, options)
         message = self._make("ask", target, method, args, kwargs, options, StreamAsk)
         if message.known is not None:
             message.signature = message.known.signature
@@ -182,8 +181,8 @@ class Calls:
     ) -> None:
         """Send without waiting for anything. Raises `UsageError`, `Stopped`, and `MailboxFull`
         where that is seen at once; what fails later is a dead letter."""
-        if method in self._typed:
-            self._methods.check(target, method, args, kwargs, options)
+        if method in self._checked:
+            method = self._methods.check(target, method, args, kwargs, options)
         if options is not None and options.get("delivery", "at_most_once") != "at_most_once":
             self._own_loop.call(lambda: self.guaranteed.tell(target, method, args, kwargs, options))
             return
@@ -358,14 +357,7 @@ class Calls:
                 OutcomeUnknown(f"{what}: host {message.peer!r} did not answer by the deadline")
             )
             return
-        activation = self._here.get(message.target)
-        turn = None if activation is None else activation.turn_of(message)
-        if turn is not None and (turn.started_at or not turn.shared):
-            message.fail(OutcomeUnknown(f"{what}: it was still running at the deadline"))
-        elif self._world.cut_off():
-            message.fail(Partitioned(f"{what}: this host reaches no majority; it was not handled"))
-        else:
-            message.fail(Timeout(f"{what}: it was not begun by the deadline and will not be"))
+        message.fail(self.giving_up.late_error(message, what))
 
     def sweep(self) -> None:
         """Forget what was long ago."""

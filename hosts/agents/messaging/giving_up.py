@@ -9,7 +9,14 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.errors import Cancelled, Fenced, OutcomeUnknown
+from quorate.core.errors import (
+    Cancelled,
+    Fenced,
+    OutcomeUnknown,
+    Partitioned,
+    QuorateError,
+    Timeout,
+)
 from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.model import envelope as wire
@@ -17,6 +24,7 @@ from quorate.hosts.agents.model.turn import Turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.model.environment import AgentWorld
 
 STOPPED_S: Final = 1.0
@@ -31,7 +39,10 @@ class GivingUp:
         here: dict[str, Activation],
         pending: dict[int, Sent],
         outbox: Outbox,
+        directory: Directory,
     ) -> None:
+        self._directory = directory
+        self._world = world
         self._clock = world.group.clock.monotonic
         self._deadlines = world.group.deadlines
         self._create_future = world.loop.create_future
@@ -67,6 +78,18 @@ class GivingUp:
         else:
             message.fail(Cancelled(f"agent {message.target!r}, {message.method}: {why}"))
         return future
+
+    def late_error(self, message: Sent, what: str) -> QuorateError:
+        """Return the error for a call that is still on this host at its deadline."""
+        activation = self._here.get(message.target)
+        turn = None if activation is None else activation.turn_of(message)
+        if turn is not None and (turn.started_at or not turn.shared):
+            return OutcomeUnknown(f"{what}: it was still running at the deadline")
+        if self._world.cut_off():
+            return Partitioned(f"{what}: this host reaches no majority; it was not handled")
+        if reason := self._directory.missing_class(message.target):
+            return Timeout(f"{what}: the call was not handled because {reason}")
+        return Timeout(f"{what}: it was not begun by the deadline and will not be")
 
     def end_with(self, turn: Turn, message: Sent) -> None:
         """The turn that asked is over; if it was stopped, so is what it still asks."""

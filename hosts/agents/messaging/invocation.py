@@ -46,7 +46,9 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     def taken(self) -> tuple[To, tuple[Any, ...], dict[str, Any]]:
         """The call, for somebody who sends it in another way."""
-        return self._to, self._begin(), self._kwargs
+        calls, name, method, options = self._to
+        to = calls, name, calls.common_name(name, method, options), options
+        return to, self._begin(), self._kwargs
 
     # --- one answer -------------------------------------------------------------------------------
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core.fitting import are_simple
 from quorate.hosts.agents.model.classes import Method
+from quorate.hosts.agents.model.renaming import common_name
 from quorate.hosts.agents.model.signatures import Signature
 
 if TYPE_CHECKING:
@@ -34,6 +35,8 @@ class Known(NamedTuple):
     """Called if no agent of the name lives."""
     timeout_s: float | None = None
     """What the method says of how long it takes."""
+    renamed: Method | None = None
+    """The method, if it has former names."""
 
 
 class KnownClass(NamedTuple):
@@ -47,7 +50,8 @@ class KnownClass(NamedTuple):
         found = self.methods.get(method)
         known = Known(None, self.starts)
         if found is not None:
-            known = Known(found.signature, self.starts, found.timeout_s)
+            renamed = found if found.former_names else None
+            known = Known(found.signature, self.starts, found.timeout_s, renamed)
         return {**(options or {}), KNOWN: known} if any(known) else options
 
 
@@ -84,17 +88,34 @@ class MethodsHere:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
         options: dict[str, Any] | None,
-    ) -> None:
+    ) -> str:
         """Check a call through a proxy without a class, if this host knows the agent's class.
+
+        Returns:
+            The method name to send: see `common_name`.
 
         Raises:
             UsageError: An argument of a declared type would arrive changed.
         """
-        if (options is not None and KNOWN in options) or (not kwargs and are_simple(args)):
-            return
+        if (options is None or KNOWN not in options) and (kwargs or not are_simple(args)):
+            found = self.find(target, method)
+            if found is not None and found.signature is not None:
+                found.signature.check_declared(args, kwargs)
+        return self.common_name(target, method, options)
+
+    def common_name(self, target: str, method: str, options: dict[str, Any] | None = None) -> str:
+        """Return the name under which a call is sent or stored.
+
+        A renamed method keeps its former name while a host with the older code may get the agent.
+        """
+        if method not in self._classes.renamed:
+            return method
         found = self.find(target, method)
-        if found is not None and found.signature is not None:
-            found.signature.check_declared(args, kwargs)
+        if found is None and options and KNOWN in options:  # the call may start the agent
+            found = options[KNOWN].renamed
+        if found is None or not found.former_names:
+            return method
+        return common_name(found.names, self._directory.accepted_methods(found.kinds))
 
     def timeout_s(self, target: str, method: str, known: Known | None) -> float | None:
         """What the method says of how long it takes, as far as it is known."""

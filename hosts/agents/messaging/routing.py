@@ -269,7 +269,8 @@ class Finder:
         for message in hold.messages():
             if message.deadline <= now:
                 text = f"{message.method}: no place of agent {target!r} was found in time"
-                self.end_badly(target, message, Timeout(text))
+                why = self._directory.missing_class(target)
+                self.end_badly(target, message, Timeout(f"{text}: {why}" if why else text))
             elif not message.ended:
                 last = max(last, message.deadline)
         return last
@@ -308,12 +309,7 @@ class Finder:
             await directory.wait(target, min(until, self._clock() + LOOK_AGAIN_S))
             return "", 0
         host = record.host
-        if host == self._host_id:
-            if not self._may_act():
-                self._refuse_cut_off(target)
-                await directory.wait(target, min(until, self._clock() + LOOK_AGAIN_S))
-                return "", 0
-        elif not self._world.is_up(host):
+        if not (self._may_act() if host == self._host_id else self._world.is_up(host)):
             self._refuse_cut_off(target)
             await directory.wait(target, min(until, self._clock() + LOOK_AGAIN_S))
             return "", 0

@@ -21,6 +21,12 @@ from quorate.hosts.agents.model.durable import DURABLE, as_start, manner_of
 from quorate.hosts.agents.model.generators import in_pieces
 from quorate.hosts.agents.model.hooks import OPTIONS, SHARED, AgentHooks
 from quorate.hosts.agents.model.published import handled_by, handler_signature
+from quorate.hosts.agents.model.renaming import (
+    KIND_BYTES_MAX,
+    former_kinds_of,
+    kind_of,
+    renamed_methods,
+)
 from quorate.hosts.agents.model.signatures import Signature, signature_of
 from quorate.hosts.agents.model.timing import Timing
 
@@ -28,7 +34,6 @@ ANY: Final = "*"
 """In place of a class: whoever may start agents may name any class that can be imported."""
 BUILT_IN: Final = "quorate.Keeper"
 """The kind behind supervisors and pools: whoever runs any class runs it, and no list names it."""
-KIND_BYTES_MAX: Final = 256
 CHOICES: Final[dict[str, tuple[str, ...]]] = {
     "partition": ("pause_minority", "degraded", "split_brain"),
     "consistency": ("strong", "session", "eventual"),
@@ -70,6 +75,15 @@ class Method:
     """Its body, if it is made of steps: what is called then starts a run of it."""
     timing: Timing = field(default_factory=Timing, compare=False)
     """Of its calls on this host; of its runs, if it is durable."""
+    former_names: tuple[str, ...] = ()
+    """The names that it had before, the most recent first."""
+    kinds: tuple[str, ...] = ()
+    """The current and former kinds of its class."""
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The current name, then the former ones."""
+        return (self.name, *self.former_names)
 
     @property
     def answers_once(self) -> bool:
@@ -84,17 +98,31 @@ class AgentClass:
     kind: str
     cls: type[AgentHooks]
     methods: dict[str, Method] = field(default_factory=dict[str, Method])
+    """By current and by former name; `Method.name` is the current one."""
     terms: dict[str, Method] = field(default_factory=dict[str, Method])
     """Those that say something of their calls (see `hooks.options`), or answer in pieces."""
     overrides: frozenset[str] = frozenset()
     """The hooks that the class has of its own: those that it has not are not called."""
+    former_kinds: tuple[str, ...] = ()
+    renamed: dict[str, str] = field(default_factory=dict[str, str])
+    """Former name -> current name, of private methods too."""
+
+    @property
+    def kinds(self) -> tuple[str, ...]:
+        """The current kind, then the former ones."""
+        return (self.kind, *self.former_kinds)
+
+    def current_methods(self) -> dict[str, Method]:
+        """Return each method once, under its current name."""
+        return {name: one for name, one in self.methods.items() if name == one.name}
 
     def method(self, name: str) -> Method:
         """Raises `UsageError` for a message the class does not understand."""
         found = self.methods.get(name)
         if found is None:
-            near = difflib.get_close_matches(name, self.methods, n=1, cutoff=0.6)
-            hint = f"did you mean {near[0]!r}?" if near else f"it has {', '.join(self.methods)}"
+            names = self.current_methods()
+            near = difflib.get_close_matches(name, names, n=1, cutoff=0.6)
+            hint = f"did you mean {near[0]!r}?" if near else f"it has {', '.join(names)}"
             raise UsageError(f"agents of class {self.kind!r} have no method {name!r}; {hint}")
         return found
 
@@ -119,13 +147,16 @@ class Classes:
     def __init__(self, base: Base) -> None:
         self._base = base
         self._by_kind: dict[str, AgentClass] = {}
+        """By current and by former kind."""
         self._by_class: dict[type[AgentHooks], AgentClass] = {}
         self._by_path: dict[str, AgentClass] = {}
         """By "module:Class", the way it was given and the way it calls itself."""
         self.slow: set[str] = set()
         """The names of methods that say how long they take."""
-        self.typed: set[str] = set()
-        """The names of methods whose annotations are not all plain."""
+        self.renamed: set[str] = set()
+        """The current and former names of methods that were renamed."""
+        self.checked: set[str] = set()
+        """The names of methods that were renamed, or whose annotations are not all plain."""
         self.pools: dict[str, int] = {}
         """How many bodies of blocking methods each pool runs at once, where a class says so."""
         self.any = False
@@ -146,6 +177,7 @@ class Classes:
         if known is not None:
             return known
         found = look_at(cls, self._base)
+        self._check_former_kinds(found)
         other = self._by_kind.get(found.kind)
         if other is not None and not _same(other.cls, cls):
             raise UsageError(
@@ -153,14 +185,25 @@ class Classes:
                 f"already: give {cls.__qualname__} another `kind`"
             )
         self._add_pools(found)
-        self._by_kind[found.kind] = found
+        self._by_kind.update(dict.fromkeys(found.kinds, found))
         self._by_class[cls] = found
-        self.slow.update(name for name, method in found.terms.items() if method.timeout_s)
-        self.typed.update(name for name, method in found.methods.items() if method.signature)
+        self.slow.update(name for name, method in found.methods.items() if method.timeout_s)
+        self.renamed.update(name for name, one in found.methods.items() if one.former_names)
+        self.checked.update(name for name, one in found.methods.items() if one.signature)
+        self.checked.update(self.renamed)
         self._by_path[f"{cls.__module__}:{cls.__qualname__}"] = found
         if self.listener is not None:
             self.listener()
         return found
+
+    def _check_former_kinds(self, found: AgentClass) -> None:
+        for kind in found.kinds:
+            other = self._by_kind.get(kind)
+            if other and not _same(other.cls, found.cls) and not kind == found.kind == other.kind:
+                raise UsageError(
+                    f"the classes {other.kind!r} and {found.kind!r} both claim the kind {kind!r}: "
+                    "remove it from `former_kinds`, or register only one of the two classes"
+                )
 
     def _add_pools(self, found: AgentClass) -> None:
         for name, function in inspect.getmembers(found.cls, inspect.isfunction):
@@ -175,7 +218,7 @@ class Classes:
                 )
 
     def all(self) -> list[AgentClass]:
-        return list(self._by_kind.values())
+        return [found for kind, found in self._by_kind.items() if kind == found.kind]
 
     def get(self, kind: str) -> AgentClass | None:
         return self._by_kind.get(kind)
@@ -190,7 +233,7 @@ class Classes:
         """Raises `UnknownClass`."""
         found = self._by_kind.get(kind)
         if found is None:
-            known = ", ".join(sorted(self._by_kind.keys() - {BUILT_IN})) or "none"
+            known = ", ".join(sorted({one.kind for one in self.all()} - {BUILT_IN})) or "none"
             raise UnknownClass(
                 f"no class {kind!r} is registered on this host (registered: {known}): call "
                 "host.agents.register(...) there"
@@ -208,8 +251,13 @@ class Classes:
         return self.register(wanted)
 
     def versions(self) -> dict[str, int]:
-        """Kind -> version of everything registered here."""
+        """Kind -> version of everything registered here, former kinds included."""
         return {kind: found.cls.version for kind, found in self._by_kind.items()}
+
+    def method_names(self) -> dict[str, str]:
+        """Return kind -> the method names that it accepts here, separated by spaces."""
+        found = self._by_kind.items()
+        return {kind: " ".join(one.methods) for kind, one in found if kind != BUILT_IN}
 
 
 def _same(one: type[Any], other: type[Any]) -> bool:
@@ -221,15 +269,13 @@ def look_at(cls: object, base: Base) -> AgentClass:
     """Check a class and make its table. Raises `UsageError`."""
     if not (inspect.isclass(cls) and issubclass(cls, base.cls)) or cls is base.cls:
         raise UsageError(f"{cls!r} is no class that inherits from quorate.Agent")
-    kind = cls.kind or f"{cls.__module__}:{cls.__qualname__}"
-    if "<locals>" in kind and not cls.kind:
-        kind = f"{cls.__module__}:{cls.__name__}"
+    kind = kind_of(cls)
     if not kind.isprintable() or len(kind.encode()) > KIND_BYTES_MAX:
         raise UsageError(
             f"the kind {kind[:60]!r} must be printable, {KIND_BYTES_MAX} bytes at most"
         )
     _check_options(cls, kind)
-    found = AgentClass(kind, cls)
+    found = AgentClass(kind, cls, former_kinds=former_kinds_of(cls), renamed=renamed_methods(cls))
     hooks, taken = _names(base.cls), _names(base.proxy)
     for name, value in inspect.getmembers(cls, inspect.isfunction):
         if name.startswith("_"):
@@ -267,7 +313,10 @@ def look_at(cls: object, base: Base) -> AgentClass:
             streams,
             durable,
             Timing(said.get("goal")),
+            tuple(former for former, current in found.renamed.items() if current == name),
+            found.kinds,
         )
+        found.methods.update(dict.fromkeys(method.former_names, method))
         if said or streams:
             found.terms[name] = method
     found.overrides = frozenset(

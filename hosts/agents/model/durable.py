@@ -102,7 +102,8 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
             asked = blake2b(message.method.encode(), digest_size=10).hexdigest()
         if asked and manner_of(method).own_ids:
             asked = fitting_id(f"{agent.name}/{agent.life}/{asked}")
-        id_ = await runs.begin(agent.name, method.__name__, args, kwargs, asked)
+        name = turn.activation.host.services.common_name(agent.name, method.__name__)
+        id_ = await runs.begin(agent.name, name, args, kwargs, asked)
         if message.kind == "ask":
             raise RunStarted(f"the answer is that of run {id_!r}", run=id_)
 

@@ -8,7 +8,7 @@ host does with an agent it does by these names; what an agent may ask for is add
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, ClassVar, Literal, TypeVar
 
 from quorate.core.errors import UsageError
@@ -64,6 +64,9 @@ class AgentHooks:
 
     kind: ClassVar[str] = ""
     """The name under which hosts know the class; "module:Class" if empty."""
+    former_kinds: ClassVar[Sequence[str]] = ()
+    """The kinds that the class had before it was renamed or moved, such as "shop:Cart". Agents
+    that were started under one of them continue with this class and keep their state."""
     version: ClassVar[int] = 1
     """An agent runs only on hosts whose class has at least the version it was started with."""
     partition: ClassVar[PartitionPolicy] = "pause_minority"

@@ -14,6 +14,7 @@ from quorate.hosts.agents.placement.balancer import Balancer, MoveAgent
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.demand import Demand, demand
 from quorate.hosts.agents.placement.load import LoadMeter
+from quorate.hosts.agents.placement.missing_classes import MissingClasses
 from quorate.hosts.agents.placement.occupancy import Occupancy
 from quorate.hosts.agents.placement.replacer import Replacer
 
@@ -81,6 +82,7 @@ class Placement:
             rows=lambda: hosts.rows,
             is_up=world.is_up,
         )
+        self.replacer.on_unplaced = MissingClasses(world, hosts).on_unplaced
         self.balancer = Balancer(
             group, self.candidates, world.loop, move=move, is_quiet=lambda: self.replacer.idle
         )

@@ -86,6 +86,8 @@ class Replacer:
         self._failed_over = defaultdict[str, Counter[str]](Counter)
         self.on_failed_over: Callable[[str, Mapping[str, int]], None] = lambda former, to: None
         """Told after a pass: a host that lost agents, and who got how many of them."""
+        self.on_unplaced: Callable[[AgentRecord], None] = lambda record: None
+        """Called in each pass with one agent for each demand that no host meets."""
         self.waiting = 0
         """Agents without a place after the last pass."""
         self._counts: dict[str, int] = dict.fromkeys(
@@ -272,6 +274,8 @@ class Replacer:
                 yield self._bind(record, view.id, view.lease)
                 continue
             self._counts["without_room"] += 1
+            if needed not in self._hopeless:
+                self.on_unplaced(record)
             self._hopeless.add(needed)
             until = _deadline_of(record)
             if until and until <= self._group.clock.wall():

@@ -87,11 +87,11 @@ class Committer:
         receipt = TurnReceipt(self._plane.keyring, self._progress.holder.epoch)
         return TurnBuffer(self.commit, receipt, self._dots)
 
-    def once(self, message: Message) -> Once:
+    def once(self, message: Message, names: tuple[str, ...]) -> Once:
         """What a message that has a request id was answered before, or will be with this commit."""
         if self._requests is None:
             self._requests = Requests(self._progress, self._settling, self.begin)
-        return Request(self._requests, message)
+        return Request(self._requests, message, names)
 
     def _dots(self) -> Dots:
         actor, before = self._progress.dots_of_next_turn()

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
@@ -73,8 +73,11 @@ class Requests:
         """(when it is forgotten, its bytes) of the answers that this activation gave; a heap."""
         self._kept_bytes = 0
 
-    async def find(self, id_: str, method: str, until: float) -> Answer | None:
-        """See `Once.first_answer`. Raises `NoQuorum`, `Overloaded`, `UsageError`."""
+    async def find(
+        self, id_: str, method: str, names: Collection[str], until: float
+    ) -> Answer | None:
+        """See `Once.first_answer`. `names`: all names of the method, if it was renamed. Raises
+        `NoQuorum`, `Overloaded`, `UsageError`."""
         progress = self._progress
         agent = progress.keys.agent
         if progress.holder.degraded:
@@ -89,7 +92,7 @@ class Requests:
         row = None if record is None else _row(record.value)
         if row is not None:
             _, first, answer = row
-            if first != method:
+            if first != method and first not in names:
                 raise UsageError(
                     f"agent {agent!r}: request {id_!r:.60} was one of {first!r}, not of "
                     f"{method!r}: give each request an id of its own"
@@ -124,17 +127,18 @@ class Requests:
 class Request:
     """See `Once`."""
 
-    __slots__ = ("_id", "_kept_s", "_method", "_requests")
+    __slots__ = ("_id", "_kept_s", "_method", "_names", "_requests")
 
-    def __init__(self, requests: Requests, message: Message) -> None:
+    def __init__(self, requests: Requests, message: Message, names: Collection[str]) -> None:
         options = message.options or {}
         self._requests = requests
         self._id = str(options["request_id"])
         self._kept_s = min(KEPT_S, float(options.get("kept_s", KEPT_S)))
         self._method = message.method
+        self._names = names
 
     async def first_answer(self, until: float) -> Answer | None:
-        return await self._requests.find(self._id, self._method, until)
+        return await self._requests.find(self._id, self._method, self._names, until)
 
     def keep(self, value: object, turn: Turn) -> None:
         self._requests.keep(self._id, self._method, value, self._kept_s, turn)

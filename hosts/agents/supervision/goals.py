@@ -99,7 +99,7 @@ class Goals:
         rows: list[dict[str, Any]] = []
         for cls in self._classes.all():
             goals = self.of(cls)
-            for name, method in cls.methods.items():
+            for name, method in cls.current_methods().items():
                 if method.timing.calls or name in goals:
                     rows.append({"kind": cls.kind, "method": name, **method.timing.statistics()})
                 if name in goals:

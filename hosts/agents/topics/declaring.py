@@ -8,6 +8,7 @@ of its highest version; within one version, of the host that registered it last.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Timeout
@@ -39,13 +40,28 @@ def read_handler(plain: list[Any]) -> Handler:
     return Handler(*plain[: len(Handler._fields)])
 
 
-def _handlers_of(cls: AgentClass) -> dict[str, Handler]:
+def _handlers_of(cls: AgentClass, kept: Mapping[str, Handler]) -> dict[str, Handler]:
+    """Return the rows that the class needs, by key. `kept`: the rows that the group has of it.
+
+    A renamed handler keeps its row and its stored method name. A new row would skip the messages
+    that are not routed yet, and a new method name would repeat the last routed message. If there
+    is no row yet, the former names are used, so that a host with the older code adds no second one.
+    """
     found: dict[str, Handler] = {}
-    for name in cls.methods:
-        for topic, pattern, agent, retry in handled_by(getattr(cls.cls, name)):
-            key = rows.key_of(rows.HANDLER, topic, rows.id_of(cls.kind, name, pattern, agent))
+    for method in cls.current_methods().values():
+        stored = (one.method for one in kept.values() if one.method in method.names)
+        name = next(stored, (method.former_names or method.names)[0])
+        for topic, pattern, agent, retry in handled_by(getattr(cls.cls, method.name)):
             again = (retry.tries, int(retry.delay * 1000), int(retry.delay_max * 1000))
-            found[key] = Handler(cls.kind, cls.cls.version, name, pattern, agent, *again)
+            keys = {
+                kind: rows.key_of(rows.HANDLER, topic, rows.id_of(kind, name, pattern, agent))
+                for kind in (*cls.former_kinds, cls.kind)
+            }
+            if agent:  # the name finds the agent, so one row serves all kinds
+                candidates = [key for key in keys.values() if key in kept] or [*keys.values()]
+                keys = {cls.kind: candidates[0]}
+            for kind, key in keys.items():
+                found[key] = Handler(kind, cls.cls.version, name, pattern, agent, *again)
     return found
 
 
@@ -72,8 +88,8 @@ class Declared:
         """A class that has none, and had none, costs a look."""
         if cls.cls in self._told:
             return
-        own = _handlers_of(cls)
-        if own or self._kept(cls.kind):
+        own = _handlers_of(cls, {})
+        if own or self._kept(cls):
             self._told.add(cls.cls)
             self._classes[cls.kind] = cls
             self._chores.soon(self._write)
@@ -104,9 +120,9 @@ class Declared:
                     "nothing else was sent"
                 ) from None
 
-    def _kept(self, kind: str) -> dict[str, Handler]:
+    def _kept(self, cls: AgentClass) -> dict[str, Handler]:
         found = rows.under(self._group.machine, rows.HANDLER).items()
-        return {key: read_handler(plain) for key, plain in found if plain[0] == kind}
+        return {key: read_handler(plain) for key, plain in found if plain[0] in cls.kinds}
 
     async def _write(self) -> None:
         for kind, cls in list(self._classes.items()):
@@ -126,7 +142,8 @@ class Declared:
 
     async def _write_handlers(self, cls: AgentClass) -> None:
         await self._group.read_point("linearizable", None)
-        own, kept = _handlers_of(cls), self._kept(cls.kind)
+        kept = self._kept(cls)
+        own = _handlers_of(cls, kept)
         if any(handler.version > cls.cls.version for handler in kept.values()):
             return
         writes = [rows.put(key, list(one)) for key, one in own.items() if kept.get(key) != one]
