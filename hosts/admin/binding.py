@@ -117,6 +117,9 @@ class HostPort(StoresOfHost, AgentsOfHost):
     async def health(self, timeout_s: float) -> dict[str, Any]:
         return await self._host.survey.health(timeout_s)
 
+    async def stalled_work(self) -> dict[str, Any]:
+        return await self._host.survey.stalled.find() if self.status()["in_service"] else {}
+
     async def overview(self, timeout_s: float) -> dict[str, Any]:
         found = await self._host.survey.find(timeout_s, details=True)
         return overview_of(found, self.agent_hosts() if found.own["in_service"] else ())

@@ -55,6 +55,8 @@ HELP = {
     "quorate_member_lag_entries": "Entries of the leader's log that a member lacks",
     "quorate_partition_reaches_quorum": "1 while this host reaches a majority of the voters",
     "quorate_raft_storage_full": "1 while the group's log cannot be written here",
+    "quorate_runs_suspended": "Runs in the whole cluster that the present code cannot replay",
+    "quorate_agents_without_class": "Agents in the whole cluster whose class no host has",
 }
 """All others are described by their path."""
 
@@ -64,17 +66,27 @@ async def scrape(request: web.Request) -> web.Response:
     names = one_of(request, NAMES.name, ("current", "all"))
     if names is None and SCRAPER in request.headers:
         names = "all"
-    text = exposition(port_of(request), request.app[COUNTS], names)
+    port = port_of(request)
+    text = exposition(port, request.app[COUNTS], names, await port.stalled_work())
     return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST, "Vary": SCRAPER})
 
 
-def exposition(port: AdminPort, counts: Counts = dict[str, Any], names: str | None = None) -> bytes:
-    """`names`: see `NAMES`; None: with the former names that only lack their `_total`."""
-    return generate_latest(_Scrape(port, counts, names))
+def exposition(
+    port: AdminPort,
+    counts: Counts = dict[str, Any],
+    names: str | None = None,
+    stalled: Mapping[str, Any] | None = None,
+) -> bytes:
+    """`names`: see `NAMES`; None: with the former names that only lack their `_total`. `stalled`:
+    see `StalledWork.find`."""
+    return generate_latest(_Scrape(port, counts, names, stalled or {}))
 
 
 class _Scrape(Collector):
-    def __init__(self, port: AdminPort, counts: Counts, names: str | None) -> None:
+    def __init__(
+        self, port: AdminPort, counts: Counts, names: str | None, stalled: Mapping[str, Any]
+    ) -> None:
+        self._stalled = stalled
         self._status = port.status()
         self._statistics: dict[str, Any] = {**port.statistics(), "admin": counts()}
         self._names = names
@@ -84,6 +96,9 @@ class _Scrape(Collector):
         methods = statistics.get("agents", {}).get("methods", ())
         samples = [*_status_samples(self._status), *metric_names.current(statistics)]
         samples += [sample for row in methods for sample in _method_samples(row)]
+        if self._stalled:
+            samples.append(("quorate_runs_suspended", (), self._stalled["suspended"]))
+            samples.append(("quorate_agents_without_class", (), self._stalled["without_class"]))
         yield from _families(samples, host)
         for name, row in statistics.get("latency", {}).items():
             yield _histogram(name, ("host",), {(host,): row})

@@ -7,6 +7,8 @@ from typing import Any
 from quorate.hosts.cli import request_ids
 from quorate.hosts.cli.agent_words import Ask
 
+STATUSES = ("waiting", "running", "suspended", "done", "failed", "cancelled")
+
 
 def add(commands: Any, ask: Ask) -> None:
     """Both commands."""
@@ -23,7 +25,7 @@ def _run(commands: Any, ask: Ask) -> None:
     verbs = run.add_subparsers(dest="verb", metavar="VERB", required=True)
     listing = ask(verbs, "list", "runs, in the order of their ids")
     listing.add_argument("pattern", nargs="?", default="*", help="only ids that match: * any text")
-    listing.add_argument("--status", choices=("waiting", "running", "done", "failed", "cancelled"))
+    listing.add_argument("--status", choices=STATUSES)
     for one in (listing, ask(verbs, "schedules", "schedules, and when they are due")):
         one.add_argument("--after", help="only those behind this one")
         one.add_argument("--limit", type=int, default=1000, help="at most so many (1000)")

@@ -24,6 +24,8 @@ class Findings:
     """Hosts of a release without reports, with their links if they tell them."""
     agents: dict[str, Any] | None = None
     """See `Census.take`."""
+    stalled: dict[str, Any] | None = None
+    """See `StalledWork.find`."""
     tried: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])
     """(who was asked, about whom)"""
 

@@ -19,6 +19,7 @@ from quorate.hosts.health.census import Census
 from quorate.hosts.health.details import Details
 from quorate.hosts.health.findings import Findings, Report
 from quorate.hosts.health.report import report_of
+from quorate.hosts.health.stalled import StalledWork
 from quorate.hosts.health.verdict import judge
 from quorate.hosts.runtime import Runtime
 
@@ -37,6 +38,7 @@ class Survey:
         self._status = status
         self._requests = runtime.group.requests
         self._census = Census(runtime.group)
+        self.stalled = StalledWork(runtime.group, runtime.agents.parts.hosts)
         self._details = Details(runtime)
         self.admin_certificates: Callable[[], object] = lambda: None
         self._requests.handle(REPORT, self._on_asked)
@@ -55,6 +57,7 @@ class Survey:
         found = Findings(me, {me: own})
         if own["in_service"]:
             found.agents = await self._census.take()
+            found.stalled = await self.stalled.find()
             for _ in range(2):
                 ways = {host: found.way_to(host) for host in found.absent}
                 await asyncio.gather(

@@ -42,6 +42,7 @@ KINDS: Final = (
     "keys_moving",
     "agents_unplaced",
     "agents_failed",
+    "runs_suspended",
 )
 NETWORK: Final = (
     "Check firewalls, routes and addresses; `quorate reachability` says why a link fails."
@@ -77,7 +78,8 @@ def judge(found: Findings) -> dict[str, Any]:
         for host, report in sorted(found.reports.items()):
             problems += [*_of_host(found, host, report), *_of_certificates(host, report)]
         problems += _of_stores(found)
-        problems += _of_agents(found.agents or {})
+        problems += _of_agents(found.agents or {}, (found.stalled or {}).get("without_class", 0))
+        problems += _of_stalled_work(found.stalled or {})
     problems.sort(key=lambda one: KINDS.index(one.kind))
     told = [one.to_json() for one in problems]
     hosts: list[dict[str, Any]] = []
@@ -257,9 +259,26 @@ def _of_certificates(host: str, report: Report) -> Iterator[Found]:
             yield Found("certificate", [host], what, remedy, about["problem"])
 
 
-def _of_agents(agents: dict[str, Any]) -> Iterator[Found]:
-    if agents.get("unplaced"):
-        what = f"no host runs {_count(agents['unplaced'], 'agent')}"
+def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[Found]:
+    for missing in stalled.get("missing_classes", ()):
+        cause, _, remedy = missing["reason"].partition(". ")
+        runs = f" with {_count(missing['runs'], 'open run')}" if missing["runs"] else ""
+        what = f"{_count(missing['agents'], 'agent')}{runs} cannot run"
+        yield Found("agents_unplaced", [], what, f"{remedy}.", cause)
+    if count := stalled.get("suspended"):
+        what = f"{_count(count, 'run')} {'is' if count == 1 else 'are'} suspended"
+        reasons = [f"{run['id']!r} ({run['reason']:.400})" for run in stalled["examples"]]
+        more = " and others" if count > len(reasons) else ""
+        remedy = (
+            "Deploy code that can replay a suspended run, and it resumes by itself; or end it with "
+            "`quorate run cancel ID`. `quorate run list --status suspended` lists them all."
+        )
+        yield Found("runs_suspended", [], what, remedy, ", ".join(reasons) + more)
+
+
+def _of_agents(agents: dict[str, Any], without_class: int) -> Iterator[Found]:
+    if (unplaced := agents.get("unplaced", 0) - without_class) > 0:
+        what = f"no host runs {_count(unplaced, 'agent')}"
         remedy = (
             "If it lasts, start or undrain a host that has the class, and room: see "
             "`quorate hosts list` and `quorate agent classes`."

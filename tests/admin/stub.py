@@ -64,6 +64,9 @@ class StubPort(StubStores):
 
     overview = health
 
+    async def stalled_work(self) -> dict[str, Any]:
+        return {"suspended": 0, "without_class": 0}
+
     async def reachability(self, timeout_s: float) -> dict[str, Any]:
         return {"a": {"b": {"connected": True, "rtt_ms": 0.2}}, "b": "unknown: no answer"}
 

@@ -18,7 +18,8 @@ async def running(*classes, hosts=3):
 async def register(host, classes):
     for cls in classes:
         host.agents.register(cls)
-    await host.agents.ready(20)
+    if classes:
+        await host.agents.ready(20)
     await pause(0.5)
 
 

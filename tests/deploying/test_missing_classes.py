@@ -53,6 +53,9 @@ def test_a_missing_class_is_named_and_its_runs_survive(hosts, wrong, reason, cap
             assert reason in letter.why
             [warning] = [text for text in caplog.messages if "open runs wait" in text]
             assert reason in warning
+            [problem] = (await host.health()).problems
+            assert problem.kind == "agents_unplaced" and reason in " ".join(problem)
+            assert problem.text.startswith("1 agent with 1 open run cannot run: no host has")
 
             host = await deploy(cluster, Order)
             assert await host.runs.get("shipping") == "Elm Street"

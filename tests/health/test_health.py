@@ -188,6 +188,6 @@ def test_agents_that_nobody_runs(monkeypatch):
             await c.agents.stop("z")
             await cluster.kill(c)
             await pause(10)
-            assert (await a.health()).problems[1].text == "No host runs 2 agents."
+            assert (await a.health()).problems[1].text.startswith("2 agents cannot run: no host")
 
     run_story(story())

@@ -10,10 +10,11 @@ function runsView(all, place) {
       live(path`runs/${run}`, oneRun)),
     card("Runs",
       row(filter("Id", "pattern"),
-        filter("Status", "state", ["running", "waiting", "done", "failed", "cancelled"])),
+        filter("Status", "state", ["running", "waiting", "suspended", "done", "failed", "cancelled"])),
       live(paged("runs", { pattern: pattern + "*", status: state, after }), page => [
         table(["Run", "Status", "Call", "Steps", "Started"], page.runs.map(one =>
-          [runLink(one.id), badge(one.status), call(one), one.steps, time(one.started)]),
+          [runLink(one.id), [badge(one.status), one.suspended && h("p.faint", one.suspended)],
+            call(one), one.steps, time(one.started)]),
           "None.", "runs"),
         pager(page.after)])),
     card("Schedules", live(paged("schedules", { after: schedules }), page => [
@@ -29,7 +30,9 @@ function oneRun(run) {
   const retry = { where: path`runs/${run.id}/retry`, done: () => `The run ${run.id} goes on.` };
   return [
     h("p", { id: "about" }, badge(run.status), " ",
-      run.error ?? (run.status == "done" ? json(run.answer) : ["since ", time(run.started)])),
+      run.suspended ?? run.error
+        ?? (run.status == "done" ? json(run.answer) : ["since ", time(run.started)])),
+    run.suspended && note("The run resumes by itself when code that can replay it is deployed."),
     table(["Step", "Result", ""], stepsOf(run).map(({ step, value, error }) => [
       step, error ? h("span.wrong", error) : json(value),
       again && order("From here",

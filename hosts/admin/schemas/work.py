@@ -32,13 +32,14 @@ ID = answer("Id", id=TEXT)
 NAMED = answer("Named", name=TEXT)
 _DELAY = Maybe(or_null({**NUMBER, "minimum": 0}))
 
-RUN_STATUS = choice("waiting", "running", "done", "failed", "cancelled")
+RUN_STATUS = choice("waiting", "running", "suspended", "done", "failed", "cancelled")
 RUN = answer(
     "Run",
     **each(TEXT, "id agent method"),
     status=RUN_STATUS,
     **each(TIME, "started changed"),
     error=or_null(TEXT),
+    suspended={**or_null(TEXT), "description": "Why the present code cannot replay the run"},
     steps=WHOLE,
     answer=Maybe(VALUE),
 )
