@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar, cast
 
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.typed import Reader
+from quorate.hosts.agents.model.names import check_durable
 from quorate.hosts.agents.model.turn import current_turn
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -96,6 +97,7 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
     async def begin(agent: Any, *args: Any, **kwargs: Any) -> None:
         turn: Any = current_turn.get()
         message, runs = turn.message, cast(Starts, turn.activation.host.services.runs)
+        check_durable(agent.name, method.__name__)
         options: dict[str, Any] = message.options or {}
         asked = options.get("request_id", "")
         if message.kind == "call":  # it was told exactly once: a repetition is the same run

@@ -50,6 +50,15 @@ def anonymous(host_id: str, number: int) -> str:
     return f"{ANONYMOUS}{host_id}/{number:x}"
 
 
+def check_durable(name: str, method: str) -> None:
+    """Raise `UsageError` if the agent is anonymous: it has no state to keep a run in."""
+    if name.startswith(ANONYMOUS):
+        raise UsageError(
+            f"the durable method {method!r} needs an agent with a name, but {name!r} is anonymous "
+            "(made by spawn); create it with agents.start(cls, name) or agents.get(cls, name)"
+        )
+
+
 def home_of(name: str) -> str | None:
     """The host of an agent without a binding; None for a name that is looked up."""
     if not name.startswith(ANONYMOUS):

@@ -19,6 +19,7 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
 from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.model.names import check_durable
 from quorate.hosts.agents.runs.rows import RUNS, check_id, check_size, read_run
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.schedules import (
@@ -63,6 +64,7 @@ def _taken(call: object, what: str) -> _Call:
             f"host.runs.start(writer.report('tea')), not {call!r:.60}"
         )
     (_, name, method, options), args, kwargs = call.taken()
+    check_durable(name, method)
     options, known = taken_out({KNOWN: Known(None, None), **(options or {})}, args, kwargs)
     return _Call(name, method, args, kwargs, options, known)
 
