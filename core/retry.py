@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar, TypeVarTuple
 
 from quorate.core.errors import (
+    AgentError,
     InvariantBroken,
     OutcomeUnknown,
     QuorateError,
@@ -88,6 +89,8 @@ class Retry:
             return False
         if isinstance(error, OutcomeUnknown):
             return bool(error.request_id)
+        if isinstance(error, AgentError):  # the class that was raised may define its own `outcome`
+            return True
         return not isinstance(error, QuorateError) or error.outcome == "not_applied"
 
 

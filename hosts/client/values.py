@@ -20,7 +20,6 @@ from quorate.hosts.agents.api.pages import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.agents.model.envelope import error_of, error_parts
-from quorate.hosts.agents.model.own_errors import attributes_of
 from quorate.hosts.agents.runs.following import Progress
 from quorate.hosts.agents.runs.schedules import Schedule
 from quorate.hosts.client.frames import BODY_BYTES_MAX
@@ -77,9 +76,7 @@ def _packed(value: Any, depth: int) -> Any:
 def _packed_error(error: QuorateError, depth: int) -> list[Any]:
     parts = error_parts(error)
     details: dict[str, Any] = {}
-    if isinstance(error, AgentError):  # one that came from another host has no cause
-        parts[3].setdefault("attributes", attributes_of(error))
-    else:
+    if not isinstance(error, AgentError):
         for name in vars(error).keys() & DETAILS:
             with suppress(UsageError):  # the error counts more than its details
                 details[name] = _packed(getattr(error, name), depth + 1)

@@ -20,13 +20,14 @@ Only to hosts that speak 2 (see `directory/hosts.py`):
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any, Final, cast
 
 from quorate.core import codec, errors
 from quorate.core.errors import AgentError, Moved, QuorateError, Unavailable, UsageError
 from quorate.core.fitting import are_simple, is_simple, writable
 from quorate.hosts.agents.model.failures import text_of
-from quorate.hosts.agents.model.own_errors import attributes_of, of_own_class
+from quorate.hosts.agents.model.own_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
 
 TYPE: Final = "agents"
 """The type of the message that carries a batch, under `b`."""
@@ -64,6 +65,8 @@ BATCH_ENVELOPES_MAX: Final = 512
 BATCH_BYTES_MAX: Final = 512 * 1024
 TEXT_CHARS_MAX: Final = 2000
 TRACEBACK_CHARS_MAX: Final = 20_000
+MEMBERS_BYTES_MAX: Final = 128 * 1024
+"""Of all members of an exception group."""
 
 Envelope = list[Any]
 _ONE_ARGUMENT: Final = b"\x81\x81"
@@ -189,24 +192,46 @@ _KNOWN: Final[dict[str, type[QuorateError]]] = {
 }
 
 
-def error_parts(error: BaseException) -> list[Any]:
-    """An error as it travels: [class, text, outcome, more]."""
+def error_parts(error: BaseException, depth: int = 0) -> list[Any]:
+    """An error as it travels: [class, text, outcome, more]. `depth` counts the groups around it."""
     if isinstance(error, AgentError):
         more: dict[str, Any] = {
             "type": writable(error.type),
             "text": writable(error.text[:TEXT_CHARS_MAX]),
             "traceback": writable(error.traceback[-TRACEBACK_CHARS_MAX:]),
+            **_details(error, depth),
         }
-        if attributes := attributes_of(error.__cause__):
-            more["attributes"] = attributes
-        return ["AgentError", more["text"], error.outcome, more]
+        return ["AgentError", more["text"], AgentError.outcome, more]
     if isinstance(error, QuorateError):
         name = next(c.__name__ for c in type(error).__mro__ if c.__name__ in _KNOWN)
         if name == "CompareFailed":  # hosts of the first release know its family only
             name = "Refused"
-        return [name, writable(text_of(error)[:TEXT_CHARS_MAX]), error.outcome, _more_of(error)]
+        more = _more_of(error) | _details(error, depth)
+        return [name, writable(text_of(error)[:TEXT_CHARS_MAX]), error.outcome, more]
     text = f"{type(error).__name__}: {text_of(error)}"[:TEXT_CHARS_MAX]
     return ["OutcomeUnknown", writable(text), "unknown", {}]
+
+
+def _details(error: QuorateError, depth: int) -> dict[str, Any]:
+    """Return the classes and attributes of an exception, and the encoded members of a group."""
+    details = details_of(error)
+    if depth < GROUP_DEPTH_MAX and (members := members_of(error)):
+        parts = [error_parts(one, depth + 1) for one in members]
+        if sum(len(codec.dumps(one)) for one in parts) > MEMBERS_BYTES_MAX:
+            parts = [_abridged(one, MEMBERS_BYTES_MAX // len(parts)) for one in parts]
+        details["members"] = [codec.dumps(one) for one in parts]
+    return details
+
+
+def _abridged(parts: list[Any], bytes_max: int) -> list[Any]:
+    """Drop the bulky details of a group's member until it fits. `except*` needs only its class."""
+    name, text, outcome, more = parts
+    more = {key: value for key, value in more.items() if key != "text"}
+    parts = [name, text[: bytes_max // 8], outcome, more]
+    for key in ("traceback", "attributes", "members"):
+        if len(codec.dumps(parts)) > bytes_max:
+            more.pop(key, None)
+    return parts
 
 
 def _more_of(error: QuorateError) -> dict[str, Any]:
@@ -221,19 +246,29 @@ def _more_of(error: QuorateError) -> dict[str, Any]:
     return {}
 
 
-def error_of(parts: list[Any]) -> QuorateError:
-    """The error that another host told of."""
+def error_of(parts: list[Any], depth: int = 0) -> QuorateError:
+    """Return the error that `error_parts` described, with the program's own classes."""
     if len(parts) != 4 or type(parts[0]) is not str or type(parts[1]) is not str:
         return errors.OutcomeUnknown("the other host told of an error that cannot be read")
     name, text, outcome, more = parts
-    known = _KNOWN.get(name)
     details = cast("dict[str, Any]", more) if isinstance(more, dict) else {}
+    error = _own_error(_KNOWN.get(name), text, outcome, details)
+    if name != "AgentError" and "attributes" not in details:
+        return error
+    members: list[QuorateError] = []
+    with suppress(UsageError, TypeError, LookupError):  # malformed: it is not a group then
+        if depth < GROUP_DEPTH_MAX:
+            members = [error_of(codec.loads(one), depth + 1) for one in details.get("members", ())]
+    return rebuilt(error, details, members)
+
+
+def _own_error(
+    known: type[QuorateError] | None, text: str, outcome: Any, details: dict[str, Any]
+) -> QuorateError:
     if known is AgentError:
-        attributes = details.get("attributes", b"")
-        error = AgentError(
+        return AgentError(
             text, type=str(details.get("type", "")), traceback=str(details.get("traceback", ""))
         )
-        return of_own_class(error, attributes if type(attributes) is bytes else b"")
     if known is Moved:
         host, epoch = details.get("host", ""), details.get("epoch", 0)
         return Moved(text, host=str(host), epoch=epoch if type(epoch) is int else 0)

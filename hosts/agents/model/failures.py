@@ -9,7 +9,8 @@ from __future__ import annotations
 import traceback
 
 from quorate.core.errors import AgentError, QuorateError
-from quorate.hosts.agents.model.own_errors import attributes_of, of_own_class
+from quorate.hosts.agents.model.error_classes import class_name
+from quorate.hosts.agents.model.own_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
 
 TRACEBACK_FRAMES_MAX = 50
 
@@ -22,17 +23,16 @@ def text_of(error: BaseException) -> str:
         return f"its text cannot be made, from {len(error.args)} arguments"
 
 
-def as_agent_error(error: BaseException) -> QuorateError:
-    """The error as its caller sees it."""
+def as_agent_error(error: BaseException, depth: int = 0) -> QuorateError:
+    """Return the error as its caller sees it. `depth` counts the exception groups around it."""
     if isinstance(error, QuorateError):
         return error
-    kind = type(error)
-    name = kind.__qualname__
-    if kind.__module__ != "builtins":
-        name = f"{kind.__module__}.{name}"
-    found = AgentError(text_of(error), type=name, traceback=_trace_of(error))
-    found.__cause__ = error
-    return of_own_class(found, attributes_of(error))
+    trace = "" if depth else _trace_of(error)  # a group's traceback includes its members
+    found = AgentError(text_of(error), type=class_name(type(error)), traceback=trace)
+    members = members_of(error) if depth < GROUP_DEPTH_MAX else []
+    found = rebuilt(found, details_of(error), [as_agent_error(one, depth + 1) for one in members])
+    vars(BaseException)["__cause__"].__set__(found, error)  # its class may refuse assignments
+    return found
 
 
 def _trace_of(error: BaseException) -> str:

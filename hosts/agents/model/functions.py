@@ -16,7 +16,6 @@ from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar, copy_context
-from functools import partial
 from typing import Any, Final
 
 from quorate.hosts.agents.model.loop_bound import needs_loop
@@ -64,7 +63,11 @@ async def call_in_thread(fn: Callable[..., Any], *args: Any) -> Any:
     Raises:
         Exception: Whatever `fn` raised. `SystemExit` and the like become a `RuntimeError`.
     """
-    loop, call = asyncio.get_running_loop(), partial(copy_context().run, _outcome, fn, args)
+    loop, context = asyncio.get_running_loop(), copy_context()
+
+    def call() -> Outcome:
+        return context.run(_outcome, fn, args)
+
     is_virtual = type(loop).call_soon_threadsafe is asyncio.AbstractEventLoop.call_soon_threadsafe
     value, error = call() if is_virtual else await _wait_for_thread(loop, call)
     if error is not None:

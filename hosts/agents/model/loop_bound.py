@@ -22,7 +22,7 @@ from types import (
     MethodType,
     ModuleType,
 )
-from typing import Any, Final
+from typing import Any, Final, cast
 
 DEPTH_MAX: Final = 4
 """How many attributes, container items and helper functions are followed in a row."""
@@ -61,6 +61,11 @@ _SQLITE_METHODS: Final = frozenset({"execute", "executemany", "executescript", "
 """By default a `sqlite3` connection refuses every thread but the one that opened it."""
 _THREAD_AWARE: Final = frozenset({"call_soon_threadsafe", "run_coroutine_threadsafe"})
 """A function that uses one of these was written for a thread."""
+_CONTAINERS: Final[dict[type, Callable[[Any], Iterable[object]]]] = {
+    dict: dict[Any, Any].values,
+    list: vars(list)["__iter__"],
+    tuple: vars(tuple)["__iter__"],
+}
 _OWN_PACKAGES: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.")
 
 
@@ -101,7 +106,7 @@ class _Search:
     def _finds_inside(
         self, value: Any, names: frozenset[str], depth: int, args: tuple[Any, ...]
     ) -> bool:
-        kind: Any = type(value)  # `isinstance` would evaluate lazy proxies
+        kind = type(cast(object, value))  # `isinstance` would evaluate lazy proxies
         if kind is partial:
             given = (*value.args, *value.keywords.values())
             return self.finds([value.func], names, depth, given)
@@ -124,7 +129,7 @@ def _is_loop_bound(value: Any, names: frozenset[str]) -> bool:
         return not names.isdisjoint(_LOOP_METHODS) or "RuntimeError" not in names
     if type(value) in (MethodType, BuiltinMethodType):
         value, names = value.__self__, frozenset({getattr(value, "__name__", "")})
-    kind: Any = type(value)
+    kind = type(cast(object, value))
     return any(not names.isdisjoint(_unsafe_methods(base, names)) for base in kind.__mro__)
 
 
@@ -168,14 +173,11 @@ def _referents(fn: FunctionType, names: frozenset[str]) -> Iterator[object]:
 
 def _parts(value: Any, names: frozenset[str]) -> list[object]:
     """Return the first items of a container, or the attributes of `value` that are in `names`."""
-    kind: Any = type(value)
-    if issubclass(kind, dict | list | tuple):
-        base: Any = next(one for one in (dict, list, tuple) if issubclass(kind, one))
-        with suppress(RuntimeError):  # another thread is changing it
-            return list(
-                islice((dict.values if base is dict else base.__iter__)(value), SAMPLE_ITEMS)
-            )
-        return []
+    kind = type(cast(object, value))
+    for base, items in _CONTAINERS.items():
+        if issubclass(kind, base):
+            with suppress(RuntimeError):  # another thread is changing it
+                return list(islice(items(value), SAMPLE_ITEMS))
     if kind is ModuleType:
         return [vars(value)[name] for name in sorted(names) if name in vars(value)]
     found: list[object] = []
