@@ -1,33 +1,24 @@
 """A conversation with a model, as an agent.
 
-The law of this file: an answer is a run. It lines up, waits for the answers before it, asks the
-model with the conversation as the log has it then, and ends by appending one event: so the log has
-whole exchanges in the order of their questions, and nothing of an answer that failed.
+Each answer is a run. It joins the queue, waits for the answers before it, sends the conversation to
+the model, and appends one event to the log. An answer that ends early leaves only its draft, which
+exists if a tool has started. The next operation that extends the log moves the draft there first.
 """
 
 from __future__ import annotations
 
 import asyncio
-import inspect
-from collections.abc import AsyncIterator, Hashable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, Union, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 import pydantic_ai
-from pydantic_ai import (
-    DeferredToolRequests,
-    DeferredToolResults,
-    NativeOutput,
-    PromptedOutput,
-    ToolDenied,
-    ToolOutput,
-)
+from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolDenied
 from pydantic_ai.models import Model
 from pydantic_ai.usage import RunUsage, UsageLimits
 
-from quorate.core import typed
 from quorate.core.errors import (
     LimitExceeded,
     NotFound,
@@ -39,20 +30,24 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.retry import Retry
-from quorate.core.typed.scopes import function_hints
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.model.durable import Manner, durable, fitting_id, request_id
 from quorate.hosts.agents.model.hooks import options, shared
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import current_run, emit, receive, step
 from quorate.hosts.ai import durability
-from quorate.hosts.ai.conversation import Conversation, Event, entry_of, exchange
+from quorate.hosts.ai.ask_first import AskFirst
+from quorate.hosts.ai.conversation import Conversation, Event, entry_of, exchange, replaces
+from quorate.hosts.ai.draft import Draft
+from quorate.hosts.ai.replies import reply_reader
 from quorate.hosts.ai.settings import Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.tools import AGAIN, CALL_S
+from quorate.hosts.ai.turns import in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
 
 LOG: Final = "conversation"
 LINE: Final = "chat.questions"
+DRAFT: Final = "chat.draft"
 ASKING: Final = "chat.approvals"
 ASKED: Final = "chat.approvals.step"
 QUESTIONS_MAX: Final = 100
@@ -65,33 +60,6 @@ SUMMARISE: Final = (
     "Summarise this conversation for the assistant who goes on with it. Keep names, figures, "
     "decisions and open questions. Use at most {} characters."
 )
-
-
-def _reply_reader(cls: type[Chat]) -> typed.Reader:
-    read = typed.reader(_output_type(cls.output))
-
-    def reply(plain: Any) -> Reply:
-        output = plain[0]
-        with suppress(ValueError):  # `args` may give this chat another output than its class has
-            output = output if read is None else read(output)
-        return Reply(output, Usage(*plain[1]))
-
-    return typed.Reader.of(reply)._replace(is_vague=read is not None)
-
-
-def _output_type(output: Any) -> Any:
-    """Return the annotation for what Pydantic AI takes as `output_type`."""
-    if isinstance(output, list | tuple):
-        members: Any = tuple(map(_output_type, cast("Sequence[Any]", output)))
-        return Union[members] if members else Any  # noqa: UP007  # pyright: ignore
-    if isinstance(output, ToolOutput):
-        return _output_type(cast("Any", output).output)
-    if isinstance(output, NativeOutput | PromptedOutput):
-        return _output_type(cast("Any", output).outputs)
-    if inspect.isroutine(output):
-        hint = function_hints(output).get("return")
-        return Any if hint is None else hint.evaluated().annotation
-    return output if isinstance(output, Hashable) else Any
 
 
 def _this_run() -> str:
@@ -151,7 +119,7 @@ class Chat(Agent):
 
     else:
 
-        @Manner(own_ids=True, reader_of=_reply_reader)
+        @Manner(own_ids=True, reader_of=reply_reader)
         @options(timeout=CALL_S)
         @durable
         async def say(self, text: str) -> Reply:
@@ -176,14 +144,18 @@ class Chat(Agent):
         ahead, version = await step("line up", self._line_up, _this_run(), text[:SHOWN_CHARS])
         if ahead:
             version = await step("wait", lambda: self._version_behind(ahead), retry=AGAIN)
-        agent = await agent_of(self, self._services, settings, self._approved)
+        gate = AskFirst(self.name, settings.ask_first)
+        draft = Draft(partial(self._save_draft, _this_run()))
+        agent = await agent_of(self, self._services, settings, self._approved, (draft, gate))
         conversation = await self._read(version)
         if covers := conversation.too_many(len(text), settings.context_chars_max):
             note = await self._shorten(conversation, covers, settings, usage)
             conversation = await self._read(
                 await step("shorten", self._append, note, retry=PATIENT)
             )
-        result = await durability.durable(agent, stream=True, budget=settings.budget).run(
+        result = await durability.DurableAgent(
+            agent, durability.TRIES, stream=True, budget=settings.budget, gate=gate, observer=draft
+        ).run(
             text,
             message_history=conversation.context(),
             deps=self,
@@ -198,7 +170,7 @@ class Chat(Agent):
         if len(line) >= QUESTIONS_MAX:
             raise Overloaded(f"chat {self.name!r}: {QUESTIONS_MAX} questions wait already")
         await self.state.put(LINE, [*line, Question(run, text)], consistency="strong")
-        return [one.run for one in line if one.run != run], (await self._read()).version
+        return [one.run for one in line if one.run != run], await self._log_ended_draft()
 
     async def _version_behind(self, runs: list[str]) -> int:
         for run in runs:
@@ -207,7 +179,7 @@ class Chat(Agent):
             except QuorateError:
                 if self._is_open(run):
                     raise
-        return (await self._read()).version
+        return await self._settled_version()
 
     async def _shorten(
         self, conversation: Conversation, covers: int, settings: Settings, usage: RunUsage
@@ -231,6 +203,7 @@ class Chat(Agent):
     async def _keep(self, run: str, event: Event) -> None:
         line = [one for one in await self.pending() if one.run != run]
         await self.state.put(LINE, line, consistency="strong")
+        await self._clear_draft(event)
         await self._append(event)
 
     def _is_open(self, run: str) -> bool:
@@ -243,6 +216,11 @@ class Chat(Agent):
         """The question that is being answered, and those behind it."""
         line = [Question(*one) for one in await self.state.get(LINE, default=[])]
         return [one for one in line if self._is_open(one.run)]
+
+    async def _pending_runs(self) -> list[str]:
+        if await self.pending():  # the caller may have seen a run end before this host did
+            await PATIENT.call(self._activation.host.world.group.read_point, "linearizable", None)
+        return [one.run for one in await self.pending()]
 
     @shared
     async def interrupt(self) -> None:
@@ -296,6 +274,51 @@ class Chat(Agent):
         await self._services.all_runs.get(ask.run).send(_letter(ask), ok, request_id=asked)
         await self.state.put(ASKING, [one for one in asks if one != ask], consistency="strong")
 
+    # --- the draft of an answer whose tools have started ------------------------------------------
+
+    def _save_draft(
+        self, run: str, event_of: Callable[[], Event]
+    ) -> asyncio.Future[BaseException | None]:
+        async def save() -> None:
+            event = event_of()
+            await self._clear_draft(event)
+            await self.state.put(DRAFT, [run, event], consistency="strong")
+
+        return in_turn(self._activation, "save draft", save)
+
+    async def _clear_draft(self, successor: Event | None = None) -> int | None:
+        """Move the draft to the log unless it is outdated; return the new version if it moved."""
+        if (draft := await self.state.get(DRAFT)) is None:
+            return None
+        await self.state.delete(DRAFT, consistency="strong")
+        if (successor and replaces(successor, draft[1])) or (await self._read()).has(draft[1]):
+            return None
+        return await self._append(draft[1])
+
+    async def _ended_draft(self) -> Event | None:
+        draft = await self.state.get(DRAFT)
+        if draft is None or draft[0] in await self._pending_runs():
+            return None
+        return draft[1]
+
+    async def _log_ended_draft(self) -> int:
+        """In a turn: move the draft of an ended answer to the log, and return the log's version."""
+        version = await self._clear_draft() if await self._ended_draft() else None
+        return version or (await self._read()).version
+
+    async def _settled_version(self) -> int:
+        """Like `_log_ended_draft`, for a step that is not a turn."""
+        if error := await in_turn(self._activation, "log draft", self._log_ended_draft):
+            raise error
+        return (await self._read()).version
+
+    async def _visible(self) -> Conversation:
+        """Return the conversation, including the draft of an ended answer."""
+        draft, conversation = await self._ended_draft(), await self._read()
+        if draft is not None and not conversation.has(draft):
+            conversation.apply(draft)
+        return conversation
+
     # --- the conversation -------------------------------------------------------------------------
 
     async def _append(self, event: Event) -> int:
@@ -323,27 +346,30 @@ class Chat(Agent):
     async def history(self, *, after: int = 0, limit: int = 1000) -> list[ChatMessage]:
         """The messages behind the one with this number."""
         stop = _number("after", after) + _number("limit", limit)
-        return list(islice((await self._read()).history(), after, stop))
+        return list(islice((await self._visible()).history(), after, stop))
 
     async def cut(self, after: int) -> None:
         """Forget what came behind this message; 0: all. Raises `Refused` during an answer."""
         await self._check_quiet()
+        await self._clear_draft()
         await self._append({"cut": _number("after", after)})
 
     @shared
     async def export(self) -> AsyncIterator[dict[str, Any]]:
         """The conversation, entry by entry, as values of JSON that `load` takes."""
-        for entry in (await self._read()).entries:
+        for entry in (await self._visible()).entries:
             yield entry.event
 
     async def load(self, entries: list[dict[str, Any]]) -> None:
         """Append what `export` gave. Raises `UsageError`, `Refused` during an answer."""
         await self._check_quiet()
-        for place, one in enumerate(entries, len((await self._read()).entries)):
+        first = len((await self._visible()).entries)
+        await self._clear_draft()
+        for place, one in enumerate(entries, first):
             await self._append(entry_of(one, place).event)
 
     async def _check_quiet(self) -> None:
-        if await self.pending():
+        if await self._pending_runs():
             raise Refused(f"chat {self.name!r} is answering: wait for it, or interrupt() it")
 
     async def _fork(self, name: str) -> str:
@@ -357,7 +383,7 @@ class Chat(Agent):
             await self.agents.start(
                 type(self), name, args=self.args, owner=owners or None, **once()
             )
-            return (await self._read()).version
+            return await self._settled_version()
 
         async def copy(page: list[Event]) -> None:
             await self.agents.get(name).options(**once()).load(page)

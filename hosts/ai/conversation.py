@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from datetime import datetime
 from typing import Any, NamedTuple
 
 from pydantic_ai.messages import (
+    BaseToolCallPart,
     ModelMessage,
     ModelMessagesTypeAdapter,
     ModelRequest,
@@ -26,8 +28,12 @@ from quorate.core.errors import UsageError
 from quorate.hosts.ai.values import ChatMessage, Role
 
 Event = dict[str, Any]
-"""{"exchange": JSON} | {"note": text, "covers": entries, "summary": text} | {"cut": number}"""
+"""{"exchange": JSON} | {"note": text, "covers": entries, "summary": text} | {"cut": number}
+
+An exchange with `"unfinished": True` is replaced by a later one that has all its tool calls."""
 Line = tuple[Role, str]
+Calls = frozenset[tuple[str | None, datetime, str]]
+"""Identifies tool calls across replays. A call's ID alone does not: some models reuse IDs."""
 
 
 class Entry(NamedTuple):
@@ -37,6 +43,7 @@ class Entry(NamedTuple):
     lines: list[Line]
     chars: int
     """What the model reads of it."""
+    calls: Calls = frozenset()
 
 
 def exchange(messages: Sequence[ModelMessage]) -> Event:
@@ -47,6 +54,21 @@ def exchange(messages: Sequence[ModelMessage]) -> Event:
 
 def _messages(event: Event) -> list[ModelMessage]:
     return ModelMessagesTypeAdapter.validate_json(event.get("exchange", "[]"))
+
+
+def _calls(messages: Sequence[ModelMessage]) -> Calls:
+    return frozenset(
+        (message.run_id, message.timestamp, part.tool_call_id)
+        for message in messages
+        if isinstance(message, ModelResponse)
+        for part in message.parts
+        if isinstance(part, BaseToolCallPart)
+    )
+
+
+def replaces(event: Event, unfinished: Event) -> bool:
+    """Return whether an exchange contains every tool call of an unfinished one."""
+    return _calls(_messages(event)) >= _calls(_messages(unfinished))
 
 
 def _lines(messages: Sequence[ModelMessage]) -> Iterator[Line]:
@@ -61,7 +83,8 @@ def _lines(messages: Sequence[ModelMessage]) -> Iterator[Line]:
                 asked[part.tool_call_id] = part.args_as_json_str()
             elif isinstance(part, ToolReturnPart):
                 args = asked.get(part.tool_call_id, "")
-                if part.tool_name.startswith("final_result"):  # how structured output comes
+                # Structured output arrives as a tool call.
+                if part.tool_name.startswith("final_result") and part.outcome != "interrupted":
                     yield "assistant", args
                 else:
                     yield "tool", f"{part.tool_name}({args}) -> {part.model_response_str()}"
@@ -72,10 +95,12 @@ def entry_of(event: Any, place: int) -> Entry:
     match event:
         case {"exchange": str(text)}:
             try:
-                lines = list(_lines(_messages(event)))
+                messages = _messages(event)
+                lines = list(_lines(messages))
             except ValueError as error:
                 raise UsageError(f"an exchange cannot be read: {error!s:.300}") from error
-            return Entry({"exchange": text}, lines, sum(len(said) for _, said in lines))
+            chars = sum(len(said) for _, said in lines)
+            return Entry({"exchange": text}, lines, chars, _calls(messages))
         case {"note": str(note), "covers": int(covers), "summary": str(summary)} if (
             0 <= covers <= place
         ):
@@ -90,10 +115,13 @@ class Conversation:
     def __init__(self) -> None:
         self.version = 0
         self.entries: list[Entry] = []
+        self._unfinished: dict[int, Entry] = {}
+        """The exchanges that `run.retry()` may still complete, by their position."""
 
     def copy(self) -> Conversation:
         other = Conversation()
         other.version, other.entries = self.version, list(self.entries)
+        other._unfinished = dict(self._unfinished)
         return other
 
     def apply(self, event: Event) -> None:
@@ -101,14 +129,32 @@ class Conversation:
         if "cut" in event:
             self._cut(event["cut"])
         else:
-            self.entries.append(entry_of(event, len(self.entries)))
+            self._add(entry_of(event, len(self.entries)), unfinished="unfinished" in event)
         self.version += 1
+
+    def _add(self, entry: Entry, *, unfinished: bool) -> None:
+        for place, earlier in list(self._unfinished.items()):
+            if earlier.calls and earlier.calls <= entry.calls:
+                del self._unfinished[place]
+                self.entries[place] = entry_of(exchange([]), place)  # notes count positions
+        if unfinished:
+            self._unfinished[len(self.entries)] = entry
+        self.entries.append(entry)
+
+    def has(self, draft: Event) -> bool:
+        """Return whether a draft adds nothing, because its answer was completed or it is here."""
+        new = entry_of(draft, 0)
+        return any(
+            one.event == new.event or (place not in self._unfinished and one.calls >= new.calls)
+            for place, one in enumerate(self.entries)
+        )
 
     def _cut(self, left: int) -> None:
         """Of an exchange that is cut in the middle, what user and assistant said is kept."""
         for place, entry in enumerate(self.entries):
             if left < len(entry.lines):
                 del self.entries[place:]
+                self._unfinished = {at: one for at, one in self._unfinished.items() if at < place}
                 said = [_plain(*line) for line in entry.lines[:left] if line[0] != "tool"]
                 if said:
                     self.entries.append(entry_of(exchange(said), place))
@@ -123,7 +169,7 @@ class Conversation:
         """Its entries, as many at a time as one turn can write."""
         page: list[Event] = []
         chars = 0
-        for event, _, _ in self.entries:
+        for event, *_ in self.entries:
             more = sum(len(str(value)) for value in event.values())
             if page and (len(page) == events_max or chars + more > chars_max):
                 yield page

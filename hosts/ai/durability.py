@@ -15,12 +15,13 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from pydantic_ai import RunContext
 from pydantic_ai import durable_exec as engine
 from pydantic_ai.agent import AbstractAgent, WrapperAgent
-from pydantic_ai.exceptions import ModelHTTPError
+from pydantic_ai.durable_exec._toolset import unwrap_tool_call_result, wrap_tool_call_result
+from pydantic_ai.exceptions import ModelHTTPError, UserError
 from pydantic_ai.messages import (
     AgentStreamEvent,
     PartDeltaEvent,
@@ -30,6 +31,7 @@ from pydantic_ai.messages import (
     ToolCallPart,
 )
 from pydantic_ai.models import ModelRequestContext
+from pydantic_ai.toolsets import FunctionToolset
 
 from quorate.core.errors import StepsChanged, UsageError
 from quorate.core.group.guards.limit import Limit
@@ -37,6 +39,7 @@ from quorate.core.retry import Retry, retry_of
 from quorate.hosts.agents.model.durable import fitting_id
 from quorate.hosts.agents.runs.steps import current_run, emit, last_step, sleep, step
 from quorate.hosts.ai.budget import guess, within
+from quorate.hosts.ai.toolsets import Gate, Layers, Toolset
 
 D = TypeVar("D")
 R = TypeVar("R")
@@ -44,6 +47,21 @@ TRIES: Final = Retry(4, delay=0.5)
 PASSING_STATUSES: Final = (408, 409, 429)
 """Beside those from 500 on."""
 RETRY_AFTER_MAX_S: Final = 60.0
+_TOOL_RESULT: Final[Any] = engine.CallToolResult
+
+
+class Observer(Protocol):
+    """Is called inside the steps of an agent's run, and therefore not on replay."""
+
+    def on_request(self) -> None:
+        """Take note that a request to the model starts."""
+        ...
+
+    async def run_tool(
+        self, call: ToolCallPart, body: Callable[[], Awaitable[object]], /
+    ) -> object:
+        """Return `await body()`, a value that `tool_result` can read."""
+        ...
 
 
 @dataclass
@@ -55,22 +73,67 @@ class _Place:
     budget: Limit | None = None
     tokens: int = 0
     """What the next request is guessed to take of it."""
+    observer: Observer | None = None
+    call: ToolCallPart | None = None
+
+    def peek(self, what: str) -> str:
+        return fitting_id(f"{self.name}/{what}/{self.counts[what] + 1}")
 
     def next(self, what: str) -> str:
+        name = self.peek(what)
         self.counts[what] += 1
-        return fitting_id(f"{self.name}/{what}/{self.counts[what]}")
+        return name
+
+    def observed(self, body: Callable[[], Awaitable[object]]) -> Callable[[], Awaitable[object]]:
+        """Return the body of a tool's step, run through the observer."""
+        if self.observer is None or self.call is None:
+            return body
+        return partial(self.observer.run_tool, self.call, body)
 
 
 _place: ContextVar[_Place] = ContextVar("quorate_ai_place")
 
 
 @contextmanager
-def _at(name: str, budget: Limit | None = None) -> Generator[None, None, None]:
-    token = _place.set(_Place(name, budget=budget))
+def _at(place: _Place) -> Generator[None, None, None]:
+    token = _place.set(place)
     try:
         yield
     finally:
         _place.reset(token)
+
+
+def is_recorded(what: str) -> bool:
+    """Return whether the journal has the next step of this kind: "model" or "call"."""
+    run: Any = current_run.get()
+    return run is not None and _place.get().peek(what) in run.journal.steps
+
+
+def tool_result(recorded: object) -> Any:
+    """Return what a tool returned, or raise what it raised, given the result of its step."""
+    return unwrap_tool_call_result(engine.JSON_CODEC.load(_TOOL_RESULT, recorded))
+
+
+async def _tool_step(call: Callable[[], Awaitable[Any]]) -> Any:
+    """Run a tool that Pydantic AI makes no step of, and record it in the same form as the rest."""
+    if current_run.get() is None:  # a wrapper's tool calls it from inside its own step
+        return await call()
+
+    async def body() -> object:
+        result = await wrap_tool_call_result(call())
+        try:
+            return engine.JSON_CODEC.dump(_TOOL_RESULT, result)
+        except (ValueError, TypeError) as error:
+            raise _unserializable(error) from error
+
+    place = _place.get()
+    name = place.next("call")
+    last_step.set(f"{name}?")
+    return tool_result(await step(name, place.observed(body)))
+
+
+def _unserializable(error: Exception) -> UsageError:
+    return UsageError(f"a result cannot be kept: {error}")
 
 
 class _Again(Exception):
@@ -95,16 +158,22 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
     ) -> object:
         if isinstance(operation_id, engine.EventStreamHandlerId):
             return await body()  # the handler is ours, and only cares for tokens
+        if current_run.get() is None:  # a wrapper's tool calls it from inside its own step
+            return await body()
         what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
         place, asks = _place.get(), isinstance(operation_id, engine.ModelRequestId)
         own = place.next("model" if asks else what)
         if asks and place.budget is not None:  # inside the step: one that is replayed takes nothing
             body = partial(within, place.budget, place.tokens, body)
+        if what == "call":
+            body = place.observed(body)
         left = config.tries
 
         async def attempt() -> object:
             nonlocal left
             left -= 1
+            if asks and place.observer is not None:
+                place.observer.on_request()
             try:
                 return await body()
             except Exception as error:
@@ -134,13 +203,15 @@ async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEv
                 pass
 
 
-class _Durability(engine.BaseDurabilityCapability[Any]):
+class Durability(engine.BaseDurabilityCapability[Any]):
+    """The capability that turns the operations of one agent run into steps."""
+
     engine_spec = engine.DurabilityEngineSpec(
         engine_name="quorate",
         durable_unit_noun="step",
         durable_container_noun="run",
         codec=engine.JSON_CODEC,
-        serialization_failure=lambda error: UsageError(f"a result cannot be kept: {error}"),
+        serialization_failure=_unserializable,
         toolset_lifecycles={
             "function": "enter-always",
             "mcp": "enter-in-durable-unit",
@@ -166,6 +237,20 @@ class _Durability(engine.BaseDurabilityCapability[Any]):
         )
         return _Backend(agent_name="", default_model_id=self.default_model_id, config=config)
 
+    def get_wrapper_toolset(self, toolset: Toolset) -> Toolset:
+        """Leave function toolsets that a capability builds for each run to `Layers`."""
+        wrap = super().get_wrapper_toolset
+
+        def durable_leaf(leaf: Toolset) -> Toolset:
+            try:
+                return wrap(leaf) or leaf
+            except UserError:  # the agent was not constructed with this object
+                if isinstance(leaf, FunctionToolset):
+                    return leaf
+                raise
+
+        return toolset.visit_and_replace(durable_leaf)
+
     def get_default_conversation_id(self, run_id: str) -> str:
         return engine.conversation_id_from_run_id(run_id)
 
@@ -175,7 +260,9 @@ class _Durability(engine.BaseDurabilityCapability[Any]):
     async def wrap_tool_execute(
         self, ctx: RunContext[Any], *, call: ToolCallPart, **more: Any
     ) -> Any:
-        with _at(_place.get().next(f"{call.tool_name}/{call.tool_call_id}").removesuffix("/1")):
+        outer = _place.get()
+        name = outer.next(f"{call.tool_name}/{call.tool_call_id}").removesuffix("/1")
+        with _at(_Place(name, observer=outer.observer, call=call)):
             return await super().wrap_tool_execute(ctx, call=call, **more)
 
     async def before_model_request(
@@ -190,15 +277,26 @@ class _Durability(engine.BaseDurabilityCapability[Any]):
         return await super().before_model_request(ctx, request_context)
 
 
-class _DurableAgent(WrapperAgent[D, R]):
+class DurableAgent(WrapperAgent[D, R]):
+    """What `durable` returns. A chat adds a `gate` for approvals and an `observer` for drafts."""
+
     def __init__(
-        self, wrapped: AbstractAgent[D, R], retry: Retry, *, stream: bool, budget: Limit | None
+        self,
+        wrapped: AbstractAgent[D, R],
+        retry: Retry,
+        *,
+        stream: bool,
+        budget: Limit | None,
+        gate: Gate | None = None,
+        observer: Observer | None = None,
     ) -> None:
         super().__init__(wrapped)
         self._label = fitting_id(wrapped.name or "agent")  # now: later it is guessed by who calls
         self._tries = retry
         self._stream = stream
         self._budget = budget
+        self._gate = gate
+        self._observer = observer
 
     @asynccontextmanager
     async def iter(self, *args: Any, **given: Any) -> AsyncGenerator[Any, None]:
@@ -208,10 +306,13 @@ class _DurableAgent(WrapperAgent[D, R]):
             async with self.wrapped.iter(*args, **given) as plain:
                 yield plain
             return
-        with run.section(self._label) as name, _at(name, self._budget):
+        with (
+            run.section(self._label) as name,
+            _at(_Place(name, budget=self._budget, observer=self._observer)),
+        ):
             key = blake2b(f"{run.id}*{name}".encode(), digest_size=16).hexdigest()
-            ours = _Durability(key, self._tries, stream=self._stream)
-            given["capabilities"] = [*(given.get("capabilities") or ()), ours]
+            ours = Durability(key, self._tries, stream=self._stream), Layers(_tool_step, self._gate)
+            given["capabilities"] = [*(given.get("capabilities") or ()), *ours]
             given["run_id"] = given.get("run_id") or key
             async with self.wrapped.iter(*args, **given) as kept:
                 yield kept
@@ -231,4 +332,4 @@ def durable(
     `budget`: a limit of tokens, which each of those requests takes from."""
     if budget is not None and type(budget) is not Limit:
         raise UsageError(f"budget= is what host.limit() gives, not {budget!r:.60}")
-    return _DurableAgent(agent, retry_of(retry) or Retry(1), stream=stream, budget=budget)
+    return DurableAgent(agent, retry_of(retry) or Retry(1), stream=stream, budget=budget)

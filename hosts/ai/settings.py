@@ -62,7 +62,12 @@ def settings_of(chat: Agent) -> Settings:
     need("model", (str, Model), "a name as 'anthropic:claude-sonnet-4-5', or 'test'", bool)
     need("instructions", str, "a text")
     need("tools", (list, tuple), "a list")
-    need("ask_first", (list, tuple), "a list of the names of tools")
+    need(
+        "ask_first",
+        (list, tuple),
+        "a list of the names of tools",
+        lambda value: all(isinstance(name, str) and name for name in value),
+    )
     need("model_settings", (Mapping, type(None)), "a dictionary")
     need("when_long", str, f"one of {', '.join(WHEN_LONG)}", WHEN_LONG.__contains__)
     need("approve_within_s", (int, float), "seconds above 0", lambda value: 0 < value < 1e9)
@@ -104,12 +109,24 @@ def _load(name: str) -> Model:
 
 
 async def agent_of(
-    chat: Agent, services: AgentServices, settings: Settings, approve: Callable[..., Any]
+    chat: Agent,
+    services: AgentServices,
+    settings: Settings,
+    approve: Callable[..., Any],
+    own: Sequence[AbstractCapability[Any]],
 ) -> pydantic_ai.Agent[Any, Any]:
-    """`approve(ctx, requests)`: asked for tools that ask first. Raises `UsageError`."""
+    """Build the Pydantic AI agent for one answer.
+
+    Args:
+        approve: `approve(ctx, requests)` decides on the calls that need approval.
+        own: The chat's own capabilities, which precede those in its `tools`.
+
+    Raises:
+        UsageError: The model or a tool cannot be used.
+    """
     functions: list[Any] = []
     sets: list[AbstractToolset[Any]] = []
-    capabilities: list[AbstractCapability[Any]] = [HandleDeferredToolCalls(handler=approve)]
+    capabilities: list[AbstractCapability[Any]] = [HandleDeferredToolCalls(handler=approve), *own]
     for tool in settings.tools:
         if isinstance(tool, AgentTools):
             functions += tool.bound(chat.agents, {**chat.args, "chat": chat.name})
@@ -121,13 +138,6 @@ async def agent_of(
             capabilities.append(cast("AbstractCapability[Any]", tool))
         else:
             functions.append(tool)
-    own = FunctionToolset[Any](functions, id="tools")
-    unknown = [name for name in settings.ask_first if name not in own.tools]
-    if unknown and not sets:
-        raise UsageError(
-            f"chat {chat.name!r}: ask_first names {unknown[0]!r}, and its tools are "
-            f"{', '.join(own.tools) or 'none'}"
-        )
     output: Any = settings.output
     if isinstance(output, dict):
         output = pydantic_ai.StructuredDict(cast("dict[str, Any]", output))
@@ -138,10 +148,7 @@ async def agent_of(
         output_type=output,
         deps_type=type(chat),
         model_settings=cast(Any, settings.model_settings),
-        toolsets=[
-            one.approval_required(lambda _ctx, tool, _args: tool.name in settings.ask_first)
-            for one in (own, *sets)
-        ],
+        toolsets=[FunctionToolset[Any](functions, id="tools"), *sets],
         capabilities=capabilities,
     )
 

@@ -2,9 +2,10 @@
 
 import pytest
 
-from tests.ai.models import ASKED
+from tests.ai.models import ASKED, PAID
 
 
 @pytest.fixture(autouse=True)
 def nothing_asked():
     ASKED.clear()
+    PAID.clear()

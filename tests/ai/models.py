@@ -9,6 +9,12 @@ from tests.agents_runs.hosts import pause
 
 ASKED = []
 """What each request had: the texts of its parts."""
+PAID = []
+
+
+async def pay(cents: int) -> str:
+    PAID.append(cents)
+    return f"receipt-{cents}"
 
 
 def parts_for(messages):
