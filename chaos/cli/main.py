@@ -38,6 +38,10 @@ def main(argv: Sequence[str] | None = None) -> int:
             from quorate.chaos.cli.virtual import virtual
 
             return virtual(args)
+        if args.command == "programs":
+            from quorate.chaos.cli.programs import programs
+
+            return programs(args)
         return run_loop(_command(args, list(sys.argv[1:] if argv is None else argv)))
     except QuorateError as error:
         print(f"{type(error).__name__}: {error}", file=sys.stderr)

@@ -32,6 +32,7 @@ def build() -> argparse.ArgumentParser:
     _run(commands)
     _suite(commands)
     _virtual(commands)
+    _programs(commands)
     _add(commands, "list", "the workloads and the faults")
     up = _add(commands, "up", "a cluster behind proxies, to be cut by hand, until Ctrl-C")
     up.add_argument("--hosts", type=int, default=3, help="how many (3)")
@@ -106,6 +107,18 @@ def _virtual(commands: Subparsers) -> None:
     virtual.add_argument("--only", metavar="N,N", help="these troubles of --seed only")
     virtual.add_argument("--transcript", action="store_true", help="every line of --seed")
     virtual.add_argument("--json", action="store_true", help="print the result as JSON")
+
+
+def _programs(commands: Subparsers) -> None:
+    programs = _add(commands, "programs", "generated durable programs, replayed under faults")
+    programs.add_argument("--count", type=int, default=200, help="number of programs (200)")
+    programs.add_argument("--first-seed", type=int, default=0, help="seed of the first one (0)")
+    programs.add_argument("--seed", type=int, help="print the report of this program only")
+    programs.add_argument("--jobs", type=int, default=1, help="number of processes (1)")
+    programs.add_argument("--hosts", type=int, help="cluster size (1, 3 or 5, by seed)")
+    programs.add_argument("--without", default="", metavar="A,B", help="features to leave out")
+    programs.add_argument("--reports", type=int, default=1, help="failures to print in full (1)")
+    programs.add_argument("--plant", help="an injected bug, which must be found")
 
 
 def _common(parser: argparse.ArgumentParser) -> None:

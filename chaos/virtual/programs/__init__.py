@@ -1,0 +1,1 @@
+"""Generated durable programs, run under faults in virtual time: `quorate chaos programs`."""

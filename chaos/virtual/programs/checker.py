@@ -1,0 +1,302 @@
+"""The oracle for generated programs. It reads the history of a run, and nothing of the engine."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import combinations, pairwise
+
+from quorate.chaos.virtual.programs.faults import Fault
+from quorate.chaos.virtual.programs.history import Attempt, Ending, Execution, History, Violation
+from quorate.chaos.virtual.programs.syntax import ALWAYS, RealIo, walk
+
+PROMISES = {
+    "decisions": "each execution makes the same decisions as the earlier ones",
+    "steps": "a finished step is not repeated, and its writes are committed with its result",
+    "messages": "no acknowledged message is lost, received twice or received out of order",
+    "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
+    "keys": "an idempotency key is stable across attempts, and new after an undo",
+    "cancel": "a cancelled run ends as cancelled",
+    "cleanup": "a cancelled run can do steps in `finally`",
+    "timers": "a wait ends neither early nor much too late",
+    "unchanged": "an unchanged program is never suspended and never gets StepsChanged",
+    "outcome": "the outcome of a run is that of its body, which sees no unplanned error",
+    "ends": "every run ends",
+    "hosts": "no host stops itself or leaves an exception unhandled",
+}
+EARLY_S = 0.003
+"""Deadlines are stored in whole milliseconds."""
+LATE_S = 4.0
+"""A wait is too late if it is overdue for this long while no fault is active."""
+COMMIT_S = 1.0
+"""Without a fault, a commit takes effect on every host within this time."""
+
+
+def check(history: History, faults: Sequence[Fault]) -> list[Violation]:
+    """Return the violations in a history. `faults` are those that may have delayed the run."""
+    # The cluster also moves agents by itself, to balance its load.
+    moves = [
+        Fault(one.began_at, one.began_at, "move")
+        for before, one in pairwise(history.executions)
+        if one.machine is not before.machine
+    ]
+    faults = sorted([*faults, *moves], key=lambda fault: fault.start)
+    found = list(history.violations)
+    for promise, texts in (
+        ("decisions", _decisions(history)),
+        ("steps", _repeats(history)),
+        ("steps", _writes(history)),
+        ("messages", _messages(history)),
+        ("undo", _undone(history)),
+        ("undo", _undo_order(history)),
+        ("keys", _keys(history)),
+        ("cancel", _cancellation(history, faults)),
+        ("timers", _timers(history, faults)),
+        ("outcome", _outcomes(history)),
+    ):
+        found += [Violation(promise, text) for text in texts]
+    return list(dict.fromkeys(found))
+
+
+def _calm_s(faults: Sequence[Fault], start: float, end: float) -> float:
+    """Return the longest time without a fault between `start` and `end`."""
+    longest = 0.0
+    for fault in faults:
+        longest = max(longest, min(fault.start, end) - start)
+        start = max(start, fault.end)
+    return max(longest, end - start)
+
+
+def _disturbed(faults: Sequence[Fault], start: float, end: float) -> bool:
+    return any(fault.start <= end and start <= fault.end for fault in faults)
+
+
+# --- the body -------------------------------------------------------------------------------------
+
+
+def _decisions(history: History) -> Iterator[str]:
+    # A cancellation that races with real I/O can reach each execution at a different statement.
+    has_io = any(isinstance(node, RealIo) for node in walk(history.program.body))
+    for one, other in combinations(history.executions, 2):
+        if (one.era, one.round) != (other.era, other.round):
+            continue
+        last_tick = history.cancel_tick if has_io and one.era == 0 else None
+        differences = [
+            (tick, f"in task {task}, #{one.number} saw `{first}` but #{other.number} saw `{text}`")
+            for task, mine in one.decisions.items()
+            for (_, first), (tick, text) in zip(mine, other.decisions.get(task, ()), strict=False)
+            if first != text and (last_tick is None or tick < last_tick)
+        ]
+        if differences:
+            yield min(differences)[1]
+            return
+
+
+def _messages(history: History) -> Iterator[str]:
+    for name in (sender.name for sender in history.program.senders):
+        earlier: list[int] = []
+        for round_ in range(history.program.rounds):
+            longest = earlier
+            for one in history.executions:
+                if one.round != round_:
+                    continue
+                got = one.received.get(name, [])
+                if one.era:  # on another path, a retried run need not repeat its receives
+                    if len(set(got)) < len(got):
+                        yield f"#{one.number} received a message {name!r} twice: {got}"
+                    continue
+                got = earlier + got
+                if got != list(range(len(got))):
+                    yield f"#{one.number} has received the messages {name!r} as {got}"
+                elif _drained(history, one) and len(got) < history.sent[name]:
+                    yield f"#{one.number} received {len(got)} of {history.sent[name]} {name!r}"
+                longest = max(longest, got, key=len)
+            earlier = longest
+
+
+def _drained(history: History, execution: Execution) -> bool:
+    return execution.outcome == "returned" and not history.era
+
+
+def _outcomes(history: History) -> Iterator[str]:
+    for ending in history.endings:
+        executions = [one for one in history.executions if one.era == ending.era]
+        answers = [one.answer for one in executions if one.outcome == "returned"]
+        if ending.status == "done" and ending.answer not in answers:
+            yield f"the run answered {ending.answer}, but its body returned {answers}"
+        if ending.status == "failed" and not any(one.outcome == "raised" for one in executions):
+            yield f"the run failed, but its body did not raise: {ending.error}"
+        if ending.status == "cancelled" and (ending.era or history.cancel_tick is None):
+            yield "the run ended as cancelled, but nobody cancelled it"
+
+
+def _cancellation(history: History, faults: Sequence[Fault]) -> Iterator[str]:
+    if not history.endings or history.endings[0].status == "cancelled":
+        return
+    status = history.endings[0].status
+    executions = [one for one in history.executions if one.era == 0]
+    ends = [one for one in executions if one.outcome in ("returned", "raised")]
+    if history.cancelled_at is None or not ends:
+        return
+    # A body that ends before its host hears of the cancellation keeps its own outcome.
+    if ends[0].saw_cancel:
+        yield f"the body was cancelled, but the run ended as {status}"
+    elif _calm_s(faults, history.cancelled_at, ends[0].ended_at) > COMMIT_S:
+        yield f"the body went on after cancel() had returned, and the run ended as {status}"
+
+
+def _timers(history: History, faults: Sequence[Fault]) -> Iterator[str]:
+    for (era, _, label), wait in history.waits.items():
+        if wait.ended_at is None:
+            continue
+        begun = wait.begun_at[0]
+        took = f"{label} of {wait.seconds:g} s began at {begun:.3f}, ended at {wait.ended_at:.3f}"
+        if wait.expired and not era and wait.ended_at < begun + wait.seconds - EARLY_S:
+            yield f"{took}: too early"
+        for again in wait.begun_at[1:]:
+            # A fault restarts an asyncio timer, and a durable one whose deadline was not stored.
+            exposed_until = begun + COMMIT_S if wait.durable else again
+            if again <= wait.ended_at and _disturbed(faults, begun, exposed_until):
+                begun = again
+        if _calm_s(faults, begun + wait.seconds, wait.ended_at) > LATE_S:
+            yield f"{took}: too late"
+    for attempts in _by_step(history).values():
+        for one, following in pairwise(attempts):
+            same = one.activation is following.activation and one.era == following.era
+            if not same or one.raised_at is None or one.is_turn:
+                continue
+            if following.at < one.raised_at + one.step.pause_s / 2 - EARLY_S:
+                yield f"{following.token} began before the backoff after {one.token} was over"
+
+
+# --- steps ----------------------------------------------------------------------------------------
+
+
+def _by_step(history: History) -> dict[tuple[int, str], list[Attempt]]:
+    """Return the attempts of each step, without its undos, by round and label."""
+    found: dict[tuple[int, str], list[Attempt]] = defaultdict(list)
+    for one in history.attempts:
+        if not one.undoes:
+            found[one.round, one.step.label].append(one)
+    return found
+
+
+def _undone_at(history: History) -> dict[str, int]:
+    """Return the tick at which each result was first undone."""
+    return {
+        one.token: one.returned for one in reversed(history.attempts) if one.undoes and one.returned
+    }
+
+
+def _repeats(history: History) -> Iterator[str]:
+    by_step, undone = _by_step(history), _undone_at(history)
+    for result in history.results:
+        for one in by_step.get((result.round, result.label), ()):
+            if one.tick <= result.tick:
+                continue
+            if result.token is None:
+                if one.era == result.era or result.handled:
+                    yield f"{one.token} began after the body had handled or seen the step's error"
+            elif one.era == result.era or result.token not in undone:
+                yield f"{one.token} began after the body had seen the result {result.token}"
+    for attempts in by_step.values():
+        for one, later in combinations(attempts, 2):
+            kept = any(one.token in end.listed and end.tick < later.tick for end in history.endings)
+            if kept and one.token not in undone:
+                yield f"{later.token} began after watch() had listed {one.token}"
+            if one.returned and _same_stay(one, later):
+                yield f"{later.token} began after {one.token} had returned on the same host"
+        for one in attempts:
+            if sum(_same_stay(one, other) for other in attempts) > one.step.tries:
+                yield f"{one.step.label} had more than {one.step.tries} attempts on one host"
+
+
+def _same_stay(one: Attempt, other: Attempt) -> bool:
+    """Whether no fault and no `retry()` can explain that both attempts were made."""
+    return one.activation is other.activation and one.era == other.era and not one.is_turn
+
+
+def _writes(history: History) -> Iterator[str]:
+    undone = _undone_at(history)
+    for ending in history.endings:
+        for entry, times in Counter(ending.written).items():
+            if times > 1:
+                yield f"the write of {entry} was committed {times} times"
+        for one in history.attempts:
+            if one.undoes or not one.step.own or one.era != ending.era:
+                continue
+            written = one.token in ending.written
+            if not written and one.token in _finished(history, ending):
+                yield f"{one.token} has a result, but its write was not committed"
+            known = one.token in ending.listed or one.token in undone
+            if written and not known and not _continued(history, one.round):
+                yield f"the write of {one.token} was committed, but watch() does not list it"
+
+
+def _keys(history: History) -> Iterator[str]:
+    undone = _undone_at(history)
+    for one, later in combinations(history.attempts, 2):
+        same_step = one.step is later.step and one.round == later.round
+        same_call = same_step and one.undoes == later.undoes
+        if same_call and one.era == later.era:
+            if one.key != later.key:
+                yield f"attempts of {one.step.label} had the keys {one.key!r} and {later.key!r}"
+        elif one.key == later.key:
+            if not same_call:
+                yield f"different calls for {one.token} and {later.token} had the key {one.key!r}"
+            elif one.token in undone and one.token != later.token:
+                yield f"{one.token} was undone, but {later.token} reused the key {one.key!r}"
+
+
+# --- undo -----------------------------------------------------------------------------------------
+
+
+def _finished(history: History, ending: Ending) -> set[str]:
+    """Return the results that certainly count at this ending."""
+    seen = {one.token for one in history.results if one.token and one.era <= ending.era}
+    return {*seen, *ending.listed, *ending.written, *ending.undisturbed}
+
+
+def _continued(history: History, round_: int) -> bool:
+    return any(one.round == round_ and one.outcome == "continued" for one in history.executions)
+
+
+def _undone(history: History) -> Iterator[str]:
+    undone = _undone_at(history)
+    undos = [one for one in history.attempts if one.undoes]
+    for ending in history.endings:
+        if ending.status == "done":
+            for one in undos:
+                if one.era == ending.era:
+                    yield f"{one.token} was undone, but the run succeeded"
+            continue
+        finished = _finished(history, ending)
+        for one in history.attempts:
+            if one.undoes or not one.step.undo or one.token not in finished:
+                continue
+            if _continued(history, one.round):  # `continue_as_new` makes a round final
+                continue
+            lost = one.step.undo == "method" and f"undo {one.token}" not in ending.written
+            if lost or undone.get(one.token, ending.tick) >= ending.tick:
+                yield f"{one.token} finished and the run is {ending.status}, but it was not undone"
+    for one in undos:
+        if any(other.round > one.round for other in history.executions):
+            yield f"{one.token} was undone, although the run had continued as new"
+    for one, later in combinations(undos, 2):
+        repeated = one.token == later.token and one.returned
+        if repeated and (_same_stay(one, later) or one.era != later.era):
+            yield f"{one.token} was undone twice"
+    for result in history.results:
+        if any(one.token == result.token and one.era < result.era for one in undos):
+            yield f"after retry(), the body got {result.token}, which had been undone"
+
+
+def _undo_order(history: History) -> Iterator[str]:
+    """Check the steps whose order is certain: one began after the body had seen the other."""
+    seen = {one.token: one.tick for one in reversed(history.results)}
+    undos = [one for one in history.attempts if one.undoes]
+    for one, later in combinations(undos, 2):
+        if one.era != later.era or later.step.undo_failures == ALWAYS or one.token not in seen:
+            continue
+        if seen[one.token] < history.attempt_of(later.token).tick:
+            yield f"{one.token} was done before {later.token}, but its undo began first"

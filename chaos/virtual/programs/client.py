@@ -1,0 +1,268 @@
+"""The client of a generated run. It starts the run, sends messages, cancels, retries, and records
+each ending. It uses the public API through any host that is up, and survives every fault.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, TypeVar
+
+from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.programs.body import END, Runner
+from quorate.chaos.virtual.programs.history import Ending, History, Wait
+from quorate.chaos.virtual.programs.syntax import ALWAYS, Sender
+from quorate.core.errors import QuorateError, Refused, StepsChanged
+from quorate.hosts.host import Host
+
+T = TypeVar("T")
+ENDED = ("done", "failed", "cancelled")
+AGAIN_S = 0.1
+LOOK_S = 0.5
+REPAIR_S = 30.0
+
+
+class Client:
+    """Drives one run to its last ending."""
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self._program = history.program
+        self._id = history.run_id
+        self._rng = random.Random(f"client {history.program.seed}")
+        self._event = asyncio.Event()
+        self._ended = False
+        self.doing = "starting the run"
+        """What the client waits for, to explain a run that does not end."""
+        history.on_event = self._event.set
+
+    async def run(self) -> None:
+        """Return when the run has ended for the last time, or is suspended."""
+        history = self._history
+        await self._start()
+        while True:
+            self._ended = False
+            helpers = [asyncio.create_task(self._send_all()), asyncio.create_task(self._cancel())]
+            ending = await self._ending()
+            self._ended = True
+            self._event.set()
+            await asyncio.gather(*helpers)
+            if ending.status not in ENDED:
+                history.violated("unchanged", f"the run is {ending.status}: {ending.error}")
+                return
+            ending = await self._repair_undo(ending)
+            await self._inspect(ending)
+            if ending.status == "done" or history.era == self._program.retries:
+                return
+            history.era += 1
+            history.note("client: retry()")
+            self.doing = "calling retry()"
+            key = f"retry-{history.era}"
+            await self._call(lambda host, key=key: host.runs.get(self._id).retry(request_id=key))
+
+    async def _call(self, request: Callable[[Host], Awaitable[T]]) -> T:
+        """Make an idempotent request on a random host, and repeat it until it succeeds."""
+        world = self._history.world
+        while True:
+            up = [
+                one
+                for one in world.running()
+                if one.awake and one.host is not None and one.host.state == "running"
+            ]
+            if up:
+                machine = self._rng.choice(up)
+                answer: asyncio.Future[list[T]] = asyncio.get_running_loop().create_future()
+                life = machine.life
+                assert life is not None
+                life.call_soon(partial(_submit, request, machine, answer))
+                while not answer.done() and not life.over:
+                    await asyncio.wait([answer], timeout=LOOK_S)
+                if answer.done() and answer.result():
+                    return answer.result()[0]
+            await asyncio.sleep(AGAIN_S)
+
+    async def _until(self, holds: Callable[[], bool], seconds: float | None = None) -> None:
+        """Wait until a condition on the history holds, for at most `seconds`."""
+        try:
+            async with asyncio.timeout(seconds):
+                while not holds():
+                    self._event.clear()
+                    await self._event.wait()
+        except TimeoutError:
+            return
+
+    # --- while the run is open --------------------------------------------------------------------
+
+    async def _start(self) -> None:
+        history, program = self._history, self._program
+
+        async def start(host: Host) -> None:
+            runner = await host.agents.start(Runner, history.agent, on_conflict="use_existing")
+            call = runner.body(program.seed, 0)
+            await host.runs.start(call, request_id=self._id, delay=program.delay_s)
+
+        history.note("client: start()")
+        history.waits[0, 0, "start"] = Wait(program.delay_s, True, [history.now])
+        await self._call(start)
+
+    async def _send_all(self) -> None:
+        history = self._history
+        if not self._program.senders:
+            return
+
+        def drains() -> bool:
+            return self._ended or any(era == history.era for era, _, _ in history.asked[END])
+
+        async def send_each(sender: Sender) -> None:
+            name = sender.name
+            # A retried run may take another path, which leaves earlier messages unused.
+            unused = history.sent[name] - len(history.asked[name]) if history.era else 0
+
+            def wanted() -> bool:
+                return history.sent[name] < sender.early + unused + len(history.asked[name])
+
+            while True:
+                await self._until(lambda: drains() or wanted())
+                await self._until(drains, sender.delays_s[history.sent[name] % 3])
+                if drains() or not await self._send(name):
+                    return
+
+        await asyncio.gather(*map(send_each, self._program.senders))
+        if not self._ended:
+            await self._send(END)
+
+    async def _send(self, name: str) -> bool:
+        """Send the next message of this name. Return False if the run has ended."""
+        history = self._history
+        number = history.sent[name]
+
+        async def send(host: Host) -> bool:
+            run = host.runs.get(self._id)
+            try:
+                await run.send(name, number, request_id=f"{name}{number}")
+            except Refused:
+                if run.status in ENDED:
+                    return False
+                raise
+            return True
+
+        sent = await self._call(send)
+        history.sent[name] += sent
+        history.note(f"client: send({name}{number}) {'returned' if sent else 'was refused'}")
+        return sent
+
+    async def _cancel(self) -> None:
+        history = self._history
+        if self._program.cancel is None or history.era:
+            return
+        waits, seconds = self._program.cancel
+        await self._until(lambda: self._ended or len(history.waits) > waits)
+        await self._until(lambda: self._ended, seconds)
+        if self._ended:
+            return
+
+        async def cancel(host: Host) -> str:
+            run = host.runs.get(self._id)
+            await run.cancel()
+            return run.status
+
+        history.cancel_tick = history.note("client: cancel()")
+        status = await self._call(cancel)
+        history.note(f"client: cancel() returned, and the run is {status}")
+        if status not in ENDED:
+            history.cancelled_at = history.now
+
+    # --- when it has ended ------------------------------------------------------------------------
+
+    async def _ending(self) -> Ending:
+        history = self._history
+
+        async def wait(host: Host) -> Ending:
+            run, answer, text = host.runs.get(self._id), None, ""
+            await host.kv.get(self._id)  # a linearizable read, so this host knows of any retry
+            try:
+                answer = await run
+            except Exception as error:
+                if run.status not in ENDED and not isinstance(error, StepsChanged):
+                    raise
+                text = f"{type(error).__name__}: {error}"
+                if isinstance(error, StepsChanged) and run.status in ENDED:
+                    history.violated("unchanged", text)
+            if not text and run.status not in ENDED:
+                raise Refused("the run was opened again")
+            return Ending(history.era, 0, run.status, answer, text)
+
+        self.doing = "awaiting the run"
+        ending = await self._call(wait)
+        ending.tick = history.note(f"client: {ending.status}, {ending.error or ending.answer}")
+        return ending
+
+    async def _repair_undo(self, ending: Ending) -> Ending:
+        """If an undo has failed for good, let it succeed and ask for it again."""
+        history = self._history
+        stuck = [one for one in history.attempts if one.undoes and one.step.undo_failures == ALWAYS]
+        if not stuck:
+            return ending
+        if repr(stuck[0].step.label) not in ending.error:
+            history.violated("undo", f"the error does not name the failed undo: {ending.error}")
+        history.undo_repaired = True
+        history.note("client: cancel(), to retry the failed undo")
+        self.doing = "retrying a failed undo"
+        await self._call(lambda host: host.runs.get(self._id).cancel())
+
+        def undone() -> bool:
+            return any(one.undoes and one.returned for one in history.attempts[-1:])
+
+        await self._until(undone, REPAIR_S)
+        return await self._ending()
+
+    async def _inspect(self, ending: Ending) -> None:
+        history = self._history
+
+        async def read(host: Host) -> None:
+            ending.written = await host.agents.get(Runner, history.agent).written(seed)
+            await host.kv.get(self._id)
+            steps = host.runs.get(self._id).watch()
+            ending.listed = [one.value async for one in steps if one.error is None]
+
+        seed, self.doing = self._program.seed, "reading the agent's state and watch()"
+        await self._call(read)
+        # A host that is behind could still start the body, or believe that it has the agent.
+        self.doing = "waiting until every host knows that the run has ended"
+        for machine in history.world.machines.values():
+            while not _knows_the_end(machine.host, self._id):  # noqa: ASYNC110
+                await asyncio.sleep(AGAIN_S)
+        ending.undisturbed = [
+            one.token
+            for one in history.attempts
+            if one.returned and not one.undoes and not one.step.own
+            if one.activation is not None and one.activation.alive and not one.loop.is_closed()
+        ]
+        history.endings.append(ending)
+
+
+def _knows_the_end(host: Host | None, run_id: str) -> bool:
+    try:
+        return host is None or host.runs.get(run_id).status in ENDED
+    except QuorateError:
+        return False
+
+
+def _submit(
+    request: Callable[[Host], Awaitable[Any]], machine: Machine, answer: asyncio.Future[list[Any]]
+) -> None:
+    """Make the request on the host's own loop. An empty answer means that it failed."""
+    host = machine.host
+    assert host is not None
+
+    async def submit() -> None:
+        try:
+            answer.set_result([await request(host)])
+        except QuorateError:
+            answer.set_result([])
+        except Exception as error:
+            answer.set_exception(error)
+
+    machine.spawn(submit())
