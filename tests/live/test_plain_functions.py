@@ -44,7 +44,7 @@ class Exporter(quorate.Agent):
     @quorate.durable
     async def awaitables(self):
         functions = [
-            lambda: double(1),
+            lambda: double(int("1")),
             lambda: asyncio.create_task(double(2)),
             lambda: asyncio.gather(double(3), double(4)),
             lambda: self.me.echo(5),

@@ -72,6 +72,8 @@ def test_functions_that_use_the_loop_stay_on_it():
             lambda: asyncio.get_running_loop().run_in_executor(None, print),
             lambda: loop.call_later(1, print),
             lambda: start(),
+            lambda: fetch(value=1),
+            lambda: event.wait(),
             lambda: events["a"][0].set(),
             lambda given=queue: given.put_nowait(1),
             lambda: db.execute("select 1"),
@@ -93,7 +95,9 @@ def test_other_functions_go_to_a_thread():
         functions = [
             *(print, str, [].append, flag.set, queue.put_nowait, Signal(flag)),
             *(has_loop, with_own_loop, logged(has_loop)),
-            lambda: fetch(),
+            lambda: fetch(flag.wait()),
+            lambda: asyncio.run(fetch()),
+            lambda: fetch and flag.wait(),
             lambda: event.is_set(),
             lambda: loop.call_soon_threadsafe(event.set),
             lambda: sqlite3.connect(":memory:").execute("select 1"),
@@ -108,7 +112,7 @@ async def test_only_the_eager_calls_of_quorate_need_the_loop(cluster, _):
     proxy = host.agents.get("one")
     eager = [proxy.ask.add, lambda: proxy.ask.add(), lambda: host.agents.get("one").ask.add()]
     assert misplaced(eager, True) == []
-    others = [lambda: proxy.tell.add(), lambda: host.kv.put("k", 1), lambda: model.ask(host.id)]
+    others = [lambda: proxy.tell.add(), lambda: host.kv.put(str(1), 1), lambda: model.ask(host.id)]
     assert misplaced(others, False) == []
 
 

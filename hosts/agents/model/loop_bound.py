@@ -9,11 +9,12 @@ No code of the program runs for this.
 from __future__ import annotations
 
 import asyncio
+import dis
 import inspect
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import lru_cache, partial
-from itertools import islice
+from itertools import islice, takewhile
 from types import (
     BuiltinMethodType,
     CodeType,
@@ -66,6 +67,7 @@ _CONTAINERS: Final[dict[type, Callable[[Any], Iterable[object]]]] = {
     list: vars(list)["__iter__"],
     tuple: vars(tuple)["__iter__"],
 }
+_SETUP_OPERATIONS: Final = ("RESUME", "COPY_FREE_VARS", "PUSH_NULL")
 _OWN_PACKAGES: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.")
 
 
@@ -77,7 +79,35 @@ def needs_loop(fn: Callable[..., Any], args: tuple[Any, ...] = ()) -> bool:
         fn = fn.__call__
     if inspect.iscoroutinefunction(fn) or _is_own(getattr(fn, "__module__", None)):
         return True
-    return _Search(fn).finds([fn], frozenset(), 0, args)
+    return _only_calls_async(fn) or _Search(fn).finds([fn], frozenset(), 0, args)
+
+
+def _only_calls_async(fn: object) -> bool:
+    """Recognize `lambda: fetch(url)`, for which a thread would only add cost."""
+    if type(fn) is not FunctionType or not (path := _only_callee(fn.__code__)):
+        return False
+    cells = dict(zip(fn.__code__.co_freevars, fn.__closure__ or (), strict=True))
+    try:
+        found = cells[path[0]].cell_contents if path[0] in cells else fn.__globals__.get(path[0])
+    except ValueError:  # not assigned yet
+        return False
+    for name in path[1:]:
+        found = inspect.getattr_static(found, name, None)
+    return type(found) in (FunctionType, MethodType) and inspect.iscoroutinefunction(found)
+
+
+@lru_cache(maxsize=1024)
+def _only_callee(code: CodeType) -> tuple[str, ...]:
+    """Return `("a", "b")` for a lambda whose body is the single call `a.b(...)`, else `()`."""
+    steps = [one for one in dis.get_instructions(code) if one.opname not in _SETUP_OPERATIONS]
+    calls = [at for at, one in enumerate(steps) if one.opname.startswith("CALL")]
+    is_single_call = code.co_name == "<lambda>" and calls == [len(steps) - 2]
+    if not is_single_call or any(one.is_jump_target for one in steps):
+        return ()
+    if steps[0].opname not in ("LOAD_GLOBAL", "LOAD_DEREF"):
+        return ()
+    attributes = takewhile(lambda one: one.opname in ("LOAD_ATTR", "LOAD_METHOD"), steps[1:])
+    return tuple(one.argval for one in (steps[0], *attributes))
 
 
 class _Search:
@@ -127,7 +157,7 @@ def _is_loop_bound(value: Any, names: frozenset[str]) -> bool:
         return True
     if any(value is one for one in _LOOP_GETTERS):  # alone, it may only test for a loop
         return not names.isdisjoint(_LOOP_METHODS) or "RuntimeError" not in names
-    if type(value) in (MethodType, BuiltinMethodType):
+    if issubclass(type(cast(object, value)), MethodType | BuiltinMethodType):
         value, names = value.__self__, frozenset({getattr(value, "__name__", "")})
     kind = type(cast(object, value))
     return any(not names.isdisjoint(_unsafe_methods(base, names)) for base in kind.__mro__)
