@@ -1,0 +1,1 @@
+"""Deploying new code while work is pending."""

@@ -365,7 +365,9 @@ class Agents:
             if now.status == "failed":
                 raise StartFailed(f"agent {name!r} did not start: it was given up")
             if not await self._directory.wait(name, until) and self._now() >= until:
-                raise Timeout(f"agent {name!r} is still {now.status} at the deadline")
+                text = f"agent {name!r} is still {now.status} at the deadline"
+                why = self._directory.missing_class(name)
+                raise Timeout(f"{text}: {why}" if why else text)
 
     async def spawn(self, cls: type[A], *, args: Mapping[str, Any] | None = None) -> A:
         """An agent without a name, here and at once, for a quick request: it is not in the

@@ -65,8 +65,8 @@ def former_kinds_of(cls: type[Any]) -> tuple[str, ...]:
     kind = kind_of(cls)
     owner = next(base for base in cls.__mro__ if "former_kinds" in vars(base))
     declared: Any = vars(owner)["former_kinds"] if kind_of(owner) == kind else ()
-    kinds = cast("list[Any]", declared) if isinstance(declared, list | tuple) else [None]
-    if not all(map(_is_kind, kinds)):
+    kinds = cast("list[str]", declared)
+    if not isinstance(declared, list | tuple) or not all(map(_is_kind, kinds)):
         raise UsageError(
             f"invalid {kind}.former_kinds = {declared!r:.100}: use a tuple of printable strings "
             f'of 1 to {KIND_BYTES_MAX} bytes, as in ("shop:Cart",)'
