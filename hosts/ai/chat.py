@@ -8,9 +8,9 @@ exists if a tool has started. The next operation that extends the log moves the 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
@@ -26,10 +26,8 @@ from quorate.core.errors import (
     QuorateError,
     Refused,
     Timeout,
-    Unavailable,
     UsageError,
 )
-from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.model.durable import Manner, durable, fitting_id, request_id
 from quorate.hosts.agents.model.hooks import options, shared
@@ -37,25 +35,20 @@ from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import current_run, emit, receive, step
 from quorate.hosts.ai import durability
 from quorate.hosts.ai.ask_first import AskFirst
-from quorate.hosts.ai.conversation import Conversation, Event, entry_of, exchange, replaces
+from quorate.hosts.ai.conversation import Conversation, Event, entry_of, exchange
 from quorate.hosts.ai.draft import Draft
 from quorate.hosts.ai.replies import reply_reader
 from quorate.hosts.ai.settings import Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.tools import AGAIN, CALL_S
-from quorate.hosts.ai.turns import in_turn
+from quorate.hosts.ai.transcript import PAGE_EVENTS, PATIENT, Transcript
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
 
-LOG: Final = "conversation"
 LINE: Final = "chat.questions"
-DRAFT: Final = "chat.draft"
 ASKING: Final = "chat.approvals"
 ASKED: Final = "chat.approvals.step"
 QUESTIONS_MAX: Final = 100
 SHOWN_CHARS: Final = 1000
-PAGE_EVENTS: Final = 20
 PAGE_CHARS: Final = 200_000
-PATIENT: Final = Retry(1000, delay_max=1, on=Unavailable)
-"""An election fails no answer."""
 SUMMARISE: Final = (
     "Summarise this conversation for the assistant who goes on with it. Keep names, figures, "
     "decisions and open questions. Use at most {} characters."
@@ -97,7 +90,6 @@ class Chat(Agent):
 
     kind = "quorate.ai:Chat"
     consistency = "strong"
-    _known: Conversation | None = None
 
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
@@ -109,6 +101,10 @@ class Chat(Agent):
     @property
     def _services(self) -> AgentServices:
         return self._activation.host.services
+
+    @cached_property
+    def _transcript(self) -> Transcript:
+        return Transcript(self._activation, self._pending_runs)
 
     # --- an answer --------------------------------------------------------------------------------
 
@@ -145,12 +141,12 @@ class Chat(Agent):
         if ahead:
             version = await step("wait", lambda: self._version_behind(ahead), retry=AGAIN)
         gate = AskFirst(self.name, settings.ask_first)
-        draft = Draft(partial(self._save_draft, _this_run()))
+        draft = Draft(partial(self._transcript.save_draft, _this_run()))
         agent = await agent_of(self, self._services, settings, self._approved, (draft, gate))
-        conversation = await self._read(version)
+        conversation = await self._transcript.read(version)
         if covers := conversation.too_many(len(text), settings.context_chars_max):
             note = await self._shorten(conversation, covers, settings, usage)
-            conversation = await self._read(
+            conversation = await self._transcript.read(
                 await step("shorten", self._append, note, retry=PATIENT)
             )
         result = await durability.DurableAgent(
@@ -170,7 +166,7 @@ class Chat(Agent):
         if len(line) >= QUESTIONS_MAX:
             raise Overloaded(f"chat {self.name!r}: {QUESTIONS_MAX} questions wait already")
         await self.state.put(LINE, [*line, Question(run, text)], consistency="strong")
-        return [one.run for one in line if one.run != run], await self._log_ended_draft()
+        return [one.run for one in line if one.run != run], await self._transcript.settle()
 
     async def _version_behind(self, runs: list[str]) -> int:
         for run in runs:
@@ -179,7 +175,7 @@ class Chat(Agent):
             except QuorateError:
                 if self._is_open(run):
                     raise
-        return await self._settled_version()
+        return await self._transcript.settle_from_step()
 
     async def _shorten(
         self, conversation: Conversation, covers: int, settings: Settings, usage: RunUsage
@@ -203,7 +199,7 @@ class Chat(Agent):
     async def _keep(self, run: str, event: Event) -> None:
         line = [one for one in await self.pending() if one.run != run]
         await self.state.put(LINE, line, consistency="strong")
-        await self._clear_draft(event)
+        await self._transcript.clear_draft(event)
         await self._append(event)
 
     def _is_open(self, run: str) -> bool:
@@ -274,97 +270,34 @@ class Chat(Agent):
         await self._services.all_runs.get(ask.run).send(_letter(ask), ok, request_id=asked)
         await self.state.put(ASKING, [one for one in asks if one != ask], consistency="strong")
 
-    # --- the draft of an answer whose tools have started ------------------------------------------
-
-    def _save_draft(
-        self, run: str, event_of: Callable[[], Event]
-    ) -> asyncio.Future[BaseException | None]:
-        async def save() -> None:
-            event = event_of()
-            await self._clear_draft(event)
-            await self.state.put(DRAFT, [run, event], consistency="strong")
-
-        return in_turn(self._activation, "save draft", save)
-
-    async def _clear_draft(self, successor: Event | None = None) -> int | None:
-        """Move the draft to the log unless it is outdated; return the new version if it moved."""
-        if (draft := await self.state.get(DRAFT)) is None:
-            return None
-        await self.state.delete(DRAFT, consistency="strong")
-        if (successor and replaces(successor, draft[1])) or (await self._read()).has(draft[1]):
-            return None
-        return await self._append(draft[1])
-
-    async def _ended_draft(self) -> Event | None:
-        draft = await self.state.get(DRAFT)
-        if draft is None or draft[0] in await self._pending_runs():
-            return None
-        return draft[1]
-
-    async def _log_ended_draft(self) -> int:
-        """In a turn: move the draft of an ended answer to the log, and return the log's version."""
-        version = await self._clear_draft() if await self._ended_draft() else None
-        return version or (await self._read()).version
-
-    async def _settled_version(self) -> int:
-        """Like `_log_ended_draft`, for a step that is not a turn."""
-        if error := await in_turn(self._activation, "log draft", self._log_ended_draft):
-            raise error
-        return (await self._read()).version
-
-    async def _visible(self) -> Conversation:
-        """Return the conversation, including the draft of an ended answer."""
-        draft, conversation = await self._ended_draft(), await self._read()
-        if draft is not None and not conversation.has(draft):
-            conversation.apply(draft)
-        return conversation
-
     # --- the conversation -------------------------------------------------------------------------
 
     async def _append(self, event: Event) -> int:
-        return (await self.state.events(LOG, consistency="strong").append(event)).event.number
-
-    async def _read(self, version: int | None = None) -> Conversation:
-        """At this version of the log; None: as it is. Not behind an append in the same turn."""
-        known = self._known = self._known or Conversation()
-        log = self.state.events(LOG, consistency="strong")
-        read = partial(log.read, level="linearizable", limit=PAGE_EVENTS)
-        while version is None or known.version != version:
-            if version is not None and known.version > version:
-                known = Conversation()
-                continue
-            events = await PATIENT.call(read, known.version + 1, version)
-            for event in events:
-                if event.number == known.version + 1:
-                    known.apply(event.value)
-            if len(events) < PAGE_EVENTS:
-                break
-            await asyncio.sleep(0)
-        return known.copy()
+        return await self._transcript.append(event)
 
     @shared
     async def history(self, *, after: int = 0, limit: int = 1000) -> list[ChatMessage]:
         """The messages behind the one with this number."""
         stop = _number("after", after) + _number("limit", limit)
-        return list(islice((await self._visible()).history(), after, stop))
+        return list(islice((await self._transcript.visible()).history(), after, stop))
 
     async def cut(self, after: int) -> None:
         """Forget what came behind this message; 0: all. Raises `Refused` during an answer."""
         await self._check_quiet()
-        await self._clear_draft()
+        await self._transcript.clear_draft()
         await self._append({"cut": _number("after", after)})
 
     @shared
     async def export(self) -> AsyncIterator[dict[str, Any]]:
         """The conversation, entry by entry, as values of JSON that `load` takes."""
-        for entry in (await self._visible()).entries:
+        for entry in (await self._transcript.visible()).entries:
             yield entry.event
 
     async def load(self, entries: list[dict[str, Any]]) -> None:
         """Append what `export` gave. Raises `UsageError`, `Refused` during an answer."""
         await self._check_quiet()
-        first = len((await self._visible()).entries)
-        await self._clear_draft()
+        first = len((await self._transcript.visible()).entries)
+        await self._transcript.clear_draft()
         for place, one in enumerate(entries, first):
             await self._append(entry_of(one, place).event)
 
@@ -383,13 +316,15 @@ class Chat(Agent):
             await self.agents.start(
                 type(self), name, args=self.args, owner=owners or None, **once()
             )
-            return await self._settled_version()
+            return await self._transcript.settle_from_step()
 
         async def copy(page: list[Event]) -> None:
             await self.agents.get(name).options(**once()).load(page)
 
         version = await step("start", start, undo=lambda _: self.agents.stop(name))
-        for number, page in enumerate((await self._read(version)).pages(PAGE_EVENTS, PAGE_CHARS)):
+        for number, page in enumerate(
+            (await self._transcript.read(version)).pages(PAGE_EVENTS, PAGE_CHARS)
+        ):
             await step(f"copy/{number}", copy, page)
         return name
 

@@ -30,7 +30,7 @@ from pydantic_ai.messages import (
 from pydantic_ai.models import ModelRequestContext
 
 from quorate.hosts.ai.conversation import Event, exchange
-from quorate.hosts.ai.durability import Durability, tool_result
+from quorate.hosts.ai.durability import Durability, is_cancelled, tool_result
 from quorate.hosts.ai.toolsets import custom_wrappers
 
 DRAFT_BYTES_MAX: Final = 900_000
@@ -51,8 +51,8 @@ UNKNOWN: Final = _Result(
 WITHHELD: Final = _Result(
     "This tool ran to its end, but the answer ended before its result was recorded."
 )
-Save = Callable[[Callable[[], Event]], Awaitable[BaseException | None]]
-"""Starts to store what the function returns. Awaiting it is optional, and gives the error."""
+Save = Callable[[Callable[[], Event], bool], Awaitable[BaseException | None]]
+"""`Transcript.save_draft`, for this answer's run."""
 
 
 class Draft(AbstractCapability[Any]):
@@ -72,6 +72,15 @@ class Draft(AbstractCapability[Any]):
     def _follow(self, ctx: RunContext[Any]) -> None:
         self._messages = [one for one in ctx.messages if one.run_id == ctx.run_id]
         self._request = ctx.run_step
+
+    async def wrap_run(self, ctx: RunContext[Any], *, handler: Any) -> Any:
+        try:
+            return await handler()
+        except BaseException:
+            # Tools that ran under an earlier release saved no draft; the replay has rebuilt it.
+            if self._results and is_cancelled():
+                self._save(self._event, False)
+            raise
 
     async def before_model_request(
         self, ctx: RunContext[Any], request_context: ModelRequestContext
@@ -104,12 +113,12 @@ class Draft(AbstractCapability[Any]):
         """Save the results as the model gets them, if any tool has run."""
         parts = (part for message in self._messages for part in message.parts)
         if self._results or any(isinstance(part, NativeToolReturnPart) for part in parts):
-            self._save(self._event)
+            self._save(self._event, True)
 
     async def run_tool(self, call: ToolCallPart, body: Callable[[], Awaitable[object]]) -> object:
         """Run the step of a tool, and save the draft before and after it."""
         key = (self._request, call.tool_call_id)
-        if error := await self._save(self._event):
+        if error := await self._save(self._event, True):
             raise error
         recorded = await body()
         try:
@@ -122,7 +131,8 @@ class Draft(AbstractCapability[Any]):
             result = UNKNOWN
         hidden = self._edits_results and result.outcome != "interrupted"
         self._results[key] = WITHHELD if hidden else result
-        self._save(self._event)  # not awaited: until the step is recorded, a crash repeats the tool
+        # Not awaited: until the step is recorded, a crash repeats the tool.
+        self._save(self._event, True)
         return recorded
 
     def _event(self) -> Event:

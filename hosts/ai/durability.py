@@ -109,6 +109,12 @@ def is_recorded(what: str) -> bool:
     return run is not None and _place.get().peek(what) in run.journal.steps
 
 
+def is_cancelled() -> bool:
+    """Return whether the current run has been asked to cancel."""
+    run: Any = current_run.get()
+    return run is not None and run.journal.run.cancelled
+
+
 def tool_result(recorded: object) -> Any:
     """Return what a tool returned, or raise what it raised, given the result of its step."""
     return unwrap_tool_call_result(engine.JSON_CODEC.load(_TOOL_RESULT, recorded))

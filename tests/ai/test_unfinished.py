@@ -14,6 +14,7 @@ import quorate
 from quorate.ai import Chat
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.ai import conversation, draft
+from quorate.hosts.ai.transcript import Transcript
 from tests.agents_runs.hosts import one_on_b, pause
 from tests.ai.models import ASKED, PAID, pay
 from tests.stories import FAST, run_story
@@ -173,7 +174,43 @@ def test_a_run_that_is_cancelled_out_of_memory_keeps_its_payment(where, monkeypa
             if where == "killed-and-changed":  # the run cannot be replayed
                 monkeypatch.setattr(Shop, "tools", (refund,))
             await stop(run)
-            assert (await results(chat), PAID) == (["receipt-5"], [5])
+            paid, *others = await results(chat)
+            assert (paid, PAID) == ("receipt-5", [5]) and set(others) <= {draft.NOT_RUN.content}
+
+    run_story(scenario())
+
+
+def save_nothing(*_):
+    return asyncio.ensure_future(pause(0))
+
+
+RELEASED_STEPS = {
+    *(
+        "line up",
+        "answer-7332c3a1/model/1",
+        "answer-7332c3a1/pay/call-0/call/1",
+        "answer-7332c3a1/model/2",
+    ),
+    *("ask/2/call-0", "ask/2/call-0/told"),
+}
+"""What release c28c9a2 has recorded when "pay,refund" waits for approval."""
+
+
+@pytest.mark.parametrize("then", ["cancel", "approve"])
+def test_an_answer_from_the_last_release_goes_on_and_keeps_its_payment(then, monkeypatch):
+    async def scenario():
+        monkeypatch.setattr(Transcript, "save_draft", save_nothing)
+        async with asked("pay,refund") as (cluster, chat, run):
+            steps = run.watch()
+            assert {(await anext(steps)).step for _ in RELEASED_STEPS} == RELEASED_STEPS
+            await cluster.kill("b")
+            monkeypatch.undo()
+            if then == "approve":
+                await chat.approve("call-0")
+                called = [(await anext(steps)).step for _ in range(2)][-1]
+                assert called == "answer-7332c3a1/refund/call-0/2/call/1"
+            await stop(run)
+            assert ((await results(chat))[0], PAID) == ("receipt-5", [5])
 
     run_story(scenario())
 
@@ -204,6 +241,18 @@ async def retried(question_between):
 @pytest.mark.parametrize("question_between", [False, True])
 def test_a_retried_answer_replaces_its_unfinished_exchange(question_between):
     run_story(retried(question_between))
+
+
+def test_a_host_of_the_last_release_may_complete_an_answer_that_has_a_draft(monkeypatch):
+    async def scenario():
+        async with asked("pay") as (_, chat, run):
+            await pause(3)
+            monkeypatch.setattr(Transcript, "clear_draft", save_nothing)
+            await run
+            monkeypatch.undo()
+            assert await results(chat) == ["receipt-5"]
+
+    run_story(scenario())
 
 
 def test_a_waiting_question_sees_the_payments_of_the_answers_before_it():
@@ -254,7 +303,7 @@ def test_a_result_that_a_hook_redacts_does_not_reach_the_model(monkeypatch):
 
 
 def test_injected_bug_drafts_are_not_saved(monkeypatch):
-    monkeypatch.setattr(Shop, "_save_draft", lambda *_: asyncio.ensure_future(pause(0)))
+    monkeypatch.setattr(Transcript, "save_draft", save_nothing)
     with pytest.raises(AssertionError, match="forgotten"):
         run_story(interrupted(1))
 
