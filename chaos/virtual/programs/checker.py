@@ -126,7 +126,8 @@ def _outcomes(history: History) -> Iterator[str]:
             yield f"the run answered {ending.answer}, but its body returned {answers}"
         if ending.status == "failed" and not any(one.outcome == "raised" for one in executions):
             yield f"the run failed, but its body did not raise: {ending.error}"
-        if ending.status == "cancelled" and (ending.era or history.cancel_tick is None):
+        asked = history.undo_repaired or (history.cancel_tick is not None and not ending.era)
+        if ending.status == "cancelled" and not asked:
             yield "the run ended as cancelled, but nobody cancelled it"
 
 
@@ -229,7 +230,7 @@ def _writes(history: History) -> Iterator[str]:
             if not written and one.token in _finished(history, ending):
                 yield f"{one.token} has a result, but its write was not committed"
             known = one.token in ending.listed or one.token in undone
-            if written and not known and not _continued(history, one.round):
+            if written and not known and not _continued(history, one.round, ending):
                 yield f"the write of {one.token} was committed, but watch() does not list it"
 
 
@@ -257,8 +258,12 @@ def _finished(history: History, ending: Ending) -> set[str]:
     return {*seen, *ending.listed, *ending.written, *ending.undisturbed}
 
 
-def _continued(history: History, round_: int) -> bool:
-    return any(one.round == round_ and one.outcome == "continued" for one in history.executions)
+def _continued(history: History, round_: int, ending: Ending) -> bool:
+    """Whether the round called `continue_as_new` before this ending."""
+    return any(
+        one.round == round_ and one.era <= ending.era and one.outcome == "continued"
+        for one in history.executions
+    )
 
 
 def _undone(history: History) -> Iterator[str]:
@@ -274,13 +279,13 @@ def _undone(history: History) -> Iterator[str]:
         for one in history.attempts:
             if one.undoes or not one.step.undo or one.token not in finished:
                 continue
-            if _continued(history, one.round):  # `continue_as_new` makes a round final
+            if _continued(history, one.round, ending):  # `continue_as_new` makes a round final
                 continue
             lost = one.step.undo == "method" and f"undo {one.token}" not in ending.written
             if lost or undone.get(one.token, ending.tick) >= ending.tick:
                 yield f"{one.token} finished and the run is {ending.status}, but it was not undone"
     for one in undos:
-        if any(other.round > one.round for other in history.executions):
+        if any(other.round > one.round and other.era <= one.era for other in history.executions):
             yield f"{one.token} was undone, although the run had continued as new"
     for one, later in combinations(undos, 2):
         repeated = one.token == later.token and one.returned

@@ -116,16 +116,16 @@ class Client:
             return self._ended or any(era == history.era for era, _, _ in history.asked[END])
 
         async def send_each(sender: Sender) -> None:
-            name = sender.name
-            # A retried run may take another path, which leaves earlier messages unused.
-            unused = history.sent[name] - len(history.asked[name]) if history.era else 0
+            name, delays_s = sender.name, sender.delays_s
+            unasked = history.sent[name] + sender.early
 
             def wanted() -> bool:
-                return history.sent[name] < sender.early + unused + len(history.asked[name])
+                asked = sum(era == history.era for era, _, _ in history.asked[name])
+                return history.sent[name] < unasked + asked
 
             while True:
                 await self._until(lambda: drains() or wanted())
-                await self._until(drains, sender.delays_s[history.sent[name] % 3])
+                await self._until(drains, delays_s[history.sent[name] % len(delays_s)])
                 if drains() or not await self._send(name):
                     return
 

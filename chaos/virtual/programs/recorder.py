@@ -109,7 +109,9 @@ def _is_planned(error: BaseException) -> bool:
 def describe(error: BaseException) -> str:
     """Return a description that does not depend on the order within an exception group."""
     names = (
-        f"PlannedError({one})" if isinstance(one, PlannedError) else type(one).__name__
+        f"PlannedError({str(one).split()[-1]})"
+        if isinstance(one, PlannedError)
+        else type(one).__name__
         for one in _leaves(error)
     )
     return " + ".join(sorted(names))
