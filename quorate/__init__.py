@@ -122,7 +122,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.agents.runs.schedules import Schedule
-    from quorate.hosts.agents.runs.steps import emit, receive, sleep, step
+    from quorate.hosts.agents.runs.steps import continue_as_new, emit, patched, receive, sleep, step
     from quorate.hosts.agents.topics.topic import Topic, TopicWatch
     from quorate.hosts.backup.info import BackupInfo, Recovery
     from quorate.hosts.backup.recovering import recover
@@ -255,7 +255,10 @@ _HOMES = {
     "quorate.core.group.followed": ("Followed",),
     "quorate.hosts.keywords": ("HostSettings",),
     "quorate.hosts.agents.runs.runs": ("Runs",),
-    "quorate.hosts.agents.runs.steps": ("emit", "receive", "sleep", "step"),
+    "quorate.hosts.agents.runs.steps": (
+        *("continue_as_new", "emit", "patched"),
+        *("receive", "sleep", "step"),
+    ),
     "quorate.hosts.agents.model.blocking": ("blocking",),
     "quorate.hosts.backup.info": ("BackupInfo", "Recovery"),
     "quorate.hosts.backup.recovering": ("recover",),
@@ -396,6 +399,7 @@ __all__ = [
     "bounded",
     "carry",
     "connect",
+    "continue_as_new",
     "correlation_id",
     "count",
     "created",
@@ -409,6 +413,7 @@ __all__ = [
     "host_of",
     "on",
     "options",
+    "patched",
     "put",
     "receive",
     "recover",

@@ -105,14 +105,14 @@ def _at(place: _Place) -> Generator[None, None, None]:
 
 def is_recorded(what: str) -> bool:
     """Return whether the journal has the next step of this kind: "model" or "call"."""
-    run: Any = current_run.get()
-    return run is not None and _place.get().peek(what) in run.journal.steps
+    run = current_run.get()
+    return run is not None and run.is_recorded(_place.get().peek(what))
 
 
 def is_cancelled() -> bool:
-    """Return whether the current run has been asked to cancel."""
-    run: Any = current_run.get()
-    return run is not None and run.journal.run.cancelled
+    """Return whether the current run has been cancelled."""
+    run = current_run.get()
+    return run is not None and run.is_cancelled()
 
 
 def tool_result(recorded: object) -> Any:
@@ -316,7 +316,8 @@ class DurableAgent(WrapperAgent[D, R]):
             run.section(self._label) as name,
             _at(_Place(name, budget=self._budget, observer=self._observer)),
         ):
-            key = blake2b(f"{run.id}*{name}".encode(), digest_size=16).hexdigest()
+            unique = f"{run.id}*{name}" + (f"*{run.generation}" if run.generation else "")
+            key = blake2b(unique.encode(), digest_size=16).hexdigest()
             ours = Durability(key, self._tries, stream=self._stream), Layers(_tool_step, self._gate)
             given["capabilities"] = [*(given.get("capabilities") or ()), *ours]
             given["run_id"] = given.get("run_id") or key

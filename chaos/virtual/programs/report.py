@@ -61,7 +61,8 @@ def _journal(history: History) -> list[str]:
     record = None if state is None else state.kv_get(history.run_id, RUNS)
     if state is None or record is None:
         return []
-    rows = [f"{name!r}: {_fields(row)}" for name, row, _ in steps_of(state, history.run_id)]
+    steps = sorted(steps_of(state, history.run_id).items(), key=lambda item: item[1].number)
+    rows = [f"{name!r}: {_fields(row)}" for name, row in steps]
     return [f"run: {_fields(read_run(record.value))}", *rows]
 
 

@@ -6,14 +6,13 @@ The law: see `quorate.chaos.virtual.plant`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from typing import Any
 
 from quorate.chaos.virtual.plant import Plant
 from quorate.core.machine import commands
 from quorate.core.retry import Retry
 from quorate.hosts.agents.runs import running, runs_here
-from quorate.hosts.agents.runs.doing import StepWork
+from quorate.hosts.agents.runs.doing import Job, StepWork
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.rows import StepRow, encoded, stamped
 
@@ -28,7 +27,10 @@ class BeginsUnsure(StepWork):
 class KeepsUnfenced(Journal):
     """Who has lost the agent keeps results all the same."""
 
-    async def keep(self, namespace: str, key: str, data: bytes) -> None:
+    async def keep(self, namespace: str, key: str, data: bytes | None) -> None:
+        if data is None:
+            await super().keep(namespace, key, data)
+            return
         command = commands.put(key, stamped(data), ns=namespace)
         group = self._activation.host.world.group
         await Retry(20).call(lambda: group.propose(command, len(data), None))
@@ -37,18 +39,12 @@ class KeepsUnfenced(Journal):
 class KeepsFirst(StepWork):
     """The result of a turn is there before what the turn wrote."""
 
-    async def _in_turn(
-        self,
-        name: str,
-        before: str,
-        fn: Callable[..., Any],
-        args: tuple[Any, ...],
-        timeout_s: float | None,
-    ) -> StepRow:
-        row = self._journal.next(before, value=encoded(args[-1], name))
-        await self._journal.keep_step(name, row)
+    async def _in_turn(self, job: Job) -> StepRow:
+        fn, args, *_ = job.call
+        row = job.make_row(encoded(args[-1], job.name), None)
+        await self._journal.keep_step(job.name, row)
         ended = asyncio.Event()
-        self._activation.post(lambda _: fn(*args), label=name, done=lambda _: ended.set())
+        self._activation.post(lambda _: fn(*args), label=job.name, done=lambda _: ended.set())
         await ended.wait()
         return row
 

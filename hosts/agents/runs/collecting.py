@@ -72,7 +72,7 @@ class RunCollector(Duty):
         elif now - self._gone.setdefault(id_, now) > NOBODY_S:
             del self._gone[id_]
             why = error_parts(AgentNotFound(f"agent {agent!r} does not live any more"))
-            failed = run._replace(status="failed", error=why, changed_ms=now_ms)
+            failed = run._replace(status="failed", error=why, changed_ms=now_ms, suspended="")
             await self._propose(
                 commands.txn(
                     [commands.compare(id_, "version", "=", record.version, ns=RUNS)],

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from quorate.core import codec
-from quorate.core.errors import NotFound, QuorateError, Unavailable, UsageError
+from quorate.core.errors import NotFound, QuorateError, StepsChanged, Unavailable, UsageError
+from quorate.core.machine import commands
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.agents.model.envelope import error_of
 from quorate.hosts.agents.runs.rows import (
@@ -26,7 +28,9 @@ from quorate.hosts.agents.runs.rows import (
     read_pieces,
     read_run,
     read_step,
+    waking,
 )
+from quorate.hosts.agents.runs.steps import current_run, current_voice
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -86,6 +90,44 @@ async def wait_caught_up(group: Group, id_: str) -> None:
             if group.machine.kv_get(id_, RUNS) is not None:
                 return None
         await asyncio.sleep(AGAIN_S)
+
+
+def is_reported(run: RunRow) -> bool:
+    """Whether the caller is told that the run is suspended. Another run waits for it instead."""
+    in_run = current_run.get() is not None or current_voice.get() is not None
+    return bool(run.suspended) and not run.cancelled and not in_run
+
+
+async def check_suspension(group: Group, id_: str) -> None:
+    """Have the run's host try its present code, and return when the run's row has changed.
+
+    The mark may be from before the deploy that brought suitable code back.
+
+    Raises:
+        StepsChanged: The run stays suspended.
+    """
+    record, run = find_run(group, id_)
+    same = commands.compare(id_, "version", "=", record.version, ns=RUNS)
+    with suppress(Unavailable):
+        await group.propose(commands.txn([same], [waking(id_, run)]), 1000, None)
+        while True:
+            with group.subscriptions.under("kv", id_, RUNS) as changes:
+                if find_run(group, id_)[0].version != record.version:
+                    break
+                group.check_running()
+                await changes.wait()
+    run = find_run(group, id_)[1]
+    if is_reported(run):
+        raise StepsChanged(suspension_text(id_, run))
+
+
+def suspension_text(id_: str, run: RunRow) -> str:
+    """Say why a run is suspended, and what can be done."""
+    return (
+        f"run {id_!r} is suspended: {run.suspended}. It resumes when suitable code is deployed. If "
+        "its steps are meant to change, raise the `version` of the class; "
+        "cancel() ends and undoes it"
+    )
 
 
 class _Follower:
@@ -148,6 +190,11 @@ class RunWatch(_Follower):
                 self._keys, self._seen = deque(sorted(new)), machine.revision
             elif run.status in OVER:
                 raise StopAsyncIteration
+            elif is_reported(run):
+                try:
+                    await check_suspension(self._group, self._id)
+                except StepsChanged:
+                    raise StopAsyncIteration from None
             else:
                 news = await self._wait(STEPS)
                 self._keys.extend((event.revision, event.key) for event in news.events)
@@ -179,9 +226,12 @@ class RunPieces(_Follower):
             machine = self._group.machine
             if found := machine.kv_range(prefix=f"{self._id}*", start=start, ns=PIECES, limit=1):
                 last, _, pieces = read_pieces(found[0])
+                self.cursor = max(self.cursor, last - len(pieces))  # earlier ones were deleted
                 self._row.extend(pieces[self.cursor - last :])
             elif run.status in OVER:
                 raise StopAsyncIteration if run.error is None else error_of(run.error)
+            elif is_reported(run):
+                await check_suspension(self._group, self._id)
             else:
                 await self._wait(PIECES)
         piece = self._row.popleft()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.hosts.agents.runs.rows import PIECES, Piece, encoded, pieces_key, read_pieces
+from quorate.hosts.agents.runs.rows import OWN, PIECES, Piece, encoded, pieces_key, read_pieces
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
@@ -32,11 +32,17 @@ def _size_bytes(piece: Piece) -> int:
     return PIECE_OVERHEAD_BYTES + (0 if isinstance(piece, int) else len(piece))
 
 
+def speaker_prefix(generation: int) -> str:
+    """Return what precedes the names of this generation's steps, which repeat in each."""
+    return f"{OWN}{generation}/" if generation else ""
+
+
 class Pieces:
     """Of one run on this host."""
 
     def __init__(self, machine: Machine, journal: Journal) -> None:
         self._journal = journal
+        self.prefix = speaker_prefix(journal.run.generation)
         self._standing: list[tuple[str, bytes]] = []
         """(step, piece) of all that is not taken back."""
         self._speakers: set[str] = set()
@@ -142,8 +148,8 @@ class Voice:
 
     def __init__(self, pieces: Pieces, step: str) -> None:
         self._pieces = pieces
-        self._step = step
-        self._before = pieces.of(step)
+        self._step = pieces.prefix + step
+        self._before = pieces.of(self._step)
         self._same = 0
         """How much of what earlier tries said this one has said again."""
         self._spoke = bool(self._before)

@@ -1,8 +1,7 @@
-"""The runs of the agents of this host: begun when they are due, and put aside while they wait.
+"""The runs of this host's agents: started when due, and dropped from memory while they wait.
 
-The law of this file: what is open stands in the group, with its time; a run is in memory only while
-it does something, or will soon. A run that comes to rest says so under the version of its row that
-it has seen, so no news is slept through.
+The group lists each open run with the time at which it goes on. A run that leaves memory writes
+that time only if its row has not changed, so it cannot sleep through a message.
 """
 
 from __future__ import annotations
@@ -32,6 +31,7 @@ from quorate.hosts.agents.runs.rows import (
     open_key,
     opening,
     read_run,
+    waking,
 )
 from quorate.hosts.agents.runs.running import Running
 
@@ -50,6 +50,8 @@ IN_MEMORY_S: Final = 30.0
 CALL_S: Final = 5.0
 LATER_MS: Final = 3_600_000
 AGAIN_S: Final = 1.0
+SUSPENDED_MAX_S: Final = 60.0
+"""The longest pause between two attempts to replay a suspended run."""
 
 
 class RunsHere(Deliveries):
@@ -63,6 +65,8 @@ class RunsHere(Deliveries):
         self._live: dict[str, Running] = {}
         self._of: dict[Activation, dict[str, Running]] = {}
         self._resting: Timer | None = None
+        self._backoffs: dict[str, tuple[float, Timer]] = {}
+        """Runs that could not go on: the last pause, and the timer of the next attempt."""
 
     # --- starting ---------------------------------------------------------------------------------
 
@@ -188,11 +192,26 @@ class RunsHere(Deliveries):
         self.schedule.remove(name, running.id)
         if self._stopped:
             return
-        if running.journal.run.status in OVER:
+        run, id_ = running.journal.run, running.id
+        pause_s, timer = self._backoffs.pop(id_, (0.0, None))
+        if timer is not None:
+            timer.cancel()
+        if run.status in OVER:
             self._counts["done"] += 1
-            self._spawn(self._close(name, running.id), f"close run {running.id}")
+            self._spawn(self._close(name, id_), f"close run {id_}")
+        elif running.has_continued:
+            self._look_up(name, id_)
         else:
-            self._group.scheduler.call_later(AGAIN_S, lambda: self._look_up(name, running.id))
+            waits = run.suspended and not run.cancelled and not running.journal.was_woken()
+            pause_s = min(SUSPENDED_MAX_S, max(AGAIN_S, 2 * pause_s)) if waits else AGAIN_S
+            timer = self._group.scheduler.call_later(pause_s, lambda: self._try_again(name, id_))
+            self._backoffs[id_] = pause_s, timer
+
+    def _try_again(self, name: str, id_: str) -> None:
+        if not self._stopped and id_ not in self._live:
+            self._look_up(name, id_)
+        if name not in self.schedule or id_ in self._live:
+            self._backoffs.pop(id_, None)
 
     def _look_up(self, name: str, id_: str) -> None:
         """It is not in memory, and goes on when the group says."""
@@ -238,9 +257,16 @@ class RunsHere(Deliveries):
         )
         with suppress(QuorateError):
             _, _, answer = await self._group.propose(command, len(key), CALL_S)
-            if answer[1] and not running.works and self._drop(running):
+            if answer[1] and running.waits_until_ms() == until_ms and self._drop(running):
                 running.leave()
                 self._look_up(running.activation.name, running.id)  # news may have come meanwhile
+                return
+        # It stays in memory, but the row may say that it sleeps: the next host would believe that.
+        while self._live.get(running.id) is running:
+            with suppress(QuorateError):
+                await self._group.propose(waking(running.id, running.journal.run), len(key), CALL_S)
+                return
+            await asyncio.sleep(AGAIN_S)
 
     # --- the end ----------------------------------------------------------------------------------
 
@@ -249,6 +275,8 @@ class RunsHere(Deliveries):
         super().stop()
         if self._resting is not None:
             self._resting.cancel()
+        for _, timer in self._backoffs.values():
+            timer.cancel()
         for running in self._live.values():
             running.leave()
 

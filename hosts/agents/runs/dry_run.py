@@ -1,0 +1,40 @@
+"""Replays a run against given code without doing any work, for `quorate run check`."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import nullcontext
+from typing import TYPE_CHECKING
+
+from quorate.hosts.agents.runs.replay.body import Body
+from quorate.hosts.agents.runs.replay.sequencer import Outcome
+from quorate.hosts.agents.runs.rows import CONTINUE, RunRow, StepRow
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.model.classes import AgentClass
+
+
+async def dry_run(
+    cls: AgentClass, agent: object, id_: str, run: RunRow, steps: dict[str, StepRow]
+) -> str:
+    """Replay the body on the running loop. No step is executed and nothing is written.
+
+    Args:
+        cls: The class to check.
+        agent: The instance on which the method is called.
+        id_: The id of the run.
+        run: Its row.
+        steps: Its journal, by name.
+
+    Returns:
+        Why the run would be suspended, or "" if it would go on.
+    """
+    if run.cancelled or run.error is not None:
+        return ""  # it is undone from the journal, whatever the code is
+    if CONTINUE in steps:
+        run, steps = run._replace(body=steps[CONTINUE].value), {}
+    body = Body(cls, id_, run, steps, asyncio.get_running_loop().time, None)
+    try:
+        return (await asyncio.shield(body.start(agent, nullcontext()))).mismatch
+    finally:
+        body.sequencer.end(Outcome())

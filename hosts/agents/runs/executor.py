@@ -1,0 +1,325 @@
+"""Does the new work of a body, and queues the results in the order of their numbers.
+
+A result is handed over once its row is committed and all lower numbers are settled. The end of a
+wait is recorded only when it is next in line, so a wait that an earlier result cancels leaves no
+result and takes no message.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Callable, Coroutine
+from contextvars import Context, copy_context
+from enum import Enum, auto
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.core import codec
+from quorate.core.errors import LimitExceeded, Timeout
+from quorate.hosts.agents.model.envelope import error_parts
+from quorate.hosts.agents.runs.doing import Job, StepWork
+from quorate.hosts.agents.runs.references import reference
+from quorate.hosts.agents.runs.rows import StepRow, kind_of
+from quorate.hosts.agents.runs.waiting import Wait, Waits
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.runs.journal import Journal
+    from quorate.hosts.agents.runs.replay.requests import Request
+    from quorate.hosts.agents.runs.replay.sequencer import Sequencer
+
+STEPS_MAX: Final = 10_000
+"""Steps, sleeps and receives. Undo records and the run's ending do not count."""
+TIMERS_MAX: Final = 10_000
+STOP_WITHIN_S: Final = 60.0
+"""How long a run that has ended waits for steps that ignore their cancellation."""
+_NONE: Final = codec.encode_value(None)
+
+
+class JournalChanged(Exception):
+    """`retry()` has rewritten the rows that this execution replayed."""
+
+
+class _State(Enum):
+    DUE = auto()
+    WRITING = auto()
+    COMMITTED = auto()
+    DROPPED = auto()
+
+
+class _Slot:
+    """A place in the order of results."""
+
+    __slots__ = ("number", "request", "row", "state", "wait")
+
+    def __init__(self, request: Request, number: int, state: _State, wait: Wait | None) -> None:
+        self.request, self.number, self.state, self.wait = request, number, state, wait
+        self.row: StepRow | None = None
+
+
+class LiveExecutor:
+    """Implements `sequencer.Executor` on the host of the run's agent."""
+
+    sequencer: Sequencer
+
+    def __init__(self, activation: Activation, journal: Journal, work: StepWork) -> None:
+        self._activation, self._journal, self._work = activation, journal, work
+        self._loop = activation.host.world.loop
+        self._waits = Waits(activation.host.world, journal, lambda: self.sequencer.wake())
+        self._slots: deque[_Slot] = deque()
+        self._jobs: dict[Job, asyncio.Task[None]] = {}
+        self._numbered: dict[Request, _Slot] = {}
+        """Steps whose rows are being committed."""
+        self.tasks: dict[asyncio.Task[None], None] = {}
+        self._counts = Counter(kind_of(name) == "timer" for name in journal.steps if kind_of(name))
+        """Rows and started requests: of timers under True, of the rest under False."""
+        self._is_full = self._is_preparing = False
+        self._was_suspended = bool(journal.run.suspended)
+        self._context = copy_context()
+        self._error: BaseException | None = None
+        """Why a row could not be written."""
+
+    # --- starting ---------------------------------------------------------------------------------
+
+    def prepare(self, marks: dict[str, bytes]) -> bool:
+        if not self._is_preparing and (marks or self._was_suspended):
+            self._is_preparing = True
+            self._spawn(self._prepare(marks))
+        return not self._is_preparing
+
+    async def _prepare(self, marks: dict[str, bytes]) -> None:
+        journal = self._journal
+        while (run := journal.run).suspended:
+            await journal.replace_run(run._replace(suspended=""))
+        if self._was_suspended and not journal.is_current():
+            raise JournalChanged
+        while marks:
+            name, value = marks.popitem()
+            await journal.keep_step(name, journal.plain_row(value))
+        self._was_suspended = self._is_preparing = False
+
+    def start(self, request: Request) -> None:
+        if request.kind == "cancel":
+            self._reserve(request, _State.DUE, None)
+            return
+        is_timer = request.kind == "timer"
+        if request.recorded is None and not is_timer:
+            self._is_full |= self._counts[False] >= STEPS_MAX
+            if self._is_full:
+                raise LimitExceeded(
+                    f"run {self._journal.id!r} has {STEPS_MAX} steps: call "
+                    "quorate.continue_as_new() before that, or let one step start further runs"
+                )
+        self._counts[is_timer] += request.recorded is None
+        if request.call is None:
+            wait = self._waits.add(request)
+            wait.is_ephemeral = is_timer and not wait.has_row and self._counts[True] > TIMERS_MAX
+            request.on_cancel = lambda _: self._cancel_wait(wait)
+            return
+        make_row, discard_row = partial(self._step_row, request), partial(self._discard, request)
+        job = Job(request.name, request.call, make_row, discard_row)
+        request.on_cancel = lambda _: job.interrupt()
+        self._jobs[job] = task = self._spawn(self._do(job, request), request.context)
+        task.add_done_callback(lambda _: self._jobs.pop(job), context=self._context)
+
+    def _spawn(
+        self, work: Coroutine[Any, Any, None], context: Context | None = None
+    ) -> asyncio.Task[None]:
+        name = f"run {self._journal.id}"
+        task = self._loop.create_task(work, name=name, context=context or self._context.copy())
+        self.tasks[task] = None
+        task.add_done_callback(self._on_done, context=self._context)
+        return task
+
+    def _on_done(self, task: asyncio.Task[None]) -> None:
+        del self.tasks[task]
+        error = None if task.cancelled() else task.exception()
+        if error is not None:
+            self._error = self._error or error
+            self.sequencer.fail(error)
+        self.sequencer.wake()
+
+    def _reserve(self, request: Request, state: _State, wait: Wait | None) -> _Slot:
+        self._slots.append(_Slot(request, self._journal.next_number(), state, wait))
+        return self._slots[-1]
+
+    # --- steps ------------------------------------------------------------------------------------
+
+    async def _do(self, job: Job, request: Request) -> None:
+        try:
+            row = await self._work.do(job)
+        except asyncio.CancelledError:
+            row = None
+            if job.wanted:  # the step cancelled its own task
+                self.sequencer.scheduler.push(request.cancel)
+        if row is None:
+            self._counts[False] -= 1
+            self._discard(request)
+        elif (slot := self._numbered.pop(request, None)) is not None:
+            slot.state, slot.row = _State.COMMITTED, row
+            self.sequencer.wake()
+
+    def _step_row(self, request: Request, value: bytes, error: list[Any] | None) -> StepRow:
+        slot = self._numbered[request] = self._reserve(request, _State.WRITING, None)
+        row, call = self._row(slot, value, error), request.call
+        if call is None or call.undo is None or error is not None:
+            return row
+        name = partial(reference, self._activation, self._journal.run.method)
+        return row._replace(undo=name(call.undo), fn=name(call.fn))
+
+    def _discard(self, request: Request) -> None:
+        if (slot := self._numbered.pop(request, None)) is not None:
+            slot.state = _State.DROPPED
+            self.sequencer.wake()
+
+    def _row(self, slot: _Slot, value: bytes, error: list[Any] | None) -> StepRow:
+        return slot.request.origin._replace(
+            number=slot.number,
+            at_ms=self._journal.now_ms(),
+            value=value,
+            error=error,
+            misfit=error is None and not slot.request.fits(value),
+        )
+
+    # --- waits ------------------------------------------------------------------------------------
+
+    def on_message(self) -> None:
+        self._waits.mailbox.is_stale = True
+        self._waits.look()
+
+    def _poll(self) -> None:
+        due, unrecorded = self._waits.poll()
+        for wait in due:
+            wait.is_queued = True
+            self._reserve(wait.request, _State.DUE, wait)
+        for wait in unrecorded:
+            wait.is_recorded, journal = True, self._journal
+            row = wait.request.origin._replace(
+                number=journal.next_number(), at_ms=journal.now_ms(), until_ms=wait.until_ms
+            )
+            self._write(wait, row)
+
+    def _write(self, wait: Wait, row: StepRow | None, then: Callable[[], object] = tuple) -> None:
+        """Write or erase the row of a wait, after its earlier writes."""
+        name, earlier, journal = self._waits.name(wait.request), wait.write, self._journal
+
+        async def write() -> None:
+            if earlier is not None:
+                await earlier
+            await (journal.erase_step(name) if row is None else journal.keep_step(name, row))
+            then()
+
+        wait.has_row, wait.write = row is not None, self._spawn(write())
+
+    def _cancel_wait(self, wait: Wait) -> None:
+        request, scheduler = wait.request, self.sequencer.scheduler
+        if wait not in self._waits.open or scheduler.closed:
+            return
+        del self._waits.open[wait]
+        is_timer = request.kind == "timer"
+        if is_timer and wait.has_row and scheduler.io_count != request.io_count:
+            # A replay repeats the I/O that this timer limited, and needs the full time again.
+            scheduler.push(self._write, wait, None)
+            self.sequencer.wake()
+            self._counts[True] -= 1
+        elif not wait.has_row:
+            self._counts[is_timer] -= 1
+
+    def _end_wait(self, slot: _Slot, wait: Wait) -> None:
+        request, value, error, key = slot.request, _NONE, None, ""
+        if request.kind == "receive" and not request.done():
+            if messages := self._waits.mailbox.of(request.of):
+                key, value = messages.popleft()
+            elif self._waits.is_over(wait):
+                late = f"no {request.of!r} was sent within {request.seconds:g} s"
+                value, error = b"", error_parts(Timeout(f"run {self._journal.id!r}: {late}"))
+            else:  # an earlier receive took the message
+                slot.state, wait.is_queued, self._waits.needs_poll = _State.DROPPED, False, True
+                return
+        if request.done():
+            slot.state = _State.DROPPED
+            return
+        del self._waits.open[wait]
+        if wait.is_ephemeral:
+            slot.state = _State.COMMITTED
+            return
+        slot.state, slot.row = _State.WRITING, self._row(slot, value, error)._replace(mail=key)
+        self._write(wait, slot.row, partial(setattr, slot, "state", _State.COMMITTED))
+
+    def _take_back(self, slot: _Slot, wait: Wait, row: StepRow) -> None:
+        """Erase the result of a wait that outside code cancelled during its commit."""
+        if row.mail:
+            self._waits.mailbox.of(slot.request.of).appendleft((row.mail, row.value))
+            self._waits.needs_poll = True
+        slot.state = _State.WRITING
+        self._write(wait, None, partial(setattr, slot, "state", _State.DROPPED))
+
+    async def _record_cancellation(self, slot: _Slot) -> None:
+        slot.row = self._row(slot, _NONE, None)
+        await self._journal.keep_step(slot.request.name, slot.row)
+        slot.state = _State.COMMITTED
+
+    # --- results ----------------------------------------------------------------------------------
+
+    @property
+    def commits_wait(self) -> bool:
+        slot = self._slots[0] if self._slots else None
+        return slot is not None and slot.wait is not None and slot.row is not None
+
+    def next_result(self) -> tuple[Request, StepRow | None] | None:
+        while self._slots or self._waits.needs_poll:
+            if self._waits.needs_poll and (not self._slots or self._slots[0].state != _State.DUE):
+                self._poll()
+                continue
+            slot = self._slots[0]
+            if slot.state is _State.DUE and slot.wait is not None:
+                self._end_wait(slot, slot.wait)
+            elif slot.state is _State.DUE:
+                slot.state = _State.WRITING
+                self._spawn(self._record_cancellation(slot))
+            elif slot.state is _State.WRITING:
+                break
+            elif slot.state is _State.DROPPED:
+                self._slots.popleft()
+            elif slot.wait is not None and slot.row is not None and slot.request.done():
+                self._take_back(slot, slot.wait, slot.row)
+            else:
+                return self._slots.popleft().request, slot.row
+        return None
+
+    # --- resting and ending -----------------------------------------------------------------------
+
+    def waits_until_ms(self) -> int | None:
+        """Return when the first wait ends, if there is no work but recorded waits."""
+        return None if self.tasks or self._slots else self._waits.until_ms()
+
+    async def finish(self, *, undoes: bool) -> None:
+        """Interrupt all steps, and wait until every row that will be written is committed.
+
+        Raises:
+            Fenced: The agent has left this host.
+        """
+        self._waits.stop()
+        for job in list(self._jobs):
+            job.interrupt(keep_result=undoes)
+        if self._jobs:
+            await asyncio.wait(list(self._jobs.values()), timeout=STOP_WITHIN_S)
+        writing = {request.name for request in self._numbered}
+        for job, task in list(self._jobs.items()):
+            if job.name not in writing:
+                job.abandoned = True
+                task.cancel()
+        given_up = {task for job, task in self._jobs.items() if job.abandoned}
+        while left := [task for task in self.tasks if task not in given_up]:
+            await asyncio.wait(left)
+        if self._error is not None:
+            raise self._error
+
+    def stop(self) -> None:
+        """Cancel everything at once, because the run leaves this host."""
+        self._waits.stop()
+        for job in self._jobs:
+            job.wanted, job.abandoned = False, True
+        for task in self.tasks:
+            task.cancel()

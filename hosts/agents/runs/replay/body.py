@@ -1,0 +1,301 @@
+"""What a run's body can ask for, and how its main task ends."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import sys
+from collections import Counter
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import lru_cache, partial
+from hashlib import blake2b
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NoReturn
+from zlib import crc32
+
+from quorate.core import codec, typed
+from quorate.core.errors import LimitExceeded, Unavailable, UsageError
+from quorate.core.typed.results import answer_reader
+from quorate.hosts.agents.model.envelope import decode_call, encode_call, error_of
+from quorate.hosts.agents.model.failures import text_of
+from quorate.hosts.agents.runs.replay.history import History, labels
+from quorate.hosts.agents.runs.replay.requests import Request
+from quorate.hosts.agents.runs.replay.scheduler import outside_context
+from quorate.hosts.agents.runs.replay.sequencer import Executor, Outcome, Sequencer
+from quorate.hosts.agents.runs.rows import (
+    PATCH,
+    RunRow,
+    StepRow,
+    check_name,
+    check_size,
+    encoded,
+    kind_of,
+    label,
+)
+from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice, last_step
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.model.classes import AgentClass, Method
+
+REFUSALS_MAX: Final = 1000
+"""A body that goes on asking after so many refused requests is ended."""
+PATCHES_MAX: Final = 1000
+
+
+class _ContinueAsNew(BaseException):
+    """Unwinds the body. It is no `Exception`, so that handlers for errors let it pass."""
+
+    def __init__(self, arguments: bytes) -> None:
+        super().__init__("quorate.continue_as_new() was called")
+        self.arguments = arguments
+
+
+@lru_cache(maxsize=1024)
+def _fingerprint(path: str, name: str, line: int, fallback: bytes) -> int:
+    with suppress(OSError, ValueError):
+        fallback = Path(path).read_bytes()
+    return crc32(f"{name} {line}".encode(), crc32(fallback)) or 1
+
+
+def fingerprint(method: Method | None) -> int:
+    """Return a number that changes with the source file of a durable method."""
+    function: Any = None if method is None else method.durable
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    if code is None:
+        return 1
+    return _fingerprint(code.co_filename, code.co_qualname, code.co_firstlineno, code.co_code)
+
+
+class Body:
+    """One execution of a durable method. It implements `steps.Steps`.
+
+    Args:
+        cls: The agent's class.
+        id_: The id of the run.
+        run: Its row.
+        rows: Its steps.
+        now: The monotonic clock.
+        executor: Does new work. Without one, the execution ends where the rows end.
+    """
+
+    def __init__(
+        self,
+        cls: AgentClass,
+        id_: str,
+        run: RunRow,
+        rows: dict[str, StepRow],
+        now: Callable[[], float],
+        executor: Executor | None,
+    ) -> None:
+        self.id = id_
+        self.generation = run.generation
+        self.undos: dict[str, StepCall] = {}
+        """The steps with an `undo` that the body has asked for."""
+        self._cls, self._run = cls, run
+        code = fingerprint(cls.methods.get(run.method))
+        self.history = History(rows, cls.cls.version, code)
+        self.sequencer = Sequencer(self.history, cls.cls.version, code, now, executor)
+        self._patches = {
+            name: bool(codec.decode_value(row.value))
+            for name, row in rows.items()
+            if name.startswith(PATCH)
+        }
+        self._asked: set[str] = set()
+        self._sections: Counter[str] = Counter()
+        self._raised: dict[int, tuple[BaseException, int]] = {}
+        """The recorded errors that were raised in the body: id -> (error, number of its row)."""
+        self._refusals = 0
+
+    def start(self, agent: object, around: AbstractContextManager[None]) -> asyncio.Future[Outcome]:
+        """Start the method on `agent`, inside `around`, and return its outcome."""
+        self.sequencer.start(f"{self.id} {self.generation}", self._main(agent, around))
+        return self.sequencer.outcome
+
+    # --- the main task ----------------------------------------------------------------------------
+
+    async def _main(self, agent: object, around: AbstractContextManager[None]) -> None:
+        last_step.set("")
+        current_voice.set(None)
+        current_run.set(self)
+        try:
+            method, args, kwargs = self._bind(self._run.body)
+        except Exception as error:
+            self.sequencer.end(Outcome(error=error, mismatch=text_of(error)))
+            return
+        try:
+            assert method.durable is not None
+            with around:
+                answer = await method.durable(agent, *args, **kwargs)
+            if method.signature is not None:
+                method.signature.check_answer(answer)
+            outcome = Outcome(answer=encoded(answer, f"the answer of run {self.id!r}"))
+        except BaseException as error:
+            if self.sequencer.scheduler.current is None or isinstance(error, KeyboardInterrupt):
+                raise  # the coroutine is being closed, or the process ends
+            outcome = self._failure(error)
+        self.sequencer.end_if_replayed(outcome)
+
+    def _bind(self, arguments: bytes) -> tuple[Method, tuple[Any, ...], dict[str, Any]]:
+        method = self._cls.method(self._run.method)
+        what = f"{self._cls.kind}.{self._run.method}"
+        if method.durable is None:
+            raise UsageError(f"{what} is not marked @durable")
+        args, kwargs = decode_call(arguments)
+        if method.signature is not None:
+            args, kwargs = method.signature.read(args, kwargs)
+        try:
+            _signature(method.durable).bind(None, *args, **kwargs)
+        except TypeError as error:
+            raise TypeError(f"{what} does not take the arguments of the run: {error}") from None
+        return method, args, kwargs
+
+    def _failure(self, error: BaseException) -> Outcome:
+        leaves = list(_leaves(error))
+        continues = [one.arguments for one in leaves if isinstance(one, _ContinueAsNew)]
+        if len(continues) == len(leaves):
+            return Outcome(arguments=continues[0])
+        history = self.history
+        ahead = {
+            n: row for n, row in history.not_reached().items() if not history.precedes_retry(row)
+        }
+        if self.sequencer.scheduler.io_count and not isinstance(error, Unavailable | OSError):
+            # Code that polls with real I/O may give up earlier than it did before.
+            ahead = {
+                name: row
+                for name, row in ahead.items()
+                if not history.is_strict(row)
+                or (row.ended and kind_of(name) in ("step", "receive"))
+            }
+        if ahead:
+            why = f"{type(error).__name__}: {text_of(error)[:300]}"
+            return Outcome(mismatch=f"the method raises {why}, before it reaches {labels(ahead)}")
+        return Outcome(error=error, causes=tuple(self._causes(error, set())))
+
+    def _causes(self, error: BaseException | None, seen: set[int]) -> Generator[int, None, None]:
+        """Yield the numbers of the rows whose results led to this exception."""
+        while error is not None and id(error) not in seen:
+            seen.add(id(error))
+            if id(error) in self._raised:
+                yield self._raised[id(error)][1]
+                return  # what was being handled at that time is not the cause
+            if type(error) is TimeoutError and self.sequencer.last_timeout:
+                yield self.sequencer.last_timeout
+                return
+            for one in _leaves(error):
+                yield from self._causes(one, seen)
+            error = error.__cause__ or error.__context__
+
+    # --- requests ---------------------------------------------------------------------------------
+
+    async def step(self, name: str, call: StepCall) -> Any:
+        """See `quorate.step`."""
+        if check_name(name) in self._asked:
+            raise UsageError(
+                f"run {self.id!r} asks for step {name!r} twice: name each after what it works on, "
+                f"as in f'{name}/{{number}}'"
+            )
+        request = self.sequencer.request("step", name)
+        request.call, request.context = call, outside_context()
+        request.reader = answer_reader(call.fn)
+        if call.undo is not None:
+            self.undos[name] = call
+        return await self._result(request)
+
+    async def receive(self, name: str, kind: Any, timeout_s: float | None) -> Any:
+        """See `quorate.receive`."""
+        request = self.sequencer.request("receive", of=check_name(name), seconds=timeout_s)
+        if kind is not object:
+            request.reader = partial(typed.read, wanted=kind, what=f"what was sent as {name!r}")
+        return await self._result(request)
+
+    async def sleep(self, seconds: float) -> None:
+        """See `quorate.sleep`."""
+        await self._result(self.sequencer.request("sleep", seconds=seconds))
+
+    async def _result(self, request: Request) -> Any:
+        sequencer = self.sequencer
+        strand = sequencer.scheduler.current
+        cleans_up = sys.exception() is not None or (strand is not None and strand.cleans_up)
+        if sequencer.outcome.done() or (sequencer.cancelled and not cleans_up):
+            await self._refuse(asyncio.CancelledError())
+        if request.kind == "step":
+            self._asked.add(request.name)
+        sequencer.ask(request)
+        try:
+            row = await request
+        except LimitExceeded as error:
+            await self._refuse(error)
+        last_step.set(request.name)
+        if row.error is not None:
+            error = error_of(row.error)
+            self._raised[id(error)] = error, row.number
+            raise error
+        try:
+            value = codec.decode_value(row.value)
+            return value if request.reader is None else request.reader(value)
+        except Exception as error:
+            if row is not request.recorded or row.misfit:
+                raise
+            what = f"the recorded result of {label(request.name)}"
+            sequencer.end(Outcome(mismatch=f"{what} does not fit its type: {text_of(error)[:300]}"))
+            raise asyncio.CancelledError from None
+
+    async def _refuse(self, error: BaseException) -> NoReturn:
+        """Raise the error, unless the body keeps swallowing it."""
+        self._refusals += 1
+        if self._refusals > REFUSALS_MAX + len(self._asked):
+            self.sequencer.end(Outcome(error=error))
+            await asyncio.Future[None]()
+        raise error
+
+    def is_recorded(self, name: str) -> bool:
+        """Whether an earlier execution finished this step."""
+        return name in self.history.rows
+
+    def is_cancelled(self) -> bool:
+        """Whether the body has received the cancellation of its run."""
+        return self.sequencer.cancelled
+
+    def patched(self, name: str) -> bool:
+        """See `quorate.patched`."""
+        own = PATCH + check_name(name)
+        if own not in self._patches:
+            if len(self._patches) >= PATCHES_MAX:
+                raise LimitExceeded(f"run {self.id!r} uses {PATCHES_MAX} names in patched()")
+            self._patches[own] = not self.history.not_reached()
+            self.sequencer.marks[own] = codec.encode_value(self._patches[own])
+        return self._patches[own]
+
+    def continue_as_new(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> NoReturn:
+        """See `quorate.continue_as_new`."""
+        what = f"the call of {self._run.method!r}"
+        arguments = check_size(encode_call(args, kwargs, self._run.method), what)
+        self._bind(arguments)
+        raise _ContinueAsNew(arguments)
+
+    @contextmanager
+    def section(self, label: str) -> Generator[str, None, None]:
+        """Name a part of the body that names its steps by itself, the same in every execution."""
+        before = last_step.get()
+        name = f"{label}-{blake2b(before.encode(), digest_size=4).hexdigest()}" if before else label
+        self._sections[name] += 1
+        name += f".{self._sections[name]}" if self._sections[name] > 1 else ""
+        try:
+            yield name
+        finally:
+            last_step.set(name)
+
+
+@lru_cache(maxsize=1024)
+def _signature(function: Callable[..., Any]) -> inspect.Signature:
+    return inspect.signature(function, follow_wrapped=False)
+
+
+def _leaves(error: BaseException) -> Generator[BaseException, None, None]:
+    members: tuple[BaseException, ...] = getattr(error, "exceptions", ())
+    if not isinstance(error, BaseExceptionGroup):
+        yield error
+        return
+    for one in members:
+        yield from _leaves(one)

@@ -1,0 +1,235 @@
+"""Matches the requests of a body with the rows of earlier executions, and orders their results.
+
+Each row says which result the body had received last when it asked. No later result is handed over
+until that row has been asked for again, so a race ends as it did the first time. If changed code
+never asks, the row is postponed: it is handed over out of order should the body ask after all.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from quorate.hosts.agents.runs.replay.requests import Request
+from quorate.hosts.agents.runs.rows import (
+    AGAIN,
+    FOREVER_MS,
+    UNDONE,
+    StepRow,
+    kind_of,
+    label,
+    wait_of,
+)
+
+RACE_HINT: Final = "The order of real I/O is not recorded: move that I/O into steps"
+
+
+def _asked_after(row: StepRow) -> int:
+    return row.number - 1 if row.asked < 0 else row.asked
+
+
+class History:
+    """The rows of one run, from the point of view of one execution.
+
+    Args:
+        rows: All rows of the run, by name.
+        version: The version of the agent's class.
+        code: The fingerprint of the durable method.
+    """
+
+    def __init__(self, rows: Mapping[str, StepRow], version: int, code: int) -> None:
+        self._version, self._code = version, code
+        self._retried = rows[AGAIN].number if AGAIN in rows else 0
+        ordered = sorted((row.number, name) for name, row in rows.items() if kind_of(name))
+        self.rows = {name: rows[name] for _, name in ordered}
+        self.position = 0
+        """The highest number that was handed over."""
+        self.raced = any(row.raced for row in self.rows.values())
+        """Whether real I/O ran beside other work of the body, in any execution."""
+        self.unasked = dict(self.rows)
+        self.missing: dict[str, StepRow] = {}
+        """Rows that the body must ask for before it gets its next result."""
+        ended = [name for name, row in self.rows.items() if row.ended]
+        self._ahead = deque(ended)
+        self._undone = {
+            name.removeprefix(UNDONE): row.number
+            for name, row in rows.items()
+            if name.startswith(UNDONE)
+        }
+        """Steps that are done again after their undo, with the numbers that they had at first."""
+        self._redoing: list[tuple[int, str, Request]] = []
+        first = min(self._undone.values(), default=self._retried)
+        self._floating = {name for name in ended if first < rows[name].number <= self._retried}
+        """Results from before `retry()` that must not overtake those steps."""
+        fixed = (name for name in ended if name not in self._floating)
+        self._gates = deque(sorted(fixed, key=lambda name: _asked_after(self.rows[name])))
+        self._waiting: dict[str, Request] = {}
+        self._postponed: dict[str, StepRow] = {}
+        self._late: list[tuple[int, str]] = []
+        self._places: dict[int, str] = {}
+        self._waits: dict[tuple[str, str], dict[str, StepRow]] = {}
+        self._after: dict[str, set[str]] = {}
+        """Finished steps that the body must ask for again, by the step before them."""
+        for name, row in self.rows.items():
+            if kind_of(name) == "step":
+                if row.version >= version and (row.number > self._retried or row.code != code):
+                    self._after.setdefault(row.before, set()).add(name)
+            elif kind_of(name) != "cancel":
+                self._places[row.place] = name
+                self._waits.setdefault(wait_of(name), {})[name] = row
+
+    def is_strict(self, row: StepRow) -> bool:
+        """Whether this very code wrote the row, so that it must take the same path again."""
+        same = row.code == self._code and row.version >= self._version
+        return same and row.number > self._retried
+
+    @property
+    def expects_results(self) -> bool:
+        """Whether the body waits for a recorded result."""
+        return any(not one.done() and one.kind != "cancel" for one in self._waiting.values())
+
+    def requests(self) -> list[Request]:
+        """Return the matched requests whose results were not handed over yet."""
+        return list(self._waiting.values())
+
+    # --- matching ---------------------------------------------------------------------------------
+
+    def match(self, request: Request) -> None:
+        """Give the request its row, if it has one: a step by name, a wait by its place."""
+        name = request.name or self._places.get(request.origin.place, "")
+        if name in self.unasked:
+            self._bind(name, request)
+        if name in self._undone and name not in self._floating:
+            heapq.heappush(self._redoing, (self._undone[name], name, request))
+
+    def _bind(self, name: str, request: Request) -> None:
+        row = request.recorded = self.unasked.pop(name)
+        request.name = name
+        self.missing.pop(name, None)
+        if request.kind == "step":
+            self._after.get(row.before, set()).discard(name)
+        elif request.kind != "cancel":
+            del self._waits[wait_of(name)][name]
+        if row.ended:
+            self._waiting[name] = request
+        if self._postponed.pop(name, None) is not None:
+            heapq.heappush(self._late, (row.number, name))
+
+    def adopt(self, requests: Iterable[Request]) -> list[Request]:
+        """Match waits whose place has changed with the code, or whose rows have no place.
+
+        Returns:
+            The requests that got the row of a result.
+        """
+        found: list[Request] = []
+        for request in requests:
+            if request.recorded is not None:
+                continue
+            rows = self._waits.get((request.kind, request.of), {})
+            name = next((name for name, row in rows.items() if self._fits(name, row, request)), "")
+            if name:
+                self._bind(name, request)
+                found += [request] if self.rows[name].ended else []
+        return found
+
+    def _fits(self, name: str, row: StepRow, request: Request) -> bool:
+        timed = row.error is not None or 0 < row.until_ms < FOREVER_MS
+        if timed and request.seconds is None:
+            return False
+        same_point = row.before == request.origin.before or row.version < self._version
+        if name not in self._postponed:
+            reached = name in self.missing if row.ended else not self._ahead
+            return reached and same_point and not self.is_strict(row)
+        if request.kind == "timer":
+            return same_point and row.code != self._code
+        # Otherwise its message would be lost.
+        return same_point or bool(row.mail and not self._retried < row.number <= self.position)
+
+    # --- handing over -----------------------------------------------------------------------------
+
+    def take(self) -> tuple[Request, StepRow] | None:
+        """Return the next recorded result, or None if there is none or rows are `missing`."""
+        while not self._has_late():
+            if not self._ahead:
+                return None
+            name = self._ahead[0]
+            row, floats = self.rows[name], name in self._floating
+            while (
+                self._gates and _asked_after(self.rows[self._gates[0]]) < row.number and not floats
+            ):
+                gate = self._gates.popleft()
+                if gate in self.unasked:
+                    self.missing[gate] = self.rows[gate]
+            if self.missing:
+                return None
+            self._ahead.popleft()
+            if name in self.unasked:
+                self._postponed[name] = row
+            elif floats:
+                heapq.heappush(self._late, (row.number, name))
+            else:
+                return self._waiting.pop(name), row
+        name = heapq.heappop(self._late)[1]
+        return self._waiting.pop(name), self.rows[name]
+
+    def _has_late(self) -> bool:
+        if not self._late:
+            return False
+        while self._redoing and self._redoing[0][2].done():
+            heapq.heappop(self._redoing)
+        return not self._redoing or self._redoing[0][0] > self._late[0][0]
+
+    def postpone(self) -> None:
+        """Go on without the missing rows."""
+        self.missing.clear()
+
+    # --- noticing another path --------------------------------------------------------------------
+
+    def race_differs(self, request: Request) -> bool:
+        """Whether the body asks for a recorded row after other winners of a race with real I/O."""
+        row, now = request.recorded, request.origin
+        if row is None or not self.raced or not self.is_strict(row):
+            return False
+        return row.race != now.race or bool(row.args and now.args and row.args != now.args)
+
+    def objection(self, new: Iterable[Request]) -> tuple[dict[str, StepRow], str] | None:
+        """Return the unasked rows that forbid the body to go on, and the reason.
+
+        Args:
+            new: What the body has asked for that has no row.
+        """
+        hint = f". {RACE_HINT}" if self.raced else ""
+        for request in new:
+            if request.kind == "step" and (names := self._after.get(request.origin.before)):
+                why = f"it has done {labels(sorted(names))} at this point, and the code asks for "
+                return {name: self.rows[name] for name in names}, f"{why}{request.name!r} now{hint}"
+        skipped = {
+            name: row
+            for name, row in (self.unasked.items() if self.raced else ())
+            if row.ended and self.is_strict(row) and kind_of(name) in ("step", "receive")
+        }
+        if skipped:
+            return (
+                skipped,
+                f"it has done {labels(skipped)}, which the same code leaves out now{hint}",
+            )
+        return None
+
+    def not_reached(self) -> dict[str, StepRow]:
+        """Return the rows which show that an earlier execution got further than this one."""
+        return {
+            name: row
+            for name, row in self.unasked.items()
+            if row.number > self.position and (row.ended or kind_of(name) != "timer")
+        }
+
+    def precedes_retry(self, row: StepRow) -> bool:
+        """Whether the same code wrote the row before `retry()`, which may change the path."""
+        return row.number <= self._retried and row.code == self._code
+
+
+def labels(names: Iterable[str]) -> str:
+    """List the first of these rows for an error message."""
+    return ", ".join(label(name) for name in list(names)[:5])[:300]

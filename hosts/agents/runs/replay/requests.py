@@ -1,0 +1,66 @@
+"""What a body has asked for and waits on: a step, a message, a time, or its cancellation."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextvars import Context
+from typing import Any
+
+from quorate.core import codec
+from quorate.hosts.agents.runs.rows import Kind, StepRow
+from quorate.hosts.agents.runs.steps import StepCall
+
+
+class Request(asyncio.Future[StepRow]):
+    """Resolves to the row of its result. For an asyncio timer it also serves as the handle."""
+
+    kind: Kind
+    name = ""
+    """Of its row. A wait gets one when it is matched with a row, or writes one."""
+    of = ""
+    """The name of the message that it waits for."""
+    call: StepCall | None = None
+    context: Context | None = None
+    """The context in which a step is executed."""
+    reader: Callable[[Any], Any] | None = None
+    """Converts the plain result into its declared type."""
+    seconds: float | None = None
+    asked_at = 0.0
+    """Monotonic."""
+    fire: Callable[[], object] | None = None
+    """The callback of an asyncio timer."""
+    is_sleep = False
+    """Whether that timer belongs to `asyncio.sleep`; if not, it is a timeout."""
+    io_count = 0
+    """How often real I/O had woken the body when it asked."""
+    origin: StepRow
+    """The fields of its row that describe where the body asked."""
+    recorded: StepRow | None = None
+    """Its row from an earlier execution: the result, or the deadline of a wait."""
+    on_cancel: Callable[[Request], object] | None = None
+
+    def cancel(self, msg: Any | None = None) -> bool:
+        cancelled = super().cancel(msg)
+        if cancelled and self.on_cancel is not None:
+            self.on_cancel(self)
+        return cancelled
+
+    @property
+    def due_at(self) -> float:
+        """When its seconds are over, counted from this execution's request (monotonic)."""
+        return self.asked_at + (self.seconds or 0.0)
+
+    def when(self) -> float:
+        """As `asyncio.TimerHandle.when`."""
+        return self.due_at
+
+    def fits(self, value: bytes) -> bool:
+        """Whether the body will be able to read this encoded result."""
+        if self.reader is None:
+            return True
+        try:
+            self.reader(codec.decode_value(value))
+        except Exception:
+            return False
+        return True

@@ -1,0 +1,374 @@
+"""Runs the callbacks of one run's body from a private queue, on the application's event loop.
+
+The body has settled when that queue is empty; only then does it get its next result. A task that
+real I/O wakes is held until `release_io`. To fill the queue, four methods of the loop are shadowed
+and its task factory is chained, but only while callbacks of this body execute.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Callable, Coroutine
+from contextvars import Context, ContextVar, copy_context
+from types import FrameType
+from typing import Any, Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+from quorate.hosts.agents.runs.replay.requests import Request
+from quorate.hosts.agents.runs.replay.strands import (
+    Blocked,
+    Strand,
+    StrandTask,
+    digest,
+    start_in_given_order,
+)
+from quorate.hosts.agents.runs.steps import last_step
+
+ROUNDS_AT_ONCE: Final = 50
+"""After so many rounds of callbacks, the rest of the application gets its turn."""
+ROUNDS_TO_SETTLE: Final = 1000
+"""A body that is still busy after so many rounds spins, and counts as settled."""
+_LOOPS: Final = ("asyncio.", "quorate.chaos.virtual.loop")
+_INTERNAL: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.")
+_PART_OF_BODY: Final = ("quorate.hosts.ai.", "quorate.hosts.agents.runs.replay.")
+_EAGER: Final[object] = getattr(asyncio, "eager_task_factory", None)
+
+_owner: ContextVar[BodyScheduler | None] = ContextVar("quorate_body", default=None)
+_frame: Final = sys._getframe  # pyright: ignore[reportPrivateUsage]
+Callback = Callable[..., object]
+
+
+class _Ready(NamedTuple):
+    handle: asyncio.Handle
+    callback: Callback
+    args: tuple[Any, ...]
+
+
+def _module(frame: FrameType | None) -> str:
+    return "" if frame is None else frame.f_globals.get("__name__", "")
+
+
+def _is_internal(frame: FrameType | None) -> bool:
+    """Whether quorate itself made this call of asyncio, for example to send a message."""
+    while frame is not None and _module(frame).startswith(_LOOPS):
+        frame = frame.f_back
+    module = _module(frame)
+    return module.startswith(_INTERNAL) and not module.startswith(_PART_OF_BODY)
+
+
+def _as_completed(frame: FrameType | None) -> FrameType | None:
+    while frame is not None and _module(frame).startswith(_LOOPS):
+        if frame.f_code.co_name == "as_completed":
+            return frame
+        frame = frame.f_back
+    return None
+
+
+def outside_context() -> Context:
+    """Return a copy of the current context whose callbacks belong to no body."""
+    context = copy_context()
+    context.run(_owner.set, None)
+    return context
+
+
+class BodyScheduler:
+    """The tasks and callbacks of one execution of a body.
+
+    Args:
+        loop: The application's loop.
+        now: The monotonic clock.
+        on_io: Called when a task is held.
+        on_timer: Takes over a timer of `asyncio.sleep`, `timeout`, `wait` or `wait_for`. It gets
+            the seconds, whether it is a sleep, and the callback, and returns the handle.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        now: Callable[[], float],
+        on_io: Callable[[], None],
+        on_timer: Callable[[float, bool, Callable[[], object]], Request],
+    ) -> None:
+        self.now = now
+        self.inside = self.closed = False
+        self.current: Strand | None = None
+        self.starting: Strand | None = None
+        self.io_count = 0
+        self.io_s = 0.0
+        """How long tasks have waited for real I/O. The body resets it."""
+        self._loop = loop
+        self._on_io = on_io
+        self._on_timer = on_timer
+        self._ready: list[_Ready] = []
+        self._rounds = self._created = 0
+        self._held: list[asyncio.Future[None]] = []
+        self._strands: dict[Strand, None] = {}
+        self._by_task: WeakKeyDictionary[Any, Strand] = WeakKeyDictionary()
+        self._unordered: dict[FrameType, list[Strand]] = {}
+        self._plain_timers: list[tuple[asyncio.TimerHandle, float]] = []
+        self._plain: dict[str, Any] = {}
+        self._factory: Any = None
+        self._hooks: dict[str, Any] = {
+            "call_soon": self._call_soon,
+            "call_later": self._call_later,
+            "call_at": self._call_at,
+            "create_future": self._create_future,
+        }
+
+    # --- running ----------------------------------------------------------------------------------
+
+    def start(self, id_: str, main: Coroutine[Any, Any, None]) -> Strand:
+        """Queue the creation of the body's main task, and return its strand."""
+        context = copy_context()
+        context.run(_owner.set, self)
+        strand = Strand(self, main, None, digest(id_))
+
+        def spawn() -> None:
+            if self.closed:
+                main.close()
+            else:
+                self._spawn(strand, {"context": context}).set_name(f"body of run {id_}")
+
+        self.push(spawn)
+        return strand
+
+    def push(self, callback: Callback, *args: Any, first: bool = False) -> None:
+        """Add a callback to the body's queue."""
+        self._rounds = 0
+        ready = _Ready(asyncio.Handle(callback, args, self._loop), callback, args)
+        self._ready.insert(0 if first else len(self._ready), ready)
+
+    def settle(self) -> bool:
+        """Run queued callbacks. Returns False if they must go on after a turn of the loop."""
+        if not self._ready:
+            return True
+        loop, attributes = self._loop, vars(self._loop)
+        shadowed = {name: attributes[name] for name in self._hooks if name in attributes}
+        self._plain = {name: getattr(loop, name) for name in self._hooks}
+        self._factory, factory = loop.get_task_factory(), self._create_task
+        attributes.update(self._hooks)
+        loop.set_task_factory(factory)
+        self.inside = True
+        try:
+            for _ in range(ROUNDS_AT_ONCE):
+                self._run_round()
+                if not self._ready:
+                    return True
+        finally:
+            self.inside = False
+            if loop.get_task_factory() is factory:
+                loop.set_task_factory(self._factory)
+            for name, hook in self._hooks.items():
+                if attributes.get(name) is hook:
+                    del attributes[name]
+            attributes.update(shadowed)
+        self._rounds += ROUNDS_AT_ONCE
+        self.io_count += self._rounds >= ROUNDS_TO_SETTLE
+        return self._rounds >= ROUNDS_TO_SETTLE
+
+    @property
+    def spins(self) -> bool:
+        """Whether callbacks are left although the body counts as settled."""
+        return bool(self._ready)
+
+    def _run_round(self) -> None:
+        batch, self._ready = self._ready, []
+        for ready in batch:
+            first = len(self._ready)
+            _run(ready.handle)
+            if len(self._ready) > first + 1:
+                self._sort_cancellations(first)
+            while self._unordered:
+                frame, strands = self._unordered.popitem()
+                start_in_given_order(strands, frame.f_locals.get("fs"))
+
+    def _sort_cancellations(self, first: int) -> None:
+        """Task groups cancel their tasks in the order of a set."""
+        found: dict[int, tuple[int, _Ready]] = {}
+        for at, ready in enumerate(self._ready[first:], first):
+            cause: Any = ready.args[0] if ready.args else None
+            if asyncio.isfuture(cause) and cause.cancelled():
+                strand = self.strand_of(getattr(ready.callback, "__self__", None))
+                if strand is not None:
+                    found[at] = strand.number, ready
+        for at, (_, ready) in zip(found, sorted(found.values(), key=lambda x: x[0]), strict=True):
+            self._ready[at] = ready
+
+    def close(self) -> None:
+        """Hand what is left to the loop. Tasks that outlive the body are ordinary ones."""
+        self.closed = True
+        ready, self._ready = self._ready, []
+        for one in ready:
+            self._loop.call_soon(_run, one.handle, context=Context())
+        self._open_gates()
+
+    # --- real I/O ---------------------------------------------------------------------------------
+
+    def defer(self, strand: Strand) -> asyncio.Future[None]:
+        """Return the future on which a task that real I/O woke waits for `release_io`."""
+        self.io_s += self.now() - strand.waits_since if strand.waits_since else 0.0
+        if strand.parent is not None:
+            strand.parent.child_did_io = True
+        self._held.append(asyncio.Future(loop=self._loop))
+        self._on_io()
+        return self._held[-1]
+
+    def release_io(self) -> bool:
+        """Let the held tasks go on. Returns whether there were any."""
+        if not self._held:
+            return False
+        self.io_count += 1
+        self.push(self._open_gates)
+        return True
+
+    def _open_gates(self) -> None:
+        held, self._held = self._held, []
+        for gate in held:
+            if not gate.done():
+                gate.set_result(None)
+
+    def blocked(self) -> Blocked:
+        """Return the most that can wake any task of the settled body."""
+        if self._ready or self._held:
+            return Blocked.OUTSIDE
+        least = Blocked.UNKNOWN if self.has_plain_timers() else Blocked.INSIDE
+        return max([least, *(self._blocked(strand) for strand in self._strands)])
+
+    def _blocked(self, strand: Strand) -> Blocked:
+        if strand.task is None or strand.task.done():
+            return Blocked.INSIDE
+        if strand.waits_on is strand.made[0] and all(map(self._is_inside, strand.racers)):
+            return strand.made[1]
+        return Blocked.INSIDE if self._is_inside(strand.waits_on) else Blocked.OUTSIDE
+
+    def _is_inside(self, future: Any) -> bool:
+        if isinstance(future, Request) or self.strand_of(future) is not None or future.done():
+            return True
+        children = getattr(future, "_children", None)  # of `gather`
+        return children is not None and all(map(self._is_inside, children))
+
+    def has_plain_timers(self) -> bool:
+        """Whether a timer is pending that the body or a library set directly on the loop."""
+        now = self._loop.time()
+        self._plain_timers = [
+            (handle, at) for handle, at in self._plain_timers if at > now and not handle.cancelled()
+        ]
+        return bool(self._plain_timers)
+
+    # --- tasks ------------------------------------------------------------------------------------
+
+    @property
+    def task_count(self) -> int:
+        return len(self._strands)
+
+    def strand_of(self, task: object) -> Strand | None:
+        return self._by_task.get(task) if isinstance(task, asyncio.Task) else None
+
+    def forget(self, strand: Strand) -> None:
+        """The task has ended."""
+        self._strands.pop(strand, None)
+        strand.task = strand.waits_on = None
+
+    def _create_task(self, loop: Any, coroutine: Any, **options: Any) -> Any:
+        parent, caller, context = self.current, _frame(1), options.get("context")
+        mine = _owner.get() if context is None else context.get(_owner)
+        if parent is None or mine is not self or self.closed or not asyncio.iscoroutine(coroutine):
+            return self._plain_task(coroutine, options)
+        if _is_internal(caller):
+            return self._plain_task(coroutine, {**options, "context": context or outside_context()})
+        unordered = _as_completed(caller)
+        name = "" if unordered else getattr(coroutine, "__qualname__", "")
+        strand = Strand(self, coroutine, parent, parent.place(f"task {name} {last_step.get()}"))
+        strand.cleans_up |= sys.exception() is not None
+        if unordered is not None:
+            self._unordered.setdefault(unordered, []).append(strand)
+        return self._spawn(strand, options)
+
+    def _spawn(self, strand: Strand, options: dict[str, Any]) -> asyncio.Task[Any]:
+        self._created = strand.number = self._created + 1
+        self.starting = strand
+        try:
+            if self._factory is None or self._factory is _EAGER:
+                options.pop("eager_start", None)
+                task: asyncio.Task[Any] = StrandTask(strand, loop=self._loop, **options)
+            else:
+                task = self._factory(self._loop, strand, **options)
+        finally:
+            self.starting = None
+        strand.task, self._strands[strand], self._by_task[task] = task, None, strand
+        return task
+
+    def _plain_task(self, coroutine: Any, options: dict[str, Any]) -> Any:
+        outer, self.current = self.current, None  # it may start eagerly
+        try:
+            if self._factory is None:
+                return asyncio.Task(coroutine, loop=self._loop, **options)
+            return self._factory(self._loop, coroutine, **options)
+        finally:
+            self.current = outer
+
+    # --- the shadowed methods of the loop ---------------------------------------------------------
+
+    def _call_soon(self, callback: Callback, *args: Any, context: Context | None = None) -> Any:
+        if context is None:
+            mine = self.current is not None and _module(_frame(1)) == "asyncio.timeouts"
+        else:
+            mine = context.get(_owner) is self
+        if not mine or not self.inside or self.closed:
+            return self._plain["call_soon"](callback, *args, context=context)
+        handle = asyncio.Handle(callback, args, self._loop, context)
+        self._ready.append(_Ready(handle, callback, args))
+        return handle
+
+    def _call_later(
+        self, delay: float, callback: Callback, *args: Any, context: Context | None = None
+    ) -> Any:
+        return self._timer(_frame(1), "call_later", delay, callback, args, context)
+
+    def _call_at(
+        self, when: float, callback: Callback, *args: Any, context: Context | None = None
+    ) -> Any:
+        return self._timer(_frame(1), "call_at", when, callback, args, context)
+
+    def _timer(
+        self,
+        caller: FrameType,
+        how: str,
+        time: float,
+        callback: Callback,
+        args: tuple[Any, ...],
+        context: Context | None,
+    ) -> Any:
+        if self.current is None or self.closed or _is_internal(caller):
+            return self._plain[how](time, callback, *args, context=context)
+        now = self._loop.time()
+        seconds = time - now if how == "call_at" else time
+        if _module(caller) in ("asyncio.tasks", "asyncio.timeouts"):
+            handle = asyncio.Handle(callback, args, self._loop, context)
+            return self._on_timer(seconds, caller.f_code.co_name == "sleep", lambda: _run(handle))
+        timer = self._plain[how](time, callback, *args, context=context)
+        if len(self._plain_timers) % 256 == 255:
+            self.has_plain_timers()  # drops those that are over
+        self._plain_timers.append((timer, now + seconds))
+        return timer
+
+    def _create_future(self) -> asyncio.Future[Any]:
+        future, strand, caller = self._plain["create_future"](), self.current, _frame(1)
+        module, name = _module(caller), caller.f_code.co_name
+        if strand is None or not module.startswith(("asyncio.", "anyio.")) or _is_internal(caller):
+            return future
+        if name in ("sleep", "_wait") or module == "asyncio.taskgroups":
+            strand.made = future, Blocked.INSIDE
+        elif module.startswith(("asyncio.tasks", "asyncio.locks", "asyncio.queues", "anyio.")):
+            strand.made = future, Blocked.UNKNOWN
+        if name == "_wait":
+            strand.racers = tuple(caller.f_locals.get("fs", ()))
+        elif caller.f_back is not None and caller.f_back.f_code.co_name == "_wait_for_one":
+            strand.uses_as_completed = True
+        return future
+
+
+def _run(handle: asyncio.Handle) -> None:
+    if not handle.cancelled():
+        handle._run()  # pyright: ignore[reportPrivateUsage]

@@ -1,0 +1,385 @@
+"""Hands results to a body one at a time: first the recorded ones, then new ones.
+
+A result is handed over only when the body has settled, and new work starts only when the replay is
+over. A body that does not ask for what was recorded is given time for its real I/O. After that it
+either goes on without those rows or, if it is on another path, is stopped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Coroutine, Mapping
+from contextvars import Context
+from typing import Any, Final, NamedTuple, Protocol
+
+from quorate.core.errors import LimitExceeded
+from quorate.hosts.agents.runs.replay.history import RACE_HINT, History
+from quorate.hosts.agents.runs.replay.patience import Patience
+from quorate.hosts.agents.runs.replay.requests import Request
+from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
+from quorate.hosts.agents.runs.replay.strands import Blocked, Strand, digest, simple_text
+from quorate.hosts.agents.runs.rows import CANCEL, FOREVER_MS, Kind, StepRow, label
+from quorate.hosts.agents.runs.steps import last_step
+
+RESULTS_AT_ONCE: Final = 50
+
+
+class Outcome(NamedTuple):
+    """How an execution ended. With no field set, it was stopped from outside."""
+
+    answer: bytes | None = None
+    error: BaseException | None = None
+    causes: tuple[int, ...] = ()
+    """The numbers of the rows whose results led to the error."""
+    mismatch: str = ""
+    """Why the code does not fit the run. With `error` too: the method could not be called."""
+    arguments: bytes | None = None
+    """Of `continue_as_new`."""
+
+
+class Executor(Protocol):
+    """Does the work that has no row yet."""
+
+    def prepare(self, marks: dict[str, bytes], /) -> bool:
+        """Record and remove these marks. Returns whether new work may start."""
+        ...
+
+    def start(self, request: Request, /) -> None:
+        """Start work on a request. Raises `LimitExceeded`."""
+        ...
+
+    def next_result(self) -> tuple[Request, StepRow | None] | None:
+        """Return the next committed result. A timer past the limit of timers has no row."""
+        ...
+
+    @property
+    def commits_wait(self) -> bool:
+        """Whether the end of a wait is being recorded, so that nothing may cancel the wait."""
+        ...
+
+
+class Sequencer:
+    """Drives one execution of a body.
+
+    Args:
+        history: The rows of earlier executions.
+        version: The version of the agent's class.
+        code: The fingerprint of the durable method.
+        now: The monotonic clock.
+        executor: Without one, the execution ends when the replay is over.
+    """
+
+    def __init__(
+        self,
+        history: History,
+        version: int,
+        code: int,
+        now: Callable[[], float],
+        executor: Executor | None,
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._history, self._executor, self._now = history, executor, now
+        self._version, self._code = version, code
+        self.scheduler = BodyScheduler(self._loop, now, self.wake, self._timer)
+        self.outcome: asyncio.Future[Outcome] = self._loop.create_future()
+        self.marks: dict[str, bytes] = {}
+        """The answers of `patched` that must be recorded before new work starts."""
+        self.cancelled = False
+        """Whether the body has received its cancellation."""
+        self.last_timeout = 0
+        """The row of the last asyncio timeout that fired."""
+        self.moved_at = now()
+        """When the body last got a result, or went on after real I/O."""
+        self._main: Strand
+        self._new: dict[Request, None] = {}
+        """Requests without a recorded result that were not started yet."""
+        self._started: dict[Request, None] = {}
+        self._cancellation: Request | None = None
+        self._stalled_at: float | None = None
+        self._stall_timer: asyncio.TimerHandle | None = None
+        self._patience = Patience(history, is_bounded=executor is None)
+        self._scheduled = False
+        self._context = Context()
+
+    def start(self, id_: str, main: Coroutine[Any, Any, None]) -> None:
+        """Start the body's main task."""
+        self._main = self.scheduler.start(id_, main)
+        if CANCEL in self._history.rows:
+            self.cancel()
+        self.wake()
+
+    def wake(self) -> None:
+        """Look again soon: a result, a message or real I/O has arrived."""
+        if not self._scheduled and not self.outcome.done():
+            self._scheduled = True
+            self._loop.call_soon(self._pump, context=self._context)
+
+    def cancel(self) -> None:
+        """Cancel the body, at the recorded point or after the results that it has."""
+        if self._cancellation is None:
+            self._cancellation = self.request("cancel", CANCEL)
+            self._cancellation.origin = StepRow(0, 0, self._version, "", code=self._code)
+            self._history.match(self._cancellation)
+            self._patience.is_cancelled = self._cancellation.recorded is None
+            self.wake()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the body waits for nothing but work that the executor has."""
+        scheduler = self.scheduler
+        busy = self._new or self._stalled_at is not None or self._cancellation is not None
+        if busy or self.outcome.done() or scheduler.has_plain_timers():
+            return False
+        return scheduler.blocked() < Blocked.OUTSIDE
+
+    @property
+    def task(self) -> asyncio.Task[Any] | None:
+        """The body's main task, until it has ended."""
+        return self._main.task
+
+    def unfinished(self) -> list[str]:
+        """Return the names of the steps that the body waits for."""
+        return [one.name for one in self._started if one.kind == "step" and not one.done()]
+
+    # --- requests ---------------------------------------------------------------------------------
+
+    def request(
+        self, kind: Kind, name: str = "", of: str = "", seconds: float | None = None
+    ) -> Request:
+        """Create a request, to be completed and passed to `ask`."""
+        request = Request(loop=self._loop)
+        request.kind, request.name, request.of = kind, name, of
+        request.seconds = None if seconds is None else min(seconds, FOREVER_MS / 2000)
+        return request
+
+    def ask(self, request: Request) -> None:
+        """Match a request of the body with its row, or queue it as new work."""
+        scheduler, history, before = self.scheduler, self._history, last_step.get()
+        strand, call = scheduler.current, request.call
+        if strand is None:  # a task that was created behind the task factory
+            strand = self._main
+            scheduler.io_count += not scheduler.inside
+            self.wake()
+        unordered = call is not None and strand.uses_as_completed and strand.child_did_io
+        request.asked_at, request.io_count = self._now(), scheduler.io_count
+        request.origin = StepRow(
+            0,
+            0,
+            self._version,
+            before,
+            asked=history.position,
+            place=strand.id if call else strand.place(f"{request.kind} {request.of} {before}"),
+            code=self._code,
+            io_ms=math.ceil(scheduler.io_s * 1000),
+            raced=history.raced,
+            race=strand.race,
+            args=digest(simple_text(call.args)) if call and unordered else 0,
+        )
+        history.match(request)
+        if request.recorded is None or not request.recorded.ended:
+            self._new[request] = None
+            request.on_cancel = self._new.pop
+        if request.recorded is not None:
+            self._stalled_at = None
+        if history.race_differs(request):
+            why = f"a race before {label(request.name)} has another winner than the first time"
+            self.end(Outcome(mismatch=f"{why}. {RACE_HINT}"))
+
+    def _timer(self, seconds: float, is_sleep: bool, fire: Callable[[], object]) -> Request:
+        request = self.request("timer", seconds=max(0.0, seconds))
+        request.is_sleep, request.fire = is_sleep, fire
+        self.ask(request)
+        return request
+
+    # --- handing over -----------------------------------------------------------------------------
+
+    def _pump(self) -> None:
+        try:
+            busy = self._hand_over()
+        except Exception as error:
+            self.fail(error)
+            return
+        self._scheduled = False
+        if busy:
+            self.wake()
+
+    def _hand_over(self) -> bool:
+        for _ in range(RESULTS_AT_ONCE):
+            if not self.scheduler.settle():
+                return True
+            if self.outcome.done():
+                return False
+            spins = self.scheduler.spins
+            if not self._advance() or spins:
+                return spins
+        return True
+
+    def _advance(self) -> bool:
+        """Give the settled body its next event. Returns False if there is none yet."""
+        history = self._history
+        found = history.take()
+        if found is None and history.unasked and (adopted := history.adopt(self._new)):
+            for request in adopted:
+                request.on_cancel = None
+                del self._new[request]
+            return True
+        if found is not None:
+            self._deliver(*found)
+            return True
+        if history.missing:
+            return self._stall(history.missing, "")
+        if history.unasked and (objection := history.objection(self._new)):
+            return self._stall(*objection)
+        if self._executor is not None:
+            self._end_stall()
+            return self._advance_live(self._executor)
+        ahead = {} if self._new else history.not_reached()
+        if ahead:
+            return self._stall(ahead, None)
+        self.end(Outcome())
+        return False
+
+    def _advance_live(self, executor: Executor) -> bool:
+        cancellation = self._cancellation
+        if cancellation is not None and not self.cancelled:
+            starts = [] if cancellation in self._started else [cancellation]
+        else:
+            starts = list(self._new)
+        if (starts or self.marks) and executor.prepare(self.marks):
+            refused = [not self._start(executor, request) for request in starts]
+            if any(refused):
+                return True
+        if not executor.commits_wait and self._release_io():
+            return True
+        found = executor.next_result()
+        if found is not None:
+            self._deliver(*found)
+        return found is not None
+
+    def _start(self, executor: Executor, request: Request) -> bool:
+        self._new.pop(request, None)
+        request.on_cancel = None
+        try:
+            executor.start(request)
+        except LimitExceeded as error:
+            self.scheduler.push(request.set_exception, error)
+            return False
+        self._started[request] = None
+        request.add_done_callback(self._started.pop, context=self._context)
+        return True
+
+    def _deliver(self, request: Request, row: StepRow | None) -> None:
+        history, scheduler, self.moved_at = self._history, self.scheduler, self._now()
+        if row is None:
+            scheduler.io_count += 1
+        else:
+            self._stalled_at, scheduler.io_s = None, 0.0
+            history.position = max(history.position, row.number)
+        if not request.done():
+            self.cancelled |= request.kind == "cancel"
+            if row is not None and request.kind == "timer" and not request.is_sleep:
+                self.last_timeout = row.number
+            scheduler.push(self._resolve, request, row or request.origin, first=True)
+        elif request.kind != "step" and row is not None and history.is_strict(row):
+            why = f"{label(request.name)} won a race the first time, and loses it now"
+            self.end(Outcome(mismatch=f"{why}. {RACE_HINT}"))
+
+    def _resolve(self, request: Request, row: StepRow) -> None:
+        if request.done():  # the execution has ended meanwhile
+            return
+        request.set_result(row)
+        if request.fire is not None:
+            request.fire()
+        elif request.kind == "cancel" and self._main.task is not None:
+            self._main.task.cancel()
+
+    def _release_io(self) -> bool:
+        if not self.scheduler.release_io():
+            return False
+        self.moved_at = self._now()
+        if not self._history.raced:
+            requests = (*self._new, *self._started, *self._history.requests())
+            has_timer = any(one.kind == "timer" for one in requests)
+            self._history.raced = has_timer or self.scheduler.task_count > 1
+        return True
+
+    # --- a body that does not ask for what was recorded -------------------------------------------
+
+    def _stall(self, rows: Mapping[str, StepRow], objection: str | None) -> bool:
+        """Wait for the body to ask for these rows.
+
+        Args:
+            rows: What is missing.
+            objection: Why the execution is stopped if it does not ask. With "" the rows are
+                postponed instead, and with None it ends without a mismatch.
+        """
+        now = self._now()
+        if self._stalled_at is None:
+            self._stalled_at = now
+        if self._release_io():
+            return True
+        # The body may poll, and need more rounds than it did before.
+        sleeps = [request for request in self._new if request.is_sleep]
+        first = min(sleeps, key=lambda request: request.due_at, default=None)
+        if first is not None and first.due_at <= now:
+            del self._new[first]
+            first.on_cancel = None
+            self._deliver(first, None)
+            return True
+        blocked = self.scheduler.blocked()
+        wait_s = self._patience.seconds(rows.values(), self._new, blocked, is_final=bool(objection))
+        until = self._stalled_at + wait_s
+        if now < until:
+            self._wake_in(min(until, math.inf if first is None else first.due_at) - now)
+        elif objection != "":
+            self.end(Outcome(mismatch=objection or ""))
+        else:
+            self._patience.has_expired |= wait_s > 0
+            self._history.postpone()
+            return True
+        return False
+
+    def _wake_in(self, seconds: float) -> None:
+        if self._stall_timer is not None:
+            self._stall_timer.cancel()
+        if seconds < math.inf:
+            self._stall_timer = self._loop.call_later(max(0.001, seconds), self.wake)
+
+    def _end_stall(self) -> None:
+        self._stalled_at = None
+        if self._stall_timer is not None:
+            self._stall_timer.cancel()
+            self._stall_timer = None
+
+    # --- the end ----------------------------------------------------------------------------------
+
+    def end_if_replayed(self, outcome: Outcome) -> None:
+        """End with the outcome of the main task, unless it got there on another path."""
+        objection = None if outcome.mismatch else self._history.objection(())
+        self.end(outcome if objection is None else Outcome(mismatch=objection[1]))
+
+    def fail(self, error: BaseException) -> None:
+        """End the execution because this host cannot go on with it."""
+        if not self.outcome.done():
+            self.outcome.set_exception(error)
+            self._close()
+
+    def end(self, outcome: Outcome) -> None:
+        """End the execution, and cancel whatever the body still waits for."""
+        if not self.outcome.done():
+            self.outcome.set_result(outcome)
+            self._close()
+
+    def _close(self) -> None:
+        self._end_stall()
+        self.scheduler.close()
+        if self._main.task is not None:
+            self._main.task.cancel()
+        for request in (*self._new, *self._started, *self._history.requests()):
+            if request.fire is None:
+                request.cancel()
+            elif not request.done():  # its task may outlive the body
+                left_s = max(0.001, request.due_at - self._now())
+                timer = self._loop.call_later(left_s, request.fire)
+                request.on_cancel = lambda _, timer=timer: timer.cancel()

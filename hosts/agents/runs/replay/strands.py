@@ -1,0 +1,171 @@
+"""The tasks of a run's body, each with an identity that is the same in every execution."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Generator, Iterable
+from enum import IntEnum
+from hashlib import blake2b
+from typing import Any, Final, Protocol, Self, cast
+
+DIGEST_MASK: Final = (1 << 60) - 1
+_SIMPLE: Final = (str, int, bool, bytes, type(None))
+
+
+class Blocked(IntEnum):
+    """What can wake a waiting task."""
+
+    INSIDE = 0
+    """Only a result of the run, or another task of the body."""
+    UNKNOWN = 1
+    """It waits for a lock, an event or a queue, which other code may share."""
+    OUTSIDE = 2
+    """Real I/O."""
+
+
+def digest(text: str) -> int:
+    """Return a 60-bit hash that is the same in every process."""
+    data = text.encode(errors="backslashreplace")
+    return int.from_bytes(blake2b(data, digest_size=8).digest()) & DIGEST_MASK
+
+
+def simple_text(values: Iterable[object]) -> str:
+    """Describe the values whose `repr` is the same in every process, and skip the others."""
+    return repr([value for value in values if type(value) in _SIMPLE])
+
+
+class Scheduler(Protocol):
+    """What a strand needs of `BodyScheduler`."""
+
+    now: Callable[[], float]
+    inside: bool
+    closed: bool
+    current: Strand | None
+    starting: Strand | None
+
+    def defer(self, strand: Strand, /) -> asyncio.Future[None]: ...
+    def forget(self, strand: Strand, /) -> None: ...
+    def strand_of(self, task: object, /) -> Strand | None: ...
+
+
+class Strand(Coroutine[Any, Any, Any]):
+    """Wraps the coroutine of one task, so that it runs only when the scheduler lets it."""
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        coroutine: Coroutine[Any, Any, Any],
+        parent: Strand | None,
+        id_: int,
+    ) -> None:
+        self.coroutine = coroutine
+        self.id = id_
+        self.parent = parent
+        self.number = 0
+        """Its place in the order of creation."""
+        self.task: asyncio.Task[Any] | None = None
+        self.cleans_up: bool = parent is not None and parent.cleans_up
+        """It was created while an exception was being handled."""
+        self.race: int = 0 if parent is None else parent.race
+        """A digest of the tasks that `asyncio.wait` has reported as done."""
+        self.racers: tuple[asyncio.Future[Any], ...] = ()
+        self.uses_as_completed = self.child_did_io = self.has_won = False
+        self.waits_on: object = None
+        self.waits_since = 0.0
+        self.made: tuple[object, Blocked] = None, Blocked.INSIDE
+        """The future that it created last, and what resolves it."""
+        self._scheduler = scheduler
+        self._counts: dict[str, int] = {}
+        self._held: BaseException | None = None
+
+    def place(self, what: str) -> int:
+        """Identify the next thing of this description that the task creates or asks for."""
+        count = self._counts[what] = self._counts.get(what, 0) + 1
+        return digest(f"{self.id} {count} {what}")
+
+    def send(self, value: Any, /) -> Any:
+        error, self._held = self._held, None
+        return self._resume(error)
+
+    def throw(self, kind: Any, value: Any = None, _: Any = None, /) -> Any:
+        self._held = None
+        return self._resume(kind if isinstance(kind, BaseException) else value or kind())
+
+    def _resume(self, error: BaseException | None) -> Any:
+        scheduler = self._scheduler
+        if not scheduler.closed:
+            if scheduler.starting is self:
+                return None  # an eager task starts lazily too, so that all hosts agree
+            if not scheduler.inside:
+                self._held = error
+                return next(scheduler.defer(self).__await__())
+            if self.racers:
+                self._note_winners()
+        outer, scheduler.current = scheduler.current, self
+        try:
+            coroutine = self.coroutine
+            self.waits_on = coroutine.send(None) if error is None else coroutine.throw(error)
+        except BaseException:
+            scheduler.forget(self)
+            raise
+        finally:
+            scheduler.current = outer
+            error = None  # its traceback refers to this frame
+        self.waits_since = scheduler.now()
+        return self.waits_on
+
+    def _note_winners(self) -> None:
+        for racer in self.racers:
+            strand = self._scheduler.strand_of(racer)
+            if strand is not None and racer.done() and not strand.has_won:
+                strand.has_won = True
+                self.race = (self.race + strand.id) & DIGEST_MASK
+        self.racers = ()
+
+    def close(self) -> None:
+        self.coroutine.close()
+
+    def __await__(self) -> Generator[Any, Any, Any]:
+        return cast("Generator[Any, Any, Any]", self)  # other task factories wrap and await it
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        return self.send(None)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.coroutine, name)  # `cr_frame` and the like, for debuggers and AnyIO
+
+
+class StrandTask(asyncio.Task[Any]):
+    """A task with a stable hash, so that sets of tasks have the same order in every execution."""
+
+    def __init__(self, strand: Strand, **options: Any) -> None:
+        self._hash = strand.id
+        super().__init__(strand, **options)
+
+    def __hash__(self) -> int:
+        return self._hash
+
+
+def start_in_given_order(strands: list[Strand], given: object) -> None:
+    """Reorder the coroutines that `as_completed` took from a set. None of them has started.
+
+    Args:
+        strands: The new tasks, in the order in which they will start.
+        given: The argument of `as_completed`.
+    """
+    listed = cast("list[object]", given) if isinstance(given, list | tuple) else []
+    index = {id(one): at for at, one in enumerate(listed)}
+
+    def key(coroutine: Any) -> tuple[int, str]:
+        if id(coroutine) in index:
+            return index[id(coroutine)], ""
+        frame = getattr(coroutine, "cr_frame", None)
+        arguments = () if frame is None else frame.f_locals.values()
+        return len(index), getattr(coroutine, "__qualname__", "") + simple_text(arguments)
+
+    ordered = sorted((strand.coroutine for strand in strands), key=key)
+    for strand, coroutine in zip(strands, ordered, strict=True):
+        strand.coroutine = coroutine

@@ -1,0 +1,106 @@
+"""Decides which rows `retry()` deletes, so that their steps are done again. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from quorate.core import codec
+from quorate.core.errors import UsageError
+from quorate.core.machine import commands
+from quorate.hosts.agents.runs.rows import (
+    AGAIN,
+    MAIL,
+    STEPS,
+    UNDO,
+    UNDONE,
+    RunRow,
+    StepRow,
+    kind_of,
+    stamped,
+    step_key,
+)
+
+
+def unhandled_failures(
+    rows: Mapping[str, StepRow], raised: Collection[int], position: int, *, cancelled: bool
+) -> list[int]:
+    """Return the numbers of the results that ended a run, and of failures it never dealt with.
+
+    Args:
+        rows: The rows of the run.
+        raised: The rows to which the run's exception could be traced.
+        position: The number of the last result that the body received.
+        cancelled: Whether the run ended by its cancellation.
+    """
+    results = [row for name, row in rows.items() if kind_of(name)]
+    if raised:
+        handled = min(position, *raised)
+    elif cancelled:
+        handled = position
+    else:  # a failure after which the body asked for something else was handled
+        later = (
+            row.number * (row.error is None) if row.asked < 0 else row.asked for row in results
+        )
+        handled = min(position, max(later, default=0))
+    followed = {row.before for name, row in rows.items() if kind_of(name)}
+    found = {
+        row.number
+        for name, row in rows.items()
+        if kind_of(name) and row.error is not None and row.number > handled and name not in followed
+    }
+    return sorted({*found, *raised})
+
+
+def retry_writes(
+    id_: str, run: RunRow, rows: Mapping[str, StepRow], step: str, now_ms: int
+) -> list[list[commands.Command]]:
+    """Return the writes that prepare a run for another attempt.
+
+    Each inner list must be one transaction. If only the first ones are committed, the call can be
+    repeated.
+
+    Args:
+        id_: The id of the run.
+        run: Its row.
+        rows: Its steps.
+        step: Repeat this step and all later ones; empty for only what failed or was undone.
+        now_ms: The wall clock.
+
+    Raises:
+        UsageError: The run has no such step.
+    """
+    if step and step not in rows:
+        steps = ", ".join(name for name in rows if kind_of(name) == "step")
+        raise UsageError(f"run {id_!r} has no step {step!r}: it has {steps[:300] or 'none'}")
+    last = max((row.number for row in rows.values()), default=0)
+    first = rows[step].number if step else last + 1
+    causes = set(run.causes or ())
+    if run.causes is None and not run.suspended:
+        causes = set(unhandled_failures(rows, (), last, cancelled=False))
+
+    def put(name: str, row: StepRow) -> commands.Command:
+        return commands.put(step_key(id_, name), stamped(row.encode()), ns=STEPS)
+
+    def delete(name: str) -> commands.Command:
+        return commands.delete(step_key(id_, name), STEPS)
+
+    groups = [[put(AGAIN, StepRow(last, now_ms, 0, "", codec.encode_value(None)))]]
+    for name in sorted(filter(kind_of, rows), key=lambda name: name == step):
+        row, undo, writes = rows[name], rows.get(UNDO + name), list[commands.Command]()
+        is_undone = undo is not None and undo.error is None
+        if undo is not None:
+            writes.append(delete(UNDO + name))
+        if is_undone:
+            mark = rows.get(
+                UNDONE + name, StepRow(row.number, now_ms, 0, "", codec.encode_value(0))
+            )
+            times = codec.encode_value(codec.decode_value(mark.value) + 1)
+            writes.append(put(UNDONE + name, mark._replace(value=times)))
+        is_stale = not row.ended and (kind_of(name) == "timer" or row.until_ms <= now_ms)
+        is_redone = is_undone or row.number >= first or row.number in causes
+        if is_redone or is_stale or kind_of(name) == "cancel":
+            writes.append(delete(name))
+            if row.mail:  # it was an answer to the first attempt
+                writes.append(commands.delete(row.mail, MAIL))
+        groups += [writes] if writes else []
+    return groups
