@@ -32,7 +32,6 @@ END = "end"
 """The message that tells the body that no other message follows."""
 DRAIN_S = 0.05
 SOCKET_S = (0.0, 0.002, 0.02, 0.15)
-CONTINUE_AS_NEW: Callable[..., Any] | None = getattr(quorate, "continue_as_new", None)
 
 
 class Runner(quorate.Agent):
@@ -85,8 +84,7 @@ class Interpreter(Recorder):
         execution.answer = main.checksum
         self._end(main, "continued" if continues else "returned", str(main.checksum))
         if continues:
-            assert CONTINUE_AS_NEW is not None
-            CONTINUE_AS_NEW(program.seed, execution.round + 1)
+            quorate.continue_as_new(program.seed, execution.round + 1)
         return execution.answer
 
     # --- statements -------------------------------------------------------------------------------
@@ -109,7 +107,7 @@ class Interpreter(Recorder):
                 self._ask_for(name, label)
                 await self._receive(task, label, name, timeout_s)
             case RealIo():
-                with self._waiting(task, node.label, float("inf")):
+                with self._waiting(task, node.label, float("inf"), is_io=True):
                     await self._real_io(node)
             case Raise(label):
                 raise PlannedError(label)

@@ -7,7 +7,14 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations, pairwise
 
 from quorate.chaos.virtual.programs.faults import Fault
-from quorate.chaos.virtual.programs.history import Attempt, Ending, Execution, History, Violation
+from quorate.chaos.virtual.programs.history import (
+    Attempt,
+    Ending,
+    Execution,
+    History,
+    Result,
+    Violation,
+)
 from quorate.chaos.virtual.programs.syntax import ALWAYS, RealIo, walk
 
 PROMISES = {
@@ -196,7 +203,7 @@ def _repeats(history: History) -> Iterator[str]:
             if one.tick <= result.tick:
                 continue
             if result.token is None:
-                if one.era == result.era or result.handled:
+                if one.era == result.era or _was_handled(history, result):
                     yield f"{one.token} began after the body had handled or seen the step's error"
             elif one.era == result.era or result.token not in undone:
                 yield f"{one.token} began after the body had seen the result {result.token}"
@@ -210,6 +217,16 @@ def _repeats(history: History) -> Iterator[str]:
         for one in attempts:
             if sum(_same_stay(one, other) for other in attempts) > one.step.tries:
                 yield f"{one.step.label} had more than {one.step.tries} attempts on one host"
+
+
+def _was_handled(history: History, failure: Result) -> bool:
+    """Whether the body caught an error and then finished another step. If it raised an error of
+    its own right away, the caught one may count as the failure that ended the run."""
+    return failure.handled is not None and any(
+        history.attempt_of(one.token).tick > failure.handled
+        for one in history.results
+        if one.token and one.era == failure.era
+    )
 
 
 def _same_stay(one: Attempt, other: Attempt) -> bool:

@@ -101,10 +101,11 @@ class Client:
         async def start(host: Host) -> None:
             runner = await host.agents.start(Runner, history.agent, on_conflict="use_existing")
             call = runner.body(program.seed, 0)
+            wait.begun_at.append(history.now)
             await host.runs.start(call, request_id=self._id, delay=program.delay_s)
 
         history.note("client: start()")
-        history.waits[0, 0, "start"] = Wait(program.delay_s, True, [history.now])
+        wait = history.waits[0, 0, "start"] = Wait(program.delay_s, durable=True)
         await self._call(start)
 
     async def _send_all(self) -> None:

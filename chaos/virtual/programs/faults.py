@@ -13,7 +13,8 @@ from quorate.chaos.virtual.programs.history import History
 from quorate.chaos.virtual.world import World
 from quorate.core.errors import QuorateError
 
-KINDS = ("crash", "crash", "crash", "restart", "pause", "partition", "crash-all", "overload")
+SINGLE_HOST_KINDS = ("crash", "crash", "crash", "restart", "pause", "overload")
+KINDS = (*SINGLE_HOST_KINDS, "crash-all", "pause", "partition", "partition", "partition")
 RECOVERY_S = 4.0
 """After a fault is repaired, elections and leases may delay runs for this long."""
 MOVE_S = 1.0
@@ -71,7 +72,7 @@ class Injector:
             return
         # One host fault at a time, so that the cluster makes progress.
         if now >= self._busy_until:
-            kind = self._rng.choice([one for one in KINDS if others or one != "partition"])
+            kind = self._rng.choice(KINDS if others else SINGLE_HOST_KINDS)
             fault = Fault(now, float("inf"), f"{kind} of {machine.id}, {cause}")
             self._busy_until = float("inf")
             self._break(kind, machine, lambda: self._on_repaired(fault))
@@ -90,7 +91,7 @@ class Injector:
     def _on_repaired(self, fault: Fault) -> None:
         fault.text += f" (repaired at {self._world.now:.3f})"
         fault.end = self._world.now + RECOVERY_S
-        self._busy_until = self._world.now + self._rng.choice((1.5, 2.0, 3.0, 10.0))
+        self._busy_until = self._world.now + self._rng.choice((0.3, 1.0, 1.5, 2.0, 10.0))
 
     async def _move(self, machine: Machine, target: str, fault: Fault) -> None:
         assert machine.host is not None

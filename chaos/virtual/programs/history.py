@@ -83,7 +83,8 @@ class Result:
     label: str
     token: str | None
     tick: int
-    handled: bool = False
+    handled: int | None = None
+    """The tick at which the body had caught the error and carried on."""
 
 
 @dataclass(slots=True)

@@ -61,14 +61,19 @@ class Recorder:
     def _handled(self, error: object) -> None:
         for leaf in _leaves(error) if isinstance(error, BaseException) else ():
             if leaf in self._failures and not self._execution.closed:
-                self._failures[leaf].handled = True
+                self._failures[leaf].handled = len(self._history.log)
+
+    def _repeats_a_failure(self) -> bool:
+        """Whether an earlier execution has already raised the error that ends the run."""
+        era = self._execution.era
+        return any(one.era == era and one.outcome == "raised" for one in self._history.executions)
 
     def _site(self, label: str) -> tuple[int, int, str]:
         return self._execution.era, self._execution.round, label
 
     @contextmanager
     def _waiting(
-        self, task: Task, label: str, seconds: float, *, durable: bool = False
+        self, task: Task, label: str, seconds: float, *, durable: bool = False, is_io: bool = False
     ) -> Generator[Wait]:
         """Record when a wait begins and ends, and any error that ends it."""
         history, execution = self._history, self._execution
@@ -84,6 +89,8 @@ class Recorder:
             execution.closed = True  # the host has lost the agent
             raise
         except (Exception, asyncio.CancelledError) as error:
+            if is_io and self._repeats_a_failure():
+                execution.closed = True  # it was replayed only to find the undo functions
             self._observe(task, f"{label} raised {describe(error)}")
             if not execution.closed and not all(map(_is_planned, _leaves(error))):
                 promise = "unchanged" if isinstance(error, StepsChanged) else "outcome"

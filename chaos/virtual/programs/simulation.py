@@ -9,7 +9,7 @@ import asyncio
 import random
 import re
 from collections import Counter
-from collections.abc import Awaitable, Collection, Coroutine, Sequence
+from collections.abc import Awaitable, Coroutine, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -18,7 +18,7 @@ from quorate.chaos.virtual.heap import collected_once
 from quorate.chaos.virtual.loop import LifeLoop
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.plant import Change, changed
-from quorate.chaos.virtual.programs.body import CONTINUE_AS_NEW, Runner
+from quorate.chaos.virtual.programs.body import Runner
 from quorate.chaos.virtual.programs.checker import check
 from quorate.chaos.virtual.programs.client import Client
 from quorate.chaos.virtual.programs.faults import Injector
@@ -128,13 +128,10 @@ class _Simulation:
             agent_lease_s=setup.lease_s,
         )
         self._injector = Injector(world, setup.fault_share, setup.lease_s, self._start)
-        without: Collection[str] = options.without
-        if CONTINUE_AS_NEW is None:
-            without = {*without, "continue-as-new"}
         self._histories: dict[int, History] = {}
         for seed in range(batch * BATCH, (batch + 1) * BATCH):
             agent = f"runner:{seed - 1 if seed % 5 == 4 else seed}"  # some runs share an agent
-            self._histories[seed] = History(generate(seed, without), world, agent)
+            self._histories[seed] = History(generate(seed, options.without), world, agent)
 
     def run(self) -> list[Verdict]:
         world = self._world
