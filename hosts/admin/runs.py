@@ -37,7 +37,8 @@ async def _found(request: web.Request) -> Run[Any]:
 
 
 async def _shown(run: Run[Any]) -> dict[str, Any]:
-    return {**run.describe(), "answer": to_json(await run) if run.status == "done" else None}
+    answer = to_json(await run) if run.status == "done" else None
+    return {**run.describe(), "not_undone": run.not_undone(), "answer": answer}
 
 
 async def list_runs(request: web.Request) -> web.Response:

@@ -106,6 +106,8 @@ async def run(args: argparse.Namespace) -> int:
             return await _of(WATCHES[args.command], "watch")(args, client)
         if args.command in ("health", "status"):
             return await _of("health", args.command)(args, client)
+        if args.command == "run" and args.verb == "check":
+            return await _of("run_check", "run")(args, client)
         if args.command == "chat":
             return await _of("chat", "talk")(args, client)
         body, text = await COMMANDS[args.command](args, client)

@@ -10,10 +10,11 @@ import argparse
 import json
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
 from quorate.core.errors import ConfigError, UsageError
-from quorate.hosts.backup.info import size_text
+from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.recovering import recover as go_alone
 from quorate.hosts.backup.recovering import survey
 from quorate.hosts.backup.restoring import Restored, hosts_of
@@ -55,17 +56,23 @@ class Meter:
 
 async def backup(args: argparse.Namespace, client: AdminClient) -> tuple[Any, str]:
     """The whole cluster into a file on this machine."""
+    info = await download(client, args.file)
+    return info.as_dict(), info.text()
+
+
+async def download(client: AdminClient, file: str | Path) -> BackupInfo:
+    """Save a backup of the cluster in `file`. Raises `Problem`, and what `save` raises."""
     meter = Meter("saved")
     meter(0, 0)  # the first byte comes when the cluster has copied its state
     try:
         async with client.download("POST", "/v1/backup") as (headers, data):
             expected_bytes = int(headers.get("Quorate-Backup-Bytes", "0"))
-            info = await save(args.file, data, lambda so_far: meter(so_far, expected_bytes))
+            info = await save(file, data, lambda so_far: meter(so_far, expected_bytes))
     finally:
         meter.end()
     if info.missing:
         say(info.warning(), error=True)
-    return info.as_dict(), info.text()
+    return info
 
 
 def restore(args: argparse.Namespace) -> int:

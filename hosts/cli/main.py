@@ -40,7 +40,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             from quorate.hosts.cli import host
 
             return program.run(host.run(args))
-        if args.command in WITH_LOOP:
+        if args.command in WITH_LOOP or (args.command == "run" and args.verb == "check"):
             from quorate.hosts.cli import loop
 
             return loop.run(_command(args))

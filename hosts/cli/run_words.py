@@ -21,7 +21,9 @@ def add(commands: Any, ask: Ask) -> None:
 
 
 def _run(commands: Any, ask: Ask) -> None:
-    run = commands.add_parser("run", help="runs of durable methods: list, watch, cancel, retry")
+    run = commands.add_parser(
+        "run", help="runs of durable methods: list, watch, cancel, retry, check"
+    )
     verbs = run.add_subparsers(dest="verb", metavar="VERB", required=True)
     listing = ask(verbs, "list", "runs, in the order of their ids")
     listing.add_argument("pattern", nargs="?", default="*", help="only ids that match: * any text")
@@ -52,3 +54,23 @@ def _run(commands: Any, ask: Ask) -> None:
     retry.add_argument("step", nargs="?", default="", help="from this step on")
     for one in (start, send, retry):
         request_ids.add(one)
+    _check(verbs, ask)
+
+
+def _check(verbs: Any, ask: Ask) -> None:
+    about = "replay open runs against new code without doing a step; exit code 1 if one would stop"
+    check = ask(verbs, "check", about)
+    check.add_argument(
+        "--agents",
+        action="append",
+        required=True,
+        metavar="MODULE:CLASS",
+        help="a class of the new code; repeat the option for each class",
+    )
+    check.add_argument("--backup", metavar="FILE", help="read this backup instead of a cluster")
+    check.add_argument(
+        "--strict", action="store_true", help="exit code 1 also if a run could not be checked"
+    )
+    check.add_argument(
+        "--activate", action="store_true", help="call each agent's on_activate before the replay"
+    )

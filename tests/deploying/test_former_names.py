@@ -251,3 +251,43 @@ def test_a_subclass_inherits_former_method_names_but_not_former_kinds():
     _, special = registered(Basket, Special)
     assert special.kinds == ("store:Special",)
     assert special.method("add").function is Special.put
+
+
+class Till(Notes):
+    kind = "shop:Till"
+
+    async def refund(self, cents):
+        await self._note(f"old refund {cents}")
+
+    @quorate.durable
+    async def sell(self):
+        await quorate.step("charge", self._note, "charge", undo=self.refund)
+        await quorate.receive("go")
+
+
+class RenamedTill(Notes):
+    former_kinds = ("shop:Till",)
+
+    @quorate.former_names("refund")
+    async def pay_back(self, cents):
+        await self._note(f"new refund {cents}")
+
+    @quorate.former_names("sell")
+    @quorate.durable
+    async def trade(self, new_argument): ...
+
+
+def test_a_renamed_undo_method_is_found():
+    async def scenario():
+        async with running(Till) as cluster:
+            host = cluster.hosts["a"]
+            await host.runs.start(host.agents.get(Till, "till").sell(), request_id="sale")
+            await pause(1)
+            host = await deploy(cluster, RenamedTill)
+            till = host.agents.get(RenamedTill, "till")
+            run = host.runs.get("sale")
+            await run.cancel()
+            await pause(10)
+            assert (run.status, await till.notes()) == ("cancelled", ["charge", "new refund 1"])
+
+    run_story(scenario())

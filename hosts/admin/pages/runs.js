@@ -38,6 +38,11 @@ function oneRun(run) {
       again && order("From here",
         { ...retry, body: { step }, question: `Do ${step} and all later steps again?` })]),
       "No step yet.", "steps"),
+    again && run.not_undone?.length > 0 && row(order("Retry the undo", {
+      id: "undo", where: path`runs/${run.id}/cancel`,
+      question: `Try again to undo ${run.not_undone.join(", ")}?`,
+      done: () => `The failed undos of the run ${run.id} are being retried.`,
+    })),
     row(again ? order("Try again",
       { ...retry, id: "retry", question: "Try again what failed or was undone?" })
       : run.status != "done" && order("Cancel", {

@@ -41,6 +41,7 @@ RUN = answer(
     error=or_null(TEXT),
     suspended={**or_null(TEXT), "description": "Why the present code cannot replay the run"},
     steps=WHOLE,
+    not_undone=Maybe(TEXTS),
     answer=Maybe(VALUE),
 )
 RUNS = page("Runs", "runs", RUN)

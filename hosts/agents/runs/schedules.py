@@ -67,7 +67,8 @@ class ScheduleRow(NamedTuple):
     last: str = ""
 
 
-def _read(record: KvRecord) -> ScheduleRow:
+def read_schedule(record: KvRecord) -> ScheduleRow:
+    """Decode a row of `SCHEDULES`."""
     return ScheduleRow(*codec.loads(record.value)[: len(ScheduleRow._fields)])
 
 
@@ -96,7 +97,7 @@ class Schedules(Duty):
         start = after + "\0" if after else ""
         found: list[Schedule] = []
         for record in self._group.machine.kv_range(start=start, ns=SCHEDULES, limit=limit):
-            agent, method, _, every, tz, _, due_ms, last = _read(record)
+            agent, method, _, every, tz, _, due_ms, last = read_schedule(record)
             found.append(Schedule(record.key, agent, method, every, tz, due_ms / 1000, last))
         return found
 
@@ -112,7 +113,7 @@ class Schedules(Duty):
         while (left_s := until - group.clock.monotonic()) > 0:
             record, row = group.machine.kv_get(name, SCHEDULES), wanted
             if record is not None and row is not None:
-                old = _read(record)
+                old = read_schedule(record)
                 same = (old.every, old.tz) == (row.every, row.tz) and old.due_ms != FOREVER_MS
                 row = row._replace(last=old.last, due_ms=old.due_ms if same else row.due_ms)
             if await self._replace(name, record, row, None, left_s):
@@ -132,7 +133,7 @@ class Schedules(Duty):
             same, then = [commands.compare(name, "exists", "=", False, ns=SCHEDULES)], []
         else:
             same = [commands.compare(name, "mod", "=", record.mod_revision, ns=SCHEDULES)]
-            then = [commands.delete(_due_key(_read(record).due_ms, name), DUE)]
+            then = [commands.delete(_due_key(read_schedule(record).due_ms, name), DUE)]
         size_bytes = 2000
         if row is None:
             then.append(commands.delete(name, SCHEDULES))
@@ -162,7 +163,7 @@ class Schedules(Duty):
     async def _start(self, name: str) -> None:
         machine, now_ms = self._group.machine, self._now_ms()
         record = machine.kv_get(name, SCHEDULES)
-        if record is None or (row := _read(record)).due_ms > now_ms:
+        if record is None or (row := read_schedule(record)).due_ms > now_ms:
             return
         id_ = f"{name}@{datetime.fromtimestamp(row.due_ms / 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
         try:

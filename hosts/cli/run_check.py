@@ -1,0 +1,54 @@
+"""`quorate run check`: replay the open runs of a cluster or a backup file against new code."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from collections import defaultdict
+from contextlib import redirect_stdout
+from dataclasses import asdict
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from quorate.hosts.cli.backup import download
+from quorate.hosts.cli.client import AdminClient
+from quorate.hosts.cli.terminal import line, say
+from quorate.hosts.deploying.check import Report, RunCheck
+from quorate.hosts.deploying.snapshot import snapshot_of
+
+EXAMPLE_RUNS_MAX = 3
+
+
+async def run(args: argparse.Namespace, client: AdminClient) -> int:
+    """Print the report and return the exit code. Raises `Problem`, `QuorateError`."""
+    # What the application prints must not mix with the report.
+    with redirect_stdout(sys.stderr), TemporaryDirectory(prefix="quorate-check-") as folder:
+        check = RunCheck(args.agents, activate=args.activate)
+        file = args.backup
+        if file is None:
+            file = Path(folder, "backup")
+            await download(client, file)
+        with snapshot_of(file) as snapshot:
+            report = await check.of(snapshot)
+    say(json.dumps(asdict(report), ensure_ascii=False) if args.json else _text(report))
+    return int(bool(report.suspended or (args.strict and report.not_checked)))
+
+
+def _text(report: Report) -> str:
+    lines = [
+        f"would be suspended: {run.id} ({run.agent}, {run.method}): {run.reason}"
+        for run in report.suspended
+    ]
+    by_reason = defaultdict[str, list[str]](list)
+    for run in report.not_checked:
+        by_reason[run.reason].append(run.id)
+    for reason, ids in by_reason.items():
+        more = len(ids) - EXAMPLE_RUNS_MAX
+        shown = ", ".join(ids[:EXAMPLE_RUNS_MAX]) + (f" and {more} more" if more > 0 else "")
+        lines.append(f"not checked: {shown}: {reason}")
+    summary = (
+        f"runs: {report.passed} can be replayed, {len(report.suspended)} would be suspended, "
+        f"{len(report.not_checked)} not checked"
+    )
+    return "\n".join(map(line, (*lines, *report.notes, summary)))
