@@ -246,7 +246,9 @@ class Body:
         self._refusals += 1
         if self._refusals > REFUSALS_MAX + len(self._asked):
             self.sequencer.end(Outcome(error=error))
-            await asyncio.Future[None]()
+            if (strand := self.sequencer.scheduler.current) is not None:
+                strand.is_abandoned = True
+            await asyncio.sleep(0)
         raise error
 
     def is_recorded(self, name: str) -> bool:

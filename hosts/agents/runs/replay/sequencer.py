@@ -253,9 +253,10 @@ class Sequencer:
         if not executor.commits_wait and self._release_io():
             return True
         found = executor.next_result()
-        if found is not None:
-            self._deliver(*found)
-        return found is not None
+        if found is None:
+            return not executor.commits_wait and self._release_io()
+        self._deliver(*found)
+        return True
 
     def _start(self, executor: Executor, request: Request) -> bool:
         self._new.pop(request, None)

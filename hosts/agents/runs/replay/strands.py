@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Generator, Iterable
+from contextlib import suppress
 from enum import IntEnum
 from hashlib import blake2b
 from typing import Any, Final, Protocol, Self, cast
@@ -70,6 +71,8 @@ class Strand(Coroutine[Any, Any, Any]):
         """A digest of the tasks that `asyncio.wait` has reported as done."""
         self.racers: tuple[asyncio.Future[Any], ...] = ()
         self.uses_as_completed = self.child_did_io = self.has_won = False
+        self.is_abandoned = False
+        """It swallows every error, so its task ends without resuming it."""
         self.waits_on: object = None
         self.waits_since = 0.0
         self.made: tuple[object, Blocked] = None, Blocked.INSIDE
@@ -93,6 +96,11 @@ class Strand(Coroutine[Any, Any, Any]):
 
     def _resume(self, error: BaseException | None) -> Any:
         scheduler = self._scheduler
+        if self.is_abandoned:
+            scheduler.forget(self)
+            with suppress(BaseException):
+                self.coroutine.close()
+            raise asyncio.CancelledError
         if not scheduler.closed:
             if scheduler.starting is self:
                 return None  # an eager task starts lazily too, so that all hosts agree
