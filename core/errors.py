@@ -37,8 +37,7 @@ class UsageError(QuorateError, ValueError):
 
 
 class StepsChanged(UsageError):
-    """The program asks for other steps than this run had. If that is meant so, raise the `version`
-    of the agent's class and try the run again: what it has of the steps' names is used."""
+    """The present code cannot replay a run. The run is suspended until suitable code is back."""
 
 
 class LimitExceeded(UsageError):

@@ -186,7 +186,7 @@ class Parts:
         self.timers = Timers(world)
         self.reminders = Reminders(world, this_host)
         self.told = ToldMessages(world, this_host)
-        self.runs_here = RunsHere(world, this_host, self.bindings)
+        self.runs_here = RunsHere(world, this_host, self.bindings, self.calls.method_of)
         self.schedules = Schedules(world)
         self.calls.runs = self.runs = Runs(world, self.runs_here, self.schedules, self.directory)
         self.jobs = Jobs(world.group)

@@ -103,7 +103,7 @@ def test_a_suspended_run_is_undone_from_its_journal(new):
 
 def test_an_undo_that_only_the_old_body_has_is_reported_and_done_later():
     async def closure(_):
-        await step("charge", undo=lambda what: take_back(what))  # noqa: PLW0108
+        await step("charge", undo=lambda what: take_back(what))
         await quorate.receive("never")
 
     async def scenario(stage):
@@ -152,7 +152,7 @@ def test_retry_gets_a_suspended_run_going(way_out, monkeypatch):
         await stage.run.retry("charge" if way_out == "step" else "")
         await stage.run.send("approved", "yes")
         assert await stage.run == "yes"
-        assert EFFECTS == ["charge", "check", *["charge"] * (way_out == "step")]
+        assert ["charge", "check", *["charge"] * (way_out == "step")] == EFFECTS
 
     play(scenario)
 
@@ -204,7 +204,7 @@ def test_patched_tells_runs_that_passed_the_change_from_the_others(has_passed):
         await stage.replay()
         await stage.run.send("end")
         assert await stage.run is not has_passed
-        assert EFFECTS == ["check", "charge"][has_passed:]
+        assert ["check", "charge"][has_passed:] == EFFECTS
 
     play(scenario)
 

@@ -245,7 +245,7 @@ def test_continue_as_new_keeps_messages_and_pieces_and_starts_an_empty_journal(h
         if value is None:
             return total
         await quorate.step("announce", announce, value, undo=take_back)
-        quorate.continue_as_new(total + value)
+        return quorate.continue_as_new(total + value)
 
     async def read(run):
         return [piece async for piece in run.pieces()]

@@ -37,7 +37,7 @@ class Crawler(quorate.Agent):
                 return await quorate.step(f"fetch/{page}", fetch, page)
 
         for one in asyncio.as_completed([limited(page) for page in range(12)]):
-            seen.append(await one)  # noqa: PERF401
+            seen.append(await one)
         await asyncio.to_thread(time.sleep, 0.01)
         with suppress(TimeoutError):
             async with asyncio.timeout(0.05), asyncio.TaskGroup() as group:

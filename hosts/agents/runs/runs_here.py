@@ -7,7 +7,7 @@ that time only if its row has not changed, so it cannot sleep through a message.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
+    from quorate.hosts.agents.model.classes import Method
     from quorate.hosts.agents.model.environment import AgentWorld
     from quorate.hosts.agents.model.hooks import AgentHooks
     from quorate.hosts.agents.reminders.host import ThisHost
@@ -59,8 +60,15 @@ class RunsHere(Deliveries):
 
     what = "run"
 
-    def __init__(self, world: AgentWorld, this_host: ThisHost, bindings: Bindings) -> None:
+    def __init__(
+        self,
+        world: AgentWorld,
+        this_host: ThisHost,
+        bindings: Bindings,
+        method_of: Callable[[str, str], Method | None],
+    ) -> None:
         super().__init__(world, this_host)
+        self._method_of = method_of
         self._bindings = bindings
         self._live: dict[str, Running] = {}
         self._of: dict[Activation, dict[str, Running]] = {}
@@ -96,7 +104,8 @@ class RunsHere(Deliveries):
         _, new, found = results.raise_for(answer, f"start run {id_!r}")
         if not new:
             present = read_run(found[0][0])
-            if (present.agent, present.method) != (name, method):
+            known = self._method_of(name, method)
+            if present.agent != name or present.method not in (known.names if known else (method,)):
                 raise Refused(
                     f"run {id_!r} is one of {present.agent!r}, {present.method}: another run needs "
                     "another id"
