@@ -57,11 +57,21 @@ def last_step_forgotten(load: Bug, journal: Journal, *args: Any) -> None:
 
 @_replaces(Waits, "add", "cancelled-receive-takes-message", "messages")
 def cancelled_receive_takes_message(add: Bug, waits: Waits, request: Any) -> Wait:
-    """A cancelled `receive` takes a message with it."""
+    """A cancelled `receive` goes on waiting, and takes the next message with it."""
 
     def on_done(_: object) -> None:
-        if request.cancelled() and (messages := waits.mailbox.of(request.of)):
-            messages.popleft()
+        mailbox: Any = waits.mailbox
+        messages_of, is_waiting = mailbox.of, request.cancelled()
+
+        def without_next(name: str) -> Any:
+            nonlocal is_waiting
+            messages = messages_of(name)
+            if is_waiting and messages and name == request.of:
+                messages.popleft()
+                is_waiting = False
+            return messages
+
+        mailbox.of = without_next
 
     if request.kind == "receive":
         request.add_done_callback(on_done, context=Context())

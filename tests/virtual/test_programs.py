@@ -1,0 +1,89 @@
+"""Generated durable programs keep every promise under faults, and each injected bug is found."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+
+import pytest
+
+from quorate.chaos.cli.main import main
+from quorate.chaos.virtual.programs import simulation
+from quorate.chaos.virtual.programs.checker import PROMISES
+from quorate.chaos.virtual.programs.generate import generate
+from quorate.chaos.virtual.programs.listing import listing
+from quorate.chaos.virtual.programs.plants import PLANTS
+from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
+
+SOAK = bool(os.environ.get("QUORATE_SOAK"))
+BATCHES = 100 if SOAK else 4
+SMALL_BATCH = 10
+SEEDS_PER_PLANT_MAX = 1000
+
+
+def test_the_quick_batches_cover_one_three_and_five_hosts():
+    assert {draw_setup(batch, Options()).hosts for batch in range(4)} == {1, 3, 5}
+
+
+@pytest.mark.parametrize("batch", range(BATCHES))
+def test_every_program_holds(batch, monkeypatch):
+    if not SOAK:
+        monkeypatch.setattr(simulation, "BATCH", 25)
+    verdicts = run_batch(batch, Options())
+    reports = sorted((one.report for one in verdicts if one.violations), key=len)
+    assert not reports, f"{len(reports)} programs failed; the shortest report:\n{reports[0]}"
+    counts = sum((one.counts for one in verdicts), Counter())
+    for name in ("replays", "undos", "messages", "retries", "ended done", "ended cancelled"):
+        assert counts[name], f"the batch has no {name}"
+
+
+def test_every_promise_has_an_injected_bug():
+    assert {plant.subject for plant in PLANTS.values()} == set(PROMISES)
+
+
+@pytest.mark.parametrize("plant", PLANTS)
+def test_the_injected_bug_is_found(plant, monkeypatch):
+    monkeypatch.setattr(simulation, "BATCH", SMALL_BATCH)  # the search stops sooner
+    options, promise = Options(plant=plant, hosts=1), PLANTS[plant].subject
+    assert any(
+        violation.promise == promise
+        for batch in range(SEEDS_PER_PLANT_MAX // SMALL_BATCH)
+        for verdict in run_batch(batch, options)
+        for violation in verdict.violations
+    )
+
+
+def test_a_seed_gives_the_same_report_each_time(capsys, monkeypatch):
+    monkeypatch.setattr(simulation, "BATCH", SMALL_BATCH)
+    reports = []
+    for _ in range(2):
+        assert main(["programs", "--seed", "7", "--without", "long-waits,failed-undo,delay"]) == 0
+        reports.append(capsys.readouterr().out.rpartition("programs held")[0])
+    assert reports[0] == reports[1]
+    assert all(f"--- {title}" in reports[0] for title in ("program", "timeline", "journal"))
+
+
+def test_the_generator_uses_every_construct():
+    text = "\n".join(line for seed in range(200) for line in listing(generate(seed)))
+    constructs = (
+        *("return_exceptions", "TaskGroup", "FIRST_COMPLETED", "as_completed([", "Semaphore"),
+        *("as_completed(tasks", "Lock", "workers", "wait_for", "with timeout", "asyncio.sleep"),
+        *("quorate.sleep", "receive(", "finally", "except Exception", "except CancelledError"),
+        *("self.write", "undo=closure", "undo_fails", "Retry(", "self.state.get", "delay="),
+        *("continue_as_new", "cancels the run", "retry()"),
+    )
+    assert [one for one in constructs if one not in text] == []
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        (["--count", "0"], "--count must be at least 1, not 0"),
+        (["--hosts", "9"], "--hosts must be 1 to 7, not 9"),
+        (["--without", "luck"], "unknown feature 'luck'"),
+        (["--plant", "weed"], "unknown injected bug 'weed'"),
+    ],
+)
+def test_bad_options_are_refused(words, error, capsys):
+    assert main(["programs", *words]) == 2
+    assert error in capsys.readouterr().err
