@@ -13,7 +13,7 @@ from collections.abc import (
     Coroutine,
 )
 from contextlib import suppress
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any, Final, get_origin
 from weakref import WeakKeyDictionary
 
@@ -46,9 +46,9 @@ def result_reader(hints: dict[str, Hint]) -> typed.Reader | None:
 
 def answer_reader(function: Callable[..., Any]) -> typed.Reader | None:
     """Return the reader of the result of any callable, or None if its annotation is plain."""
-    outer: Any = underlying(function)
+    outer: Any = function if type(function) is FunctionType else underlying(function)
     inner: Any = getattr(outer, "__func__", outer)
-    if not inspect.isfunction(inner):
+    if type(inner) is not FunctionType:
         return _compile(function)
     if ANSWER in vars(inner):
         return vars(inner)[ANSWER]

@@ -74,6 +74,13 @@ def instrument(loop, how, calls):
         if not hasattr(asyncio, "eager_task_factory"):
             pytest.skip("eager tasks need Python 3.12")
         loop.set_task_factory(asyncio.eager_task_factory)
+        probe = fetch(0)
+        try:
+            loop.create_task(probe).cancel()
+        except TypeError:
+            probe.close()
+            loop.set_task_factory(None)
+            pytest.skip("this uvloop has no eager tasks on this version of Python")
     elif how == "wrapping":
         plain = loop.call_later
         loop.call_later = lambda *args, **options: plain(*args, **options)

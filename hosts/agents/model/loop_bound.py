@@ -73,6 +73,8 @@ _OWN_PACKAGES: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.
 
 def needs_loop(fn: Callable[..., Any], args: tuple[Any, ...] = ()) -> bool:
     """Return whether `fn(*args)` is async or visibly uses an object that belongs to the loop."""
+    if type(fn) is FunctionType and fn.__code__.co_flags & inspect.CO_COROUTINE:
+        return True
     while isinstance(fn, partial):
         fn, args = fn.func, (*fn.args, *args, *fn.keywords.values())
     if not inspect.isroutine(fn) and not isinstance(fn, type):

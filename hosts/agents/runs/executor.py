@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Coroutine
-from contextvars import Context, copy_context
+from contextvars import copy_context
 from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -68,10 +68,10 @@ class LiveExecutor:
         self._loop = activation.host.world.loop
         self._waits = Waits(activation.host.world, journal, lambda: self.sequencer.wake())
         self._slots: deque[_Slot] = deque()
-        self._jobs: dict[Job, asyncio.Task[None]] = {}
+        self._jobs: dict[Job, asyncio.Task[None] | None] = {}
         self._numbered: dict[Request, _Slot] = {}
         """Steps whose rows are being committed."""
-        self.tasks: dict[asyncio.Task[None], None] = {}
+        self._writes: dict[asyncio.Task[None], None] = {}
         self._counts = Counter(kind_of(name) == "timer" for name in journal.steps if kind_of(name))
         """Rows and started requests: of timers under True, of the rest under False."""
         self._is_full = self._is_preparing = False
@@ -118,27 +118,33 @@ class LiveExecutor:
             request.on_cancel = lambda _: self._cancel_wait(wait)
             return
         make_row, discard_row = partial(self._step_row, request), partial(self._discard, request)
-        job = Job(request.name, request.call, make_row, discard_row)
+        job = Job(request.name, request.call, request.reader, make_row, discard_row)
         request.on_cancel = lambda _: job.interrupt()
-        self._jobs[job] = task = self._spawn(self._do(job, request), request.context)
-        task.add_done_callback(lambda _: self._jobs.pop(job), context=self._context)
+        self._jobs[job] = None  # an eager task may end before `create_task` returns
+        task = self.sequencer.scheduler.start_outside(self._do(job, request), request.context)
+        if job in self._jobs:
+            self._jobs[job] = task
 
-    def _spawn(
-        self, work: Coroutine[Any, Any, None], context: Context | None = None
-    ) -> asyncio.Task[None]:
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         name = f"run {self._journal.id}"
-        task = self._loop.create_task(work, name=name, context=context or self._context.copy())
-        self.tasks[task] = None
-        task.add_done_callback(self._on_done, context=self._context)
+        task = self._loop.create_task(work, name=name, context=self._context.copy())
+        self._writes[task] = None
+        task.add_done_callback(self._on_written, context=self._context)
         return task
 
-    def _on_done(self, task: asyncio.Task[None]) -> None:
-        del self.tasks[task]
-        error = None if task.cancelled() else task.exception()
-        if error is not None:
-            self._error = self._error or error
-            self.sequencer.fail(error)
+    def _on_written(self, task: asyncio.Task[None]) -> None:
+        del self._writes[task]
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._fail(error)
         self.sequencer.wake()
+
+    def _fail(self, error: BaseException) -> None:
+        self._error = self._error or error
+        self.sequencer.fail(error)
+
+    def tasks(self) -> list[asyncio.Task[None]]:
+        """Return the tasks that execute steps or write rows."""
+        return [task for task in (*self._jobs.values(), *self._writes) if task and not task.done()]
 
     def _reserve(self, request: Request, state: _State, wait: Wait | None) -> _Slot:
         self._slots.append(_Slot(request, self._journal.next_number(), state, wait))
@@ -147,18 +153,22 @@ class LiveExecutor:
     # --- steps ------------------------------------------------------------------------------------
 
     async def _do(self, job: Job, request: Request) -> None:
+        row = None
         try:
             row = await self._work.do(job)
         except asyncio.CancelledError:
-            row = None
             if job.wanted:  # the step cancelled its own task
                 self.sequencer.scheduler.push(request.cancel)
+        except Exception as error:
+            self._fail(error)
+        del self._jobs[job]
+        request.on_cancel = None  # or the job and the request would keep each other alive
         if row is None:
             self._counts[False] -= 1
             self._discard(request)
         elif (slot := self._numbered.pop(request, None)) is not None:
             slot.state, slot.row = _State.COMMITTED, row
-            self.sequencer.wake()
+        self.sequencer.wake()
 
     def _step_row(self, request: Request, value: bytes, error: list[Any] | None) -> StepRow:
         slot = self._numbered[request] = self._reserve(request, _State.WRITING, None)
@@ -174,12 +184,9 @@ class LiveExecutor:
             self.sequencer.wake()
 
     def _row(self, slot: _Slot, value: bytes, error: list[Any] | None) -> StepRow:
-        return slot.request.origin._replace(
-            number=slot.number,
-            at_ms=self._journal.now_ms(),
-            value=value,
-            error=error,
-            misfit=error is None and not slot.request.fits(value),
+        misfit = error is None and not slot.request.fits(value)
+        return slot.request.origin.with_result(
+            slot.number, self._journal.now_ms(), value, error, misfit=misfit
         )
 
     # --- waits ------------------------------------------------------------------------------------
@@ -292,7 +299,7 @@ class LiveExecutor:
 
     def waits_until_ms(self) -> int | None:
         """Return when the first wait ends, if there is no work but recorded waits."""
-        return None if self.tasks or self._slots else self._waits.until_ms()
+        return None if self._jobs or self._writes or self._slots else self._waits.until_ms()
 
     async def finish(self, *, undoes: bool) -> None:
         """Interrupt all steps, and wait until every row that will be written is committed.
@@ -303,15 +310,15 @@ class LiveExecutor:
         self._waits.stop()
         for job in list(self._jobs):
             job.interrupt(keep_result=undoes)
-        if self._jobs:
-            await asyncio.wait(list(self._jobs.values()), timeout=STOP_WITHIN_S)
+        if tasks := self.tasks():
+            await asyncio.wait(tasks, timeout=STOP_WITHIN_S)
         writing = {request.name for request in self._numbered}
         for job, task in list(self._jobs.items()):
-            if job.name not in writing:
+            if task is not None and job.name not in writing:
                 job.abandoned = True
                 task.cancel()
         given_up = {task for job, task in self._jobs.items() if job.abandoned}
-        while left := [task for task in self.tasks if task not in given_up]:
+        while left := [task for task in (*self.tasks(), *self._writes) if task not in given_up]:
             await asyncio.wait(left)
         if self._error is not None:
             raise self._error
@@ -321,5 +328,5 @@ class LiveExecutor:
         self._waits.stop()
         for job in self._jobs:
             job.wanted, job.abandoned = False, True
-        for task in self.tasks:
+        for task in self.tasks():
             task.cancel()

@@ -144,7 +144,7 @@ def _heard(task: asyncio.Task[None]) -> None:
 class Voice:
     """What one try of one step says."""
 
-    __slots__ = ("_before", "_pieces", "_same", "_spoke", "_step", "over")
+    __slots__ = ("_before", "_pieces", "_same", "_step", "over", "spoke")
 
     def __init__(self, pieces: Pieces, step: str) -> None:
         self._pieces = pieces
@@ -152,7 +152,7 @@ class Voice:
         self._before = pieces.of(self._step)
         self._same = 0
         """How much of what earlier tries said this one has said again."""
-        self._spoke = bool(self._before)
+        self.spoke = bool(self._before)
         self.over = False
 
     async def emit(self, value: object) -> None:
@@ -160,7 +160,7 @@ class Voice:
         if self.over:
             raise UsageError(f"step {self._step!r} has ended, and can emit nothing more")
         piece = encoded(value, f"a piece of step {self._step!r}")
-        self._spoke = True
+        self.spoke = True
         if self._same < len(self._before) and self._before[self._same] == piece:
             self._same += 1
             return
@@ -174,6 +174,6 @@ class Voice:
 
     async def finish(self) -> None:
         """The try succeeded: what it said stands, and nothing else of this step."""
-        if self._spoke:
+        if self.spoke:
             self._part_ways()
             await self._pieces.wait_kept()

@@ -64,7 +64,8 @@ async def undo_steps(
         if kept is None:
             call = _call(activation, journal.steps[name], asked.get(name))
             with working(activation, "", journal.run.carried):
-                kept = await work.do(Job(UNDO + name, call, partial(_row, journal, name)))
+                job = Job(UNDO + name, call, answer_reader(call.fn), partial(_row, journal, name))
+                kept = await work.do(job)
         if kept is not None and kept.error is not None:
             failed[name] = kept.error[1]
     return with_failed_undos(failure, failed)

@@ -206,7 +206,8 @@ class Body:
         """See `quorate.receive`."""
         request = self.sequencer.request("receive", of=check_name(name), seconds=timeout_s)
         if kind is not object:
-            request.reader = partial(typed.read, wanted=kind, what=f"what was sent as {name!r}")
+            what = f"what was sent as {name!r}"
+            request.reader = typed.Reader.of(partial(typed.read, wanted=kind, what=what))
         return await self._result(request)
 
     async def sleep(self, seconds: float) -> None:

@@ -8,6 +8,7 @@ from contextvars import Context
 from typing import Any
 
 from quorate.core import codec
+from quorate.core.typed import Reader
 from quorate.hosts.agents.runs.rows import Kind, StepRow
 from quorate.hosts.agents.runs.steps import StepCall
 
@@ -23,7 +24,7 @@ class Request(asyncio.Future[StepRow]):
     call: StepCall | None = None
     context: Context | None = None
     """The context in which a step is executed."""
-    reader: Callable[[Any], Any] | None = None
+    reader: Reader | None = None
     """Converts the plain result into its declared type."""
     seconds: float | None = None
     asked_at = 0.0

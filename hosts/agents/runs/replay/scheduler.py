@@ -12,9 +12,10 @@ import sys
 from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context
 from types import FrameType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
+from quorate.hosts.agents.runs.replay.callers import inspect_caller, module_of
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.strands import (
     Blocked,
@@ -29,9 +30,6 @@ ROUNDS_AT_ONCE: Final = 50
 """After so many rounds of callbacks, the rest of the application gets its turn."""
 ROUNDS_TO_SETTLE: Final = 1000
 """A body that is still busy after so many rounds spins, and counts as settled."""
-_LOOPS: Final = ("asyncio.", "quorate.chaos.virtual.loop")
-_INTERNAL: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.")
-_PART_OF_BODY: Final = ("quorate.hosts.ai.", "quorate.hosts.agents.runs.replay.")
 _EAGER: Final[object] = getattr(asyncio, "eager_task_factory", None)
 
 _owner: ContextVar[BodyScheduler | None] = ContextVar("quorate_body", default=None)
@@ -39,30 +37,29 @@ _frame: Final = sys._getframe  # pyright: ignore[reportPrivateUsage]
 Callback = Callable[..., object]
 
 
-class _Ready(NamedTuple):
-    handle: asyncio.Handle
-    callback: Callback
-    args: tuple[Any, ...]
+class _Ready:
+    """A queued callback. It is a lighter `asyncio.Handle`."""
 
+    __slots__ = ("args", "callback", "context")
 
-def _module(frame: FrameType | None) -> str:
-    return "" if frame is None else frame.f_globals.get("__name__", "")
+    def __init__(self, callback: Callback, args: tuple[Any, ...], context: Context | None) -> None:
+        self.callback: Callback | None = callback
+        self.args = args
+        self.context = copy_context() if context is None else context
 
+    def cancel(self) -> None:
+        self.callback = None
 
-def _is_internal(frame: FrameType | None) -> bool:
-    """Whether quorate itself made this call of asyncio, for example to send a message."""
-    while frame is not None and _module(frame).startswith(_LOOPS):
-        frame = frame.f_back
-    module = _module(frame)
-    return module.startswith(_INTERNAL) and not module.startswith(_PART_OF_BODY)
+    def cancelled(self) -> bool:
+        return self.callback is None
 
-
-def _as_completed(frame: FrameType | None) -> FrameType | None:
-    while frame is not None and _module(frame).startswith(_LOOPS):
-        if frame.f_code.co_name == "as_completed":
-            return frame
-        frame = frame.f_back
-    return None
+    def run(self) -> None:
+        try:
+            if self.callback is not None:
+                self.context.run(self.callback, *self.args)
+        except (Exception, asyncio.CancelledError) as error:
+            about = {"message": f"Exception in callback {self.callback!r}", "exception": error}
+            asyncio.get_running_loop().call_exception_handler(about)
 
 
 def outside_context() -> Context:
@@ -107,7 +104,10 @@ class BodyScheduler:
         self._by_task: WeakKeyDictionary[Any, Strand] = WeakKeyDictionary()
         self._unordered: dict[FrameType, list[Strand]] = {}
         self._plain_timers: list[tuple[asyncio.TimerHandle, float]] = []
-        self._plain: dict[str, Any] = {}
+        self._shadowed: dict[str, Any] | None = None
+        """While the hooks are on the loop: the attributes that it had under their names."""
+        self._started: list[_Ready] = []
+        self._takes_all = False
         self._factory: Any = None
         self._hooks: dict[str, Any] = {
             "call_soon": self._call_soon,
@@ -136,19 +136,18 @@ class BodyScheduler:
     def push(self, callback: Callback, *args: Any, first: bool = False) -> None:
         """Add a callback to the body's queue."""
         self._rounds = 0
-        ready = _Ready(asyncio.Handle(callback, args, self._loop), callback, args)
+        ready = _Ready(callback, args, None)
         self._ready.insert(0 if first else len(self._ready), ready)
 
     def settle(self) -> bool:
-        """Run queued callbacks. Returns False if they must go on after a turn of the loop."""
+        """Run queued callbacks. Returns False if they must go on after a turn of the loop.
+
+        The hooks stay on the loop until `run_started`, which must follow in the same callback.
+        """
         if not self._ready:
             return True
-        loop, attributes = self._loop, vars(self._loop)
-        shadowed = {name: attributes[name] for name in self._hooks if name in attributes}
-        self._plain = {name: getattr(loop, name) for name in self._hooks}
-        self._factory, factory = loop.get_task_factory(), self._create_task
-        attributes.update(self._hooks)
-        loop.set_task_factory(factory)
+        if self._shadowed is None:
+            self._hook()
         self.inside = True
         try:
             for _ in range(ROUNDS_AT_ONCE):
@@ -157,15 +156,47 @@ class BodyScheduler:
                     return True
         finally:
             self.inside = False
-            if loop.get_task_factory() is factory:
-                loop.set_task_factory(self._factory)
-            for name, hook in self._hooks.items():
-                if attributes.get(name) is hook:
-                    del attributes[name]
-            attributes.update(shadowed)
         self._rounds += ROUNDS_AT_ONCE
         self.io_count += self._rounds >= ROUNDS_TO_SETTLE
         return self._rounds >= ROUNDS_TO_SETTLE
+
+    def _hook(self) -> None:
+        loop, attributes, hooks = self._loop, vars(self._loop), self._hooks
+        self._shadowed = {name: attributes[name] for name in hooks if name in attributes}
+        self._factory = loop.get_task_factory()
+        attributes.update(hooks)
+        loop.set_task_factory(self._create_task)
+
+    def _unhook(self) -> None:
+        """Restore the loop, but leave what the body itself has installed there."""
+        if self._shadowed is None:
+            return
+        loop, attributes = self._loop, vars(self._loop)
+        if loop.get_task_factory() == self._create_task:
+            loop.set_task_factory(self._factory)
+        for name, hook in self._hooks.items():
+            if attributes.get(name) is hook:
+                del attributes[name]
+        attributes.update(self._shadowed)
+        self._shadowed = None
+
+    def start_outside(self, work: Coroutine[Any, Any, None], context: Context | None) -> Any:
+        """Create a task that is no part of the body. It takes its first step in `run_started`."""
+        if self._shadowed is None or self._factory is not None:
+            self._unhook()
+            return self._loop.create_task(work, context=context)
+        self._takes_all = True
+        try:
+            return asyncio.Task(work, loop=self._loop, context=context)
+        finally:
+            self._takes_all = False
+
+    def run_started(self) -> None:
+        """Restore the loop and start those tasks, which saves each step a turn of the loop."""
+        self._unhook()
+        started, self._started = self._started, []
+        for ready in started:
+            ready.run()
 
     @property
     def spins(self) -> bool:
@@ -176,7 +207,7 @@ class BodyScheduler:
         batch, self._ready = self._ready, []
         for ready in batch:
             first = len(self._ready)
-            _run(ready.handle)
+            ready.run()
             if len(self._ready) > first + 1:
                 self._sort_cancellations(first)
             while self._unordered:
@@ -200,7 +231,7 @@ class BodyScheduler:
         self.closed = True
         ready, self._ready = self._ready, []
         for one in ready:
-            self._loop.call_soon(_run, one.handle, context=Context())
+            self._loop.call_soon(one.run, context=Context())
         self._open_gates()
 
     # --- real I/O ---------------------------------------------------------------------------------
@@ -263,6 +294,8 @@ class BodyScheduler:
         return len(self._strands)
 
     def strand_of(self, task: object) -> Strand | None:
+        if type(task) is StrandTask:
+            return task.strand if task.strand.belongs_to(self) else None
         return self._by_task.get(task) if isinstance(task, asyncio.Task) else None
 
     def forget(self, strand: Strand) -> None:
@@ -275,9 +308,9 @@ class BodyScheduler:
         mine = _owner.get() if context is None else context.get(_owner)
         if parent is None or mine is not self or self.closed or not asyncio.iscoroutine(coroutine):
             return self._plain_task(coroutine, options)
-        if _is_internal(caller):
+        is_internal, unordered = inspect_caller(caller)
+        if is_internal:
             return self._plain_task(coroutine, {**options, "context": context or outside_context()})
-        unordered = _as_completed(caller)
         name = "" if unordered else getattr(coroutine, "__qualname__", "")
         strand = Strand(self, coroutine, parent, parent.place(f"task {name} {last_step.get()}"))
         strand.cleans_up |= sys.exception() is not None
@@ -294,9 +327,10 @@ class BodyScheduler:
                 task: asyncio.Task[Any] = StrandTask(strand, loop=self._loop, **options)
             else:
                 task = self._factory(self._loop, strand, **options)
+                self._by_task[task] = strand
         finally:
             self.starting = None
-        strand.task, self._strands[strand], self._by_task[task] = task, None, strand
+        strand.task, self._strands[strand] = task, None
         return task
 
     def _plain_task(self, coroutine: Any, options: dict[str, Any]) -> Any:
@@ -310,16 +344,25 @@ class BodyScheduler:
 
     # --- the shadowed methods of the loop ---------------------------------------------------------
 
+    def _plain(self, name: str) -> Any:
+        """Return the method that the loop has without this scheduler."""
+        return (self._shadowed or {}).get(name) or getattr(type(self._loop), name).__get__(
+            self._loop
+        )
+
     def _call_soon(self, callback: Callback, *args: Any, context: Context | None = None) -> Any:
+        if self._takes_all:
+            self._started.append(_Ready(callback, args, context))
+            return self._started[-1]
         if context is None:
-            mine = self.current is not None and _module(_frame(1)) == "asyncio.timeouts"
+            mine = self.current is not None and module_of(_frame(1)) == "asyncio.timeouts"
         else:
             mine = context.get(_owner) is self
         if not mine or not self.inside or self.closed:
-            return self._plain["call_soon"](callback, *args, context=context)
-        handle = asyncio.Handle(callback, args, self._loop, context)
-        self._ready.append(_Ready(handle, callback, args))
-        return handle
+            return self._plain("call_soon")(callback, *args, context=context)
+        ready = _Ready(callback, args, context)
+        self._ready.append(ready)
+        return ready
 
     def _call_later(
         self, delay: float, callback: Callback, *args: Any, context: Context | None = None
@@ -340,23 +383,27 @@ class BodyScheduler:
         args: tuple[Any, ...],
         context: Context | None,
     ) -> Any:
-        if self.current is None or self.closed or _is_internal(caller):
-            return self._plain[how](time, callback, *args, context=context)
+        if self.current is None or self.closed or inspect_caller(caller)[0]:
+            return self._plain(how)(time, callback, *args, context=context)
         now = self._loop.time()
         seconds = time - now if how == "call_at" else time
-        if _module(caller) in ("asyncio.tasks", "asyncio.timeouts"):
-            handle = asyncio.Handle(callback, args, self._loop, context)
-            return self._on_timer(seconds, caller.f_code.co_name == "sleep", lambda: _run(handle))
-        timer = self._plain[how](time, callback, *args, context=context)
+        if module_of(caller) in ("asyncio.tasks", "asyncio.timeouts"):
+            fire = _Ready(callback, args, context).run
+            return self._on_timer(seconds, caller.f_code.co_name == "sleep", fire)
+        timer = self._plain(how)(time, callback, *args, context=context)
         if len(self._plain_timers) % 256 == 255:
             self.has_plain_timers()  # drops those that are over
         self._plain_timers.append((timer, now + seconds))
         return timer
 
     def _create_future(self) -> asyncio.Future[Any]:
-        future, strand, caller = self._plain["create_future"](), self.current, _frame(1)
-        module, name = _module(caller), caller.f_code.co_name
-        if strand is None or not module.startswith(("asyncio.", "anyio.")) or _is_internal(caller):
+        future, strand, caller = self._plain("create_future")(), self.current, _frame(1)
+        module, name = module_of(caller), caller.f_code.co_name
+        if (
+            strand is None
+            or not module.startswith(("asyncio.", "anyio."))
+            or inspect_caller(caller)[0]
+        ):
             return future
         if name in ("sleep", "_wait") or module == "asyncio.taskgroups":
             strand.made = future, Blocked.INSIDE
@@ -367,8 +414,3 @@ class BodyScheduler:
         elif caller.f_back is not None and caller.f_back.f_code.co_name == "_wait_for_one":
             strand.uses_as_completed = True
         return future
-
-
-def _run(handle: asyncio.Handle) -> None:
-    if not handle.cancelled():
-        handle._run()  # pyright: ignore[reportPrivateUsage]

@@ -95,6 +95,7 @@ class Sequencer:
         self._new: dict[Request, None] = {}
         """Requests without a recorded result that were not started yet."""
         self._started: dict[Request, None] = {}
+        self._started_max = 16
         self._cancellation: Request | None = None
         self._stalled_at: float | None = None
         self._stall_timer: asyncio.TimerHandle | None = None
@@ -200,7 +201,9 @@ class Sequencer:
         except Exception as error:
             self.fail(error)
             return
-        self._scheduled = False
+        finally:
+            self._scheduled = False
+            self.scheduler.run_started()
         if busy:
             self.wake()
 
@@ -267,11 +270,14 @@ class Sequencer:
             self.scheduler.push(request.set_exception, error)
             return False
         self._started[request] = None
-        request.add_done_callback(self._started.pop, context=self._context)
+        if len(self._started) > self._started_max:  # drop those that were cancelled
+            self._started = {one: None for one in self._started if not one.done()}
+            self._started_max = 2 * len(self._started) + 16
         return True
 
     def _deliver(self, request: Request, row: StepRow | None) -> None:
         history, scheduler, self.moved_at = self._history, self.scheduler, self._now()
+        self._started.pop(request, None)
         if row is None:
             scheduler.io_count += 1
         else:
@@ -301,7 +307,7 @@ class Sequencer:
         self.moved_at = self._now()
         if not self._history.raced:
             requests = (*self._new, *self._started, *self._history.requests())
-            has_timer = any(one.kind == "timer" for one in requests)
+            has_timer = any(one.kind == "timer" and not one.done() for one in requests)
             self._history.raced = has_timer or self.scheduler.task_count > 1
         return True
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import suppress
 from enum import IntEnum
 from hashlib import blake2b
+from operator import attrgetter
 from typing import Any, Final, Protocol, Self, cast
 
 DIGEST_MASK: Final = (1 << 60) - 1
@@ -52,6 +53,29 @@ class Scheduler(Protocol):
 class Strand(Coroutine[Any, Any, Any]):
     """Wraps the coroutine of one task, so that it runs only when the scheduler lets it."""
 
+    number = 0
+    """Its place in the order of creation."""
+    task: asyncio.Task[Any] | None = None
+    cleans_up = False
+    """It was created while an exception was being handled."""
+    race = 0
+    """A digest of the tasks that `asyncio.wait` has reported as done."""
+    racers: tuple[asyncio.Future[Any], ...] = ()
+    uses_as_completed = child_did_io = has_won = False
+    is_abandoned = False
+    """It swallows every error, so its task ends without resuming it."""
+    waits_on: object = None
+    waits_since = 0.0
+    made: tuple[object, Blocked] = None, Blocked.INSIDE
+    """The future that it created last, and what resolves it."""
+    _held: BaseException | None = None
+
+    # Debuggers, AnyIO and `repr(task)` look at these. `__getattr__` would slow every access down.
+    cr_await, cr_code, cr_frame, cr_running, cr_suspended = (
+        property(attrgetter(f"coroutine.cr_{name}"))
+        for name in ("await", "code", "frame", "running", "suspended")
+    )
+
     def __init__(
         self,
         scheduler: Scheduler,
@@ -59,27 +83,15 @@ class Strand(Coroutine[Any, Any, Any]):
         parent: Strand | None,
         id_: int,
     ) -> None:
-        self.coroutine = coroutine
-        self.id = id_
-        self.parent = parent
-        self.number = 0
-        """Its place in the order of creation."""
-        self.task: asyncio.Task[Any] | None = None
-        self.cleans_up: bool = parent is not None and parent.cleans_up
-        """It was created while an exception was being handled."""
-        self.race: int = 0 if parent is None else parent.race
-        """A digest of the tasks that `asyncio.wait` has reported as done."""
-        self.racers: tuple[asyncio.Future[Any], ...] = ()
-        self.uses_as_completed = self.child_did_io = self.has_won = False
-        self.is_abandoned = False
-        """It swallows every error, so its task ends without resuming it."""
-        self.waits_on: object = None
-        self.waits_since = 0.0
-        self.made: tuple[object, Blocked] = None, Blocked.INSIDE
-        """The future that it created last, and what resolves it."""
+        self.coroutine, self.parent, self.id = coroutine, parent, id_
+        self.__qualname__ = getattr(coroutine, "__qualname__", "")
         self._scheduler = scheduler
         self._counts: dict[str, int] = {}
-        self._held: BaseException | None = None
+        if parent is not None:
+            self.cleans_up, self.race = parent.cleans_up, parent.race
+
+    def belongs_to(self, scheduler: Scheduler) -> bool:
+        return self._scheduler is scheduler
 
     def place(self, what: str) -> int:
         """Identify the next thing of this description that the task creates or asks for."""
@@ -87,14 +99,13 @@ class Strand(Coroutine[Any, Any, Any]):
         return digest(f"{self.id} {count} {what}")
 
     def send(self, value: Any, /) -> Any:
-        error, self._held = self._held, None
-        return self._resume(error)
+        return self.__next__()
 
     def throw(self, kind: Any, value: Any = None, _: Any = None, /) -> Any:
-        self._held = None
-        return self._resume(kind if isinstance(kind, BaseException) else value or kind())
+        self._held = kind if isinstance(kind, BaseException) else value or kind()
+        return self.__next__()
 
-    def _resume(self, error: BaseException | None) -> Any:
+    def __next__(self) -> Any:
         scheduler = self._scheduler
         if self.is_abandoned:
             scheduler.forget(self)
@@ -105,11 +116,11 @@ class Strand(Coroutine[Any, Any, Any]):
             if scheduler.starting is self:
                 return None  # an eager task starts lazily too, so that all hosts agree
             if not scheduler.inside:
-                self._held = error
                 return next(scheduler.defer(self).__await__())
             if self.racers:
                 self._note_winners()
         outer, scheduler.current = scheduler.current, self
+        error, self._held = self._held, None
         try:
             coroutine = self.coroutine
             self.waits_on = coroutine.send(None) if error is None else coroutine.throw(error)
@@ -139,22 +150,16 @@ class Strand(Coroutine[Any, Any, Any]):
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> Any:
-        return self.send(None)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self.coroutine, name)  # `cr_frame` and the like, for debuggers and AnyIO
-
 
 class StrandTask(asyncio.Task[Any]):
     """A task with a stable hash, so that sets of tasks have the same order in every execution."""
 
     def __init__(self, strand: Strand, **options: Any) -> None:
-        self._hash = strand.id
+        self.strand = strand
         super().__init__(strand, **options)
 
     def __hash__(self) -> int:
-        return self._hash
+        return self.strand.id
 
 
 def start_in_given_order(strands: list[Strand], given: object) -> None:
