@@ -38,7 +38,7 @@ async def _found(request: web.Request) -> Run[Any]:
 
 async def _shown(run: Run[Any]) -> dict[str, Any]:
     answer = to_json(await run) if run.status == "done" else None
-    return {**run.describe(), "not_undone": run.not_undone(), "answer": answer}
+    return {**run.describe(), "answer": answer}
 
 
 async def list_runs(request: web.Request) -> web.Response:

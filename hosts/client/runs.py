@@ -65,6 +65,10 @@ class RemoteRun(Run[R]):
             raise self.heard
         return dict(self.heard)
 
+    def not_undone(self) -> list[str]:
+        """Return the steps whose undo has failed. `cancel()` tries these again."""
+        return self.describe().get("not_undone", [])
+
     async def _ask_again(self) -> None:
         link, before = self._way.link, self.heard
         with suppress(QuorateError):

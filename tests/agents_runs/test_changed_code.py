@@ -6,6 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 import quorate
+from quorate.hosts.agents.runs.replay import body as body_module
 from tests.agents_runs import scripted
 from tests.agents_runs.hosts import pause
 from tests.agents_runs.scripted import CODE, EFFECTS, Scripted, do, play, step, take_back
@@ -227,5 +228,52 @@ def test_a_run_waits_for_another_that_is_suspended():
         CODE["child"] = old
         await child.send("approved", "yes")
         assert await stage.run == "yes"
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("is_first_step", [False, True])
+def test_patched_is_false_for_a_run_whose_next_step_was_under_way(is_first_step, monkeypatch):
+    async def before(_):
+        if not is_first_step:
+            await step("first")
+        await step("charge", 5)
+
+    async def after(_):
+        if not is_first_step:
+            await step("first")
+        await step("new charge" if quorate.patched("new") else "charge", 5)
+
+    async def scenario(stage):
+        await stage.start(before)
+        monkeypatch.setattr(body_module, "fingerprint", lambda _: 7)
+        await stage.replay(after)
+        await stage.run
+        await stage.agent.body()
+        assert [one for one in EFFECTS if one != "first"] == ["charge", "new charge"]
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("same_code", [False, True])
+@pytest.mark.parametrize("branches", [[20], [20, 1]])
+def test_a_sleep_keeps_its_deadline_when_branches_are_removed_or_swapped(
+    branches, same_code, monkeypatch
+):
+    def body_of(durations):
+        async def later(seconds):
+            await quorate.sleep(seconds)
+            await step(f"after {seconds}")
+
+        return lambda _: asyncio.gather(*map(later, durations))
+
+    async def scenario(stage):
+        await stage.start(body_of([1, 20]))
+        if not same_code:
+            monkeypatch.setattr(body_module, "fingerprint", lambda _: 7)
+        await stage.replay(body_of(branches), wait_s=16)
+        assert (stage.run.status, EFFECTS) == ("running", ["after 1"])
+        await asyncio.wait_for(stage.run, 3)
+        assert EFFECTS == ["after 1", "after 20"]
 
     play(scenario)

@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 import quorate
-from quorate.hosts.agents.runs import executor
+from quorate.hosts.agents.runs import executor, undoing
 from tests.agents_runs.hosts import pause
 from tests.agents_runs.scripted import EFFECTS, KEYS, do, fail, play, step, take_back
 
@@ -266,3 +266,85 @@ def test_continue_as_new_keeps_messages_and_pieces_and_starts_an_empty_journal(h
         assert 0 < len(await read(stage.run)) <= 2
 
     play(scenario, hosts)
+
+
+def test_each_branch_of_a_cancelled_gather_finishes_its_clean_up():
+    async def body(_):
+        async def branch(seconds):
+            try:
+                await quorate.receive("never")
+            finally:
+                await step(f"stop {seconds}", seconds)
+                await step(f"delete {seconds}")
+
+        await asyncio.gather(branch(1), branch(2), branch(9))
+
+    async def scenario(stage):
+        await stage.start(body)
+        await stage.run.cancel()
+        await pause(4)
+        await stage.replay()
+        assert await ending(stage.run) == ("cancelled", "run 'r' was cancelled")
+        assert [f"{what} {n}" for n in (1, 2, 9) for what in ("stop", "delete")] == EFFECTS
+
+    play(scenario)
+
+
+def test_a_finally_step_is_done_again_once_a_retry_gets_past_the_failure():
+    down = [True]
+
+    async def ship():
+        await (fail("ship") if down else do("ship"))
+
+    async def body(_):
+        try:
+            await quorate.step("ship", ship)
+        finally:
+            await step("unlock")
+        await quorate.receive("end")
+
+    async def scenario(stage):
+        await stage.start(body)
+        await stage.run.retry()
+        await ending(stage.run)
+        down.clear()
+        await stage.run.retry()
+        await pause(1)
+        await stage.replay()
+        await stage.run.send("end")
+        await stage.run
+        assert EFFECTS == ["ship failed", "unlock", "ship failed", "ship", "unlock"]
+        assert KEYS[1] != KEYS[-1]
+
+    play(scenario)
+
+
+def test_a_step_whose_result_cannot_be_recorded_is_done_once_and_named():
+    async def book():
+        await do("book")
+        return object()
+
+    async def body(_):
+        await quorate.step("book", book, retry=3, undo=take_back)
+
+    async def scenario(stage):
+        await stage.start(body, wait_s=10)
+        assert (stage.run.status, stage.run.not_undone(), EFFECTS) == ("failed", ["book"], ["book"])
+
+    play(scenario)
+
+
+def test_an_undo_that_hangs_does_not_block_the_others(monkeypatch):
+    monkeypatch.setattr(undoing, "ATTEMPT_MAX_S", 0.5)
+
+    async def body(_):
+        await step("charge", undo=take_back)
+        await step("hotel", undo=lambda _: pause(1000))
+        raise ValueError
+
+    async def scenario(stage):
+        await stage.start(body)
+        await ending(stage.run)
+        assert (stage.run.not_undone(), EFFECTS[-1]) == (["hotel"], "undo charge")
+
+    play(scenario, 1)

@@ -268,3 +268,24 @@ def test_a_run_that_was_open_at_the_upgrade_goes_on(hosts):
         assert len(EFFECTS) == 8
 
     play(scenario, hosts)
+
+
+@pytest.mark.parametrize("why", ["released", "limit"])
+def test_a_timeout_without_a_row_cuts_its_step_off_again(why, monkeypatch):
+    monkeypatch.setattr(executor, "TIMERS_MAX", 0 if why == "limit" else 100)
+
+    async def body(_):
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(step("slow", 50), 1)
+        await step("fallback")
+        return await quorate.receive("end")
+
+    async def scenario(stage):
+        await stage.start(body)
+        if why == "released":
+            await stage.downgrade_rows()
+        await stage.replay()
+        await stage.run.send("end", 7)
+        assert (await stage.run, EFFECTS) == (7, ["fallback"])
+
+    play(scenario)

@@ -285,7 +285,7 @@ def test_a_renamed_undo_method_is_found():
             await pause(1)
             host = await deploy(cluster, RenamedTill)
             till = host.agents.get(RenamedTill, "till")
-            run = host.runs.get("sale")
+            run = await host.runs.start(till.trade(1), request_id="sale")
             await run.cancel()
             await pause(10)
             assert (run.status, await till.notes()) == ("cancelled", ["charge", "new refund 1"])

@@ -5,6 +5,7 @@ import threading
 import time
 from contextlib import suppress
 
+import anyio
 import pytest
 import uvloop
 
@@ -39,6 +40,8 @@ class Crawler(quorate.Agent):
         for one in asyncio.as_completed([limited(page) for page in range(12)]):
             seen.append(await one)
         await asyncio.to_thread(time.sleep, 0.01)
+        with anyio.move_on_after(0.01):  # it repeats its cancellation in every turn of the loop
+            await anyio.sleep(60)
         with suppress(TimeoutError):
             async with asyncio.timeout(0.05), asyncio.TaskGroup() as group:
                 for name in "abcde":

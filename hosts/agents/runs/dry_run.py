@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from quorate.hosts.agents.runs.replay.body import Body
-from quorate.hosts.agents.runs.replay.sequencer import Outcome
+from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.rows import CONTINUE, RunRow, StepRow
 
 if TYPE_CHECKING:

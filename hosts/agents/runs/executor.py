@@ -20,7 +20,7 @@ from quorate.core.errors import LimitExceeded, Timeout
 from quorate.hosts.agents.model.envelope import error_parts
 from quorate.hosts.agents.runs.doing import Job, StepWork
 from quorate.hosts.agents.runs.references import reference
-from quorate.hosts.agents.runs.rows import StepRow, kind_of
+from quorate.hosts.agents.runs.rows import BEGUN, StepRow, kind_of
 from quorate.hosts.agents.runs.waiting import Wait, Waits
 
 if TYPE_CHECKING:
@@ -34,6 +34,7 @@ STEPS_MAX: Final = 10_000
 TIMERS_MAX: Final = 10_000
 STOP_WITHIN_S: Final = 60.0
 """How long a run that has ended waits for steps that ignore their cancellation."""
+BEGUN_AFTER_S: Final = 0.1
 _NONE: Final = codec.encode_value(None)
 
 
@@ -59,7 +60,7 @@ class _Slot:
 
 
 class LiveExecutor:
-    """Implements `sequencer.Executor` on the host of the run's agent."""
+    """Implements `replay.interface.Executor` on the host of the run's agent."""
 
     sequencer: Sequencer
 
@@ -76,6 +77,7 @@ class LiveExecutor:
         """Rows and started requests: of timers under True, of the rest under False."""
         self._is_full = self._is_preparing = False
         self._was_suspended = bool(journal.run.suspended)
+        self._begun: asyncio.TimerHandle | None = None
         self._context = copy_context()
         self._error: BaseException | None = None
         """Why a row could not be written."""
@@ -103,6 +105,8 @@ class LiveExecutor:
         if request.kind == "cancel":
             self._reserve(request, _State.DUE, None)
             return
+        if self._begun is None and not self._journal.steps:
+            self._begun = self._loop.call_later(BEGUN_AFTER_S, self._mark_begun, request.origin)
         is_timer = request.kind == "timer"
         if request.recorded is None and not is_timer:
             self._is_full |= self._counts[False] >= STEPS_MAX
@@ -124,6 +128,12 @@ class LiveExecutor:
         task = self.sequencer.scheduler.start_outside(self._do(job, request), request.context)
         if job in self._jobs:
             self._jobs[job] = task
+
+    def _mark_begun(self, origin: StepRow) -> None:
+        """Leave a trace of the code for `patched`, if no result has done that yet."""
+        if not self._journal.steps and not self.sequencer.outcome.done():
+            row = origin._replace(at_ms=self._journal.now_ms())
+            self._spawn(self._journal.keep_step(BEGUN, row))
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         name = f"run {self._journal.id}"
@@ -155,6 +165,8 @@ class LiveExecutor:
     async def _do(self, job: Job, request: Request) -> None:
         row = None
         try:
+            if job.name in self._journal.steps:
+                await self._journal.forget_step(job.name)
             row = await self._work.do(job)
         except asyncio.CancelledError:
             if job.wanted:  # the step cancelled its own task
@@ -173,7 +185,7 @@ class LiveExecutor:
     def _step_row(self, request: Request, value: bytes, error: list[Any] | None) -> StepRow:
         slot = self._numbered[request] = self._reserve(request, _State.WRITING, None)
         row, call = self._row(slot, value, error), request.call
-        if call is None or call.undo is None or error is not None:
+        if call is None or call.undo is None or not value:
             return row
         name = partial(reference, self._activation, self._journal.run.method)
         return row._replace(undo=name(call.undo), fn=name(call.fn))
@@ -301,13 +313,18 @@ class LiveExecutor:
         """Return when the first wait ends, if there is no work but recorded waits."""
         return None if self._jobs or self._writes or self._slots else self._waits.until_ms()
 
+    def _stop_timers(self) -> None:
+        self._waits.stop()
+        if self._begun is not None:
+            self._begun.cancel()
+
     async def finish(self, *, undoes: bool) -> None:
         """Interrupt all steps, and wait until every row that will be written is committed.
 
         Raises:
             Fenced: The agent has left this host.
         """
-        self._waits.stop()
+        self._stop_timers()
         for job in list(self._jobs):
             job.interrupt(keep_result=undoes)
         if tasks := self.tasks():
@@ -325,7 +342,7 @@ class LiveExecutor:
 
     def stop(self) -> None:
         """Cancel everything at once, because the run leaves this host."""
-        self._waits.stop()
+        self._stop_timers()
         for job in self._jobs:
             job.wanted, job.abandoned = False, True
         for task in self.tasks():

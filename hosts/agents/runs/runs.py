@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 STATUSES = ("", "waiting", "running", "suspended", "done", "failed", "cancelled")
 PAGE_ROWS_MAX = 100_000
-FIELD_NAMES = "id agent method status started changed error suspended steps"
+FIELD_NAMES = "id agent method status started changed error suspended not_undone steps"
 """A client gets these with every run of a page."""
 
 

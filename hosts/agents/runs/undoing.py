@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.runs.journal import Journal
 
 RETRY: Final = Retry(8, delay=0.5, delay_max=30)
+ATTEMPT_MAX_S: Final = 3600.0
 
 
 def steps_to_undo(journal: Journal, asked: Mapping[str, StepCall]) -> list[str]:
@@ -38,7 +39,7 @@ def steps_to_undo(journal: Journal, asked: Mapping[str, StepCall]) -> list[str]:
     found = [
         (row.number, name)
         for name, row in journal.steps.items()
-        if kind_of(name) == "step" and row.error is None and (row.undo or name in asked)
+        if kind_of(name) == "step" and row.value and (row.undo or name in asked)
     ]
     return [name for _, name in sorted(found, reverse=True)]
 
@@ -76,11 +77,17 @@ def _row(journal: Journal, name: str, value: bytes, error: list[Any] | None) -> 
 
 
 def _call(activation: Activation, row: StepRow, asked: StepCall | None) -> StepCall:
+    if row.error is not None:
+        return StepCall(_without_result)
     undo = resolve(activation, row.undo) if asked is None else asked.undo
     if undo is None:
         return StepCall(_missing, (row.undo,))
     fn = resolve(activation, row.fn) if asked is None else asked.fn
-    return StepCall(undo, (_result(row.value, fn, undo),), RETRY)
+    return StepCall(undo, (_result(row.value, fn, undo),), RETRY, ATTEMPT_MAX_S)
+
+
+async def _without_result() -> None:
+    raise NotFound("it had its effect, but its result could not be recorded; undo it by hand")
 
 
 async def _missing(text: str) -> None:

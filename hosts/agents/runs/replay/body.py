@@ -20,9 +20,11 @@ from quorate.core.typed.results import answer_reader
 from quorate.hosts.agents.model.envelope import decode_call, encode_call, error_of
 from quorate.hosts.agents.model.failures import text_of
 from quorate.hosts.agents.runs.replay.history import History, labels
+from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import outside_context
-from quorate.hosts.agents.runs.replay.sequencer import Executor, Outcome, Sequencer
+from quorate.hosts.agents.runs.replay.sequencer import KNOWN_PATCHES, Sequencer
+from quorate.hosts.agents.runs.replay.strands import digest
 from quorate.hosts.agents.runs.rows import (
     PATCH,
     RunRow,
@@ -93,7 +95,7 @@ class Body:
         self.undos: dict[str, StepCall] = {}
         """The steps with an `undo` that the body has asked for."""
         self._cls, self._run = cls, run
-        code = fingerprint(cls.methods.get(run.method))
+        code = self._code = fingerprint(cls.methods.get(run.method))
         self.history = History(rows, cls.cls.version, code)
         self.sequencer = Sequencer(self.history, cls.cls.version, code, now, executor)
         self._patches = {
@@ -167,7 +169,7 @@ class Body:
                 if not history.is_strict(row)
                 or (row.ended and kind_of(name) in ("step", "receive"))
             }
-        if ahead:
+        if ahead and not self.sequencer.cancelled:
             why = f"{type(error).__name__}: {text_of(error)[:300]}"
             return Outcome(mismatch=f"the method raises {why}, before it reaches {labels(ahead)}")
         return Outcome(error=error, causes=tuple(self._causes(error, set())))
@@ -263,10 +265,12 @@ class Body:
     def patched(self, name: str) -> bool:
         """See `quorate.patched`."""
         own = PATCH + check_name(name)
+        bit = 1 << digest(name) % 60
+        KNOWN_PATCHES[self._code] = KNOWN_PATCHES.get(self._code, 0) | bit
         if own not in self._patches:
             if len(self._patches) >= PATCHES_MAX:
                 raise LimitExceeded(f"run {self.id!r} uses {PATCHES_MAX} names in patched()")
-            self._patches[own] = not self.history.not_reached()
+            self._patches[own] = not self.history.has_passed(bit)
             self.sequencer.marks[own] = codec.encode_value(self._patches[own])
         return self._patches[own]
 

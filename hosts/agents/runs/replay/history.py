@@ -15,6 +15,7 @@ from typing import Final
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.rows import (
     AGAIN,
+    BEGUN,
     FOREVER_MS,
     UNDONE,
     StepRow,
@@ -44,6 +45,8 @@ class History:
         self._retried = rows[AGAIN].number if AGAIN in rows else 0
         ordered = sorted((row.number, name) for name, row in rows.items() if kind_of(name))
         self.rows = {name: rows[name] for _, name in ordered}
+        self._last = self.rows[ordered[-1][1]] if ordered else rows.get(BEGUN)
+        self._was_retried_last = AGAIN in rows and all(one <= self._retried for one, _ in ordered)
         self.position = 0
         """The highest number that was handed over."""
         self.raced = any(row.raced for row in self.rows.values())
@@ -69,6 +72,7 @@ class History:
         self._postponed: dict[str, StepRow] = {}
         self._late: list[tuple[int, str]] = []
         self._places: dict[int, str] = {}
+        self._alike: dict[tuple[str, str, str, float | None], deque[str]] = {}
         self._waits: dict[tuple[str, str], dict[str, StepRow]] = {}
         self._after: dict[str, set[str]] = {}
         """Finished steps that the body must ask for again, by the step before them."""
@@ -78,6 +82,9 @@ class History:
                     self._after.setdefault(row.before, set()).add(name)
             elif kind_of(name) != "cancel":
                 self._places[row.place] = name
+                self._alike.setdefault((*wait_of(name), row.before, row.seconds), deque()).append(
+                    name
+                )
                 self._waits.setdefault(wait_of(name), {})[name] = row
 
     def is_strict(self, row: StepRow) -> bool:
@@ -98,11 +105,35 @@ class History:
 
     def match(self, request: Request) -> None:
         """Give the request its row, if it has one: a step by name, a wait by its place."""
-        name = request.name or self._places.get(request.origin.place, "")
-        if name in self.unasked:
+        name = request.name or self._row_of_wait(request)
+        if name in self.unasked and self._was_clean_up(name, request):
+            self._after.get(self.unasked.pop(name).before, set()).discard(name)
+            self.missing.pop(name, None)
+            self._postponed.pop(name, None)
+            self._ahead = deque(other for other in self._ahead if other != name)
+        elif name in self.unasked:
             self._bind(name, request)
         if name in self._undone and name not in self._floating:
             heapq.heappush(self._redoing, (self._undone[name], name, request))
+
+    def _row_of_wait(self, request: Request) -> str:
+        """A wait's place shifts when code adds or removes tasks, so its duration counts too."""
+        name = self._places.get(request.origin.place, "")
+        row = self.rows.get(name)
+        if row is None or (row.seconds == request.seconds and name in self.unasked):
+            return name
+        alike = self._alike.get((request.kind, request.of, row.before, request.seconds), deque())
+        while alike and alike[0] not in self.unasked:
+            alike.popleft()
+        if alike:
+            return alike[0]
+        return name if self.is_strict(row) else ""  # otherwise `adopt` decides, after the others
+
+    def _was_clean_up(self, name: str, request: Request) -> bool:
+        """Whether a `finally` block did the step for a failure that `retry()` has overcome."""
+        row = self.unasked[name]
+        is_old = row.cleanup and row.number <= self._retried
+        return is_old and request.kind == "step" and not request.origin.cleanup
 
     def _bind(self, name: str, request: Request) -> None:
         row = request.recorded = self.unasked.pop(name)
@@ -224,6 +255,16 @@ class History:
             for name, row in self.unasked.items()
             if row.number > self.position and (row.ended or kind_of(name) != "timer")
         }
+
+    def has_passed(self, patch: int) -> bool:
+        """Whether code without this call of `patched` has been at the body's present point."""
+        if self.not_reached():
+            return True
+        # A step that was under way left no row, but nothing stopped that code from getting here.
+        last = self._last
+        if last is None or self.position > last.number or self._was_retried_last:
+            return False
+        return last.code != self._code and not last.patches & patch
 
     def precedes_retry(self, row: StepRow) -> bool:
         """Whether the same code wrote the row before `retry()`, which may change the path."""

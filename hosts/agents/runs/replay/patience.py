@@ -39,6 +39,7 @@ class Patience:
         blocked: Blocked,
         *,
         is_final: bool,
+        sleeps: bool,
     ) -> float:
         """Return how long to wait.
 
@@ -47,8 +48,9 @@ class Patience:
             new: What it has asked for instead.
             blocked: What can wake it.
             is_final: Whether the run is suspended afterwards; if not, it goes on without the rows.
+            sleeps: Whether a timer of the body will fire meanwhile.
         """
-        history, sleeps = self._history, any(request.is_sleep for request in new)
+        history = self._history
         if sleeps:
             blocked = Blocked.OUTSIDE if is_final else max(blocked, Blocked.UNKNOWN)
         if blocked is Blocked.INSIDE:

@@ -16,6 +16,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from quorate.hosts.agents.runs.replay.callers import inspect_caller, module_of
+from quorate.hosts.agents.runs.replay.hooks import Callback, LoopHooks, Ready
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.strands import (
     Blocked,
@@ -34,32 +35,13 @@ _EAGER: Final[object] = getattr(asyncio, "eager_task_factory", None)
 
 _owner: ContextVar[BodyScheduler | None] = ContextVar("quorate_body", default=None)
 _frame: Final = sys._getframe  # pyright: ignore[reportPrivateUsage]
-Callback = Callable[..., object]
 
 
-class _Ready:
-    """A queued callback. It is a lighter `asyncio.Handle`."""
+class _Gate(asyncio.Future[None]):
+    """Holds a task. A cancellation waits for it too: AnyIO would repeat one in every turn."""
 
-    __slots__ = ("args", "callback", "context")
-
-    def __init__(self, callback: Callback, args: tuple[Any, ...], context: Context | None) -> None:
-        self.callback: Callback | None = callback
-        self.args = args
-        self.context = copy_context() if context is None else context
-
-    def cancel(self) -> None:
-        self.callback = None
-
-    def cancelled(self) -> bool:
-        return self.callback is None
-
-    def run(self) -> None:
-        try:
-            if self.callback is not None:
-                self.context.run(self.callback, *self.args)
-        except (Exception, asyncio.CancelledError) as error:
-            about = {"message": f"Exception in callback {self.callback!r}", "exception": error}
-            asyncio.get_running_loop().call_exception_handler(about)
+    def cancel(self, msg: Any | None = None) -> bool:
+        return False
 
 
 def outside_context() -> Context:
@@ -97,24 +79,22 @@ class BodyScheduler:
         self._loop = loop
         self._on_io = on_io
         self._on_timer = on_timer
-        self._ready: list[_Ready] = []
+        self._ready: list[Ready] = []
         self._rounds = self._created = 0
         self._held: list[asyncio.Future[None]] = []
         self._strands: dict[Strand, None] = {}
         self._by_task: WeakKeyDictionary[Any, Strand] = WeakKeyDictionary()
         self._unordered: dict[FrameType, list[Strand]] = {}
         self._plain_timers: list[tuple[asyncio.TimerHandle, float]] = []
-        self._shadowed: dict[str, Any] | None = None
-        """While the hooks are on the loop: the attributes that it had under their names."""
-        self._started: list[_Ready] = []
+        self._started: list[Ready] = []
         self._takes_all = False
-        self._factory: Any = None
-        self._hooks: dict[str, Any] = {
+        methods = {
             "call_soon": self._call_soon,
             "call_later": self._call_later,
             "call_at": self._call_at,
             "create_future": self._create_future,
         }
+        self._hooks = LoopHooks(loop, methods, self._create_task)
 
     # --- running ----------------------------------------------------------------------------------
 
@@ -136,7 +116,7 @@ class BodyScheduler:
     def push(self, callback: Callback, *args: Any, first: bool = False) -> None:
         """Add a callback to the body's queue."""
         self._rounds = 0
-        ready = _Ready(callback, args, None)
+        ready = Ready(callback, args, None)
         self._ready.insert(0 if first else len(self._ready), ready)
 
     def settle(self) -> bool:
@@ -146,8 +126,8 @@ class BodyScheduler:
         """
         if not self._ready:
             return True
-        if self._shadowed is None:
-            self._hook()
+        if not self._hooks.installed:
+            self._hooks.install()
         self.inside = True
         try:
             for _ in range(ROUNDS_AT_ONCE):
@@ -160,30 +140,10 @@ class BodyScheduler:
         self.io_count += self._rounds >= ROUNDS_TO_SETTLE
         return self._rounds >= ROUNDS_TO_SETTLE
 
-    def _hook(self) -> None:
-        loop, attributes, hooks = self._loop, vars(self._loop), self._hooks
-        self._shadowed = {name: attributes[name] for name in hooks if name in attributes}
-        self._factory = loop.get_task_factory()
-        attributes.update(hooks)
-        loop.set_task_factory(self._create_task)
-
-    def _unhook(self) -> None:
-        """Restore the loop, but leave what the body itself has installed there."""
-        if self._shadowed is None:
-            return
-        loop, attributes = self._loop, vars(self._loop)
-        if loop.get_task_factory() == self._create_task:
-            loop.set_task_factory(self._factory)
-        for name, hook in self._hooks.items():
-            if attributes.get(name) is hook:
-                del attributes[name]
-        attributes.update(self._shadowed)
-        self._shadowed = None
-
     def start_outside(self, work: Coroutine[Any, Any, None], context: Context | None) -> Any:
         """Create a task that is no part of the body. It takes its first step in `run_started`."""
-        if self._shadowed is None or self._factory is not None:
-            self._unhook()
+        if not self._hooks.installed or self._hooks.factory is not None:
+            self._hooks.remove()
             return self._loop.create_task(work, context=context)
         self._takes_all = True
         try:
@@ -193,7 +153,7 @@ class BodyScheduler:
 
     def run_started(self) -> None:
         """Restore the loop and start those tasks, which saves each step a turn of the loop."""
-        self._unhook()
+        self._hooks.remove()
         started, self._started = self._started, []
         for ready in started:
             ready.run()
@@ -216,7 +176,7 @@ class BodyScheduler:
 
     def _sort_cancellations(self, first: int) -> None:
         """Task groups cancel their tasks in the order of a set."""
-        found: dict[int, tuple[int, _Ready]] = {}
+        found: dict[int, tuple[int, Ready]] = {}
         for at, ready in enumerate(self._ready[first:], first):
             cause: Any = ready.args[0] if ready.args else None
             if asyncio.isfuture(cause) and cause.cancelled():
@@ -241,7 +201,7 @@ class BodyScheduler:
         self.io_s += self.now() - strand.waits_since if strand.waits_since else 0.0
         if strand.parent is not None:
             strand.parent.child_did_io = True
-        self._held.append(asyncio.Future(loop=self._loop))
+        self._held.append(_Gate(loop=self._loop))
         self._on_io()
         return self._held[-1]
 
@@ -322,11 +282,11 @@ class BodyScheduler:
         self._created = strand.number = self._created + 1
         self.starting = strand
         try:
-            if self._factory is None or self._factory is _EAGER:
+            if self._hooks.factory is None or self._hooks.factory is _EAGER:
                 options.pop("eager_start", None)
                 task: asyncio.Task[Any] = StrandTask(strand, loop=self._loop, **options)
             else:
-                task = self._factory(self._loop, strand, **options)
+                task = self._hooks.factory(self._loop, strand, **options)
                 self._by_task[task] = strand
         finally:
             self.starting = None
@@ -336,31 +296,25 @@ class BodyScheduler:
     def _plain_task(self, coroutine: Any, options: dict[str, Any]) -> Any:
         outer, self.current = self.current, None  # it may start eagerly
         try:
-            if self._factory is None:
+            if self._hooks.factory is None:
                 return asyncio.Task(coroutine, loop=self._loop, **options)
-            return self._factory(self._loop, coroutine, **options)
+            return self._hooks.factory(self._loop, coroutine, **options)
         finally:
             self.current = outer
 
     # --- the shadowed methods of the loop ---------------------------------------------------------
 
-    def _plain(self, name: str) -> Any:
-        """Return the method that the loop has without this scheduler."""
-        return (self._shadowed or {}).get(name) or getattr(type(self._loop), name).__get__(
-            self._loop
-        )
-
     def _call_soon(self, callback: Callback, *args: Any, context: Context | None = None) -> Any:
         if self._takes_all:
-            self._started.append(_Ready(callback, args, context))
+            self._started.append(Ready(callback, args, context))
             return self._started[-1]
         if context is None:
             mine = self.current is not None and module_of(_frame(1)) == "asyncio.timeouts"
         else:
             mine = context.get(_owner) is self
         if not mine or not self.inside or self.closed:
-            return self._plain("call_soon")(callback, *args, context=context)
-        ready = _Ready(callback, args, context)
+            return self._hooks.plain("call_soon")(callback, *args, context=context)
+        ready = Ready(callback, args, context)
         self._ready.append(ready)
         return ready
 
@@ -384,20 +338,20 @@ class BodyScheduler:
         context: Context | None,
     ) -> Any:
         if self.current is None or self.closed or inspect_caller(caller)[0]:
-            return self._plain(how)(time, callback, *args, context=context)
+            return self._hooks.plain(how)(time, callback, *args, context=context)
         now = self._loop.time()
         seconds = time - now if how == "call_at" else time
         if module_of(caller) in ("asyncio.tasks", "asyncio.timeouts"):
-            fire = _Ready(callback, args, context).run
+            fire = Ready(callback, args, context).run
             return self._on_timer(seconds, caller.f_code.co_name == "sleep", fire)
-        timer = self._plain(how)(time, callback, *args, context=context)
+        timer = self._hooks.plain(how)(time, callback, *args, context=context)
         if len(self._plain_timers) % 256 == 255:
             self.has_plain_timers()  # drops those that are over
         self._plain_timers.append((timer, now + seconds))
         return timer
 
     def _create_future(self) -> asyncio.Future[Any]:
-        future, strand, caller = self._plain("create_future")(), self.current, _frame(1)
+        future, strand, caller = self._hooks.plain("create_future")(), self.current, _frame(1)
         module, name = module_of(caller), caller.f_code.co_name
         if (
             strand is None

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import math
+import sys
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded
 from quorate.hosts.agents.runs.replay.history import RACE_HINT, History
+from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.patience import Patience
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
@@ -23,40 +25,10 @@ from quorate.hosts.agents.runs.rows import CANCEL, FOREVER_MS, Kind, StepRow, la
 from quorate.hosts.agents.runs.steps import last_step
 
 RESULTS_AT_ONCE: Final = 50
-
-
-class Outcome(NamedTuple):
-    """How an execution ended. With no field set, it was stopped from outside."""
-
-    answer: bytes | None = None
-    error: BaseException | None = None
-    causes: tuple[int, ...] = ()
-    """The numbers of the rows whose results led to the error."""
-    mismatch: str = ""
-    """Why the code does not fit the run. With `error` too: the method could not be called."""
-    arguments: bytes | None = None
-    """Of `continue_as_new`."""
-
-
-class Executor(Protocol):
-    """Does the work that has no row yet."""
-
-    def prepare(self, marks: dict[str, bytes], /) -> bool:
-        """Record and remove these marks. Returns whether new work may start."""
-        ...
-
-    def start(self, request: Request, /) -> None:
-        """Start work on a request. Raises `LimitExceeded`."""
-        ...
-
-    def next_result(self) -> tuple[Request, StepRow | None] | None:
-        """Return the next committed result. A timer past the limit of timers has no row."""
-        ...
-
-    @property
-    def commits_wait(self) -> bool:
-        """Whether the end of a wait is being recorded, so that nothing may cancel the wait."""
-        ...
+BUSY_S: Final = 0.01
+"""After so long, the rest of the application gets its turn."""
+KNOWN_PATCHES: Final[dict[int, int]] = {}
+"""By fingerprint: a bit for each name that this process has seen the code pass to `patched`."""
 
 
 class Sequencer:
@@ -100,7 +72,9 @@ class Sequencer:
         self._stalled_at: float | None = None
         self._stall_timer: asyncio.TimerHandle | None = None
         self._patience = Patience(history, is_bounded=executor is None)
-        self._scheduled = False
+        self._scheduled = self._has_unrecorded_timeout = False
+        self._last: Outcome | None = None
+        """The outcome of a cancelled main task, while other tasks still clean up."""
         self._context = Context()
 
     def start(self, id_: str, main: Coroutine[Any, Any, None]) -> None:
@@ -169,13 +143,16 @@ class Sequencer:
             0,
             self._version,
             before,
-            asked=history.position,
+            asked=-1 if self._has_unrecorded_timeout else history.position,
             place=strand.id if call else strand.place(f"{request.kind} {request.of} {before}"),
             code=self._code,
             io_ms=math.ceil(scheduler.io_s * 1000),
             raced=history.raced,
             race=strand.race,
             args=digest(simple_text(call.args)) if call and unordered else 0,
+            cleanup=strand.cleans_up or sys.exception() is not None,
+            seconds=request.seconds,
+            patches=KNOWN_PATCHES.get(self._code, 0),
         )
         history.match(request)
         if request.recorded is None or not request.recorded.ended:
@@ -208,8 +185,9 @@ class Sequencer:
             self.wake()
 
     def _hand_over(self) -> bool:
+        until = self._now() + BUSY_S
         for _ in range(RESULTS_AT_ONCE):
-            if not self.scheduler.settle():
+            if not self.scheduler.settle() or self._now() > until:
                 return True
             if self.outcome.done():
                 return False
@@ -221,6 +199,9 @@ class Sequencer:
     def _advance(self) -> bool:
         """Give the settled body its next event. Returns False if there is none yet."""
         history = self._history
+        if self._last is not None and not any(one.origin.cleanup for one in self._outstanding()):
+            self.end(self._last)
+            return False
         found = history.take()
         if found is None and history.unasked and (adopted := history.adopt(self._new)):
             for request in adopted:
@@ -258,6 +239,7 @@ class Sequencer:
         found = executor.next_result()
         if found is None:
             return not executor.commits_wait and self._release_io()
+        self._has_unrecorded_timeout |= found[1] is None and not found[0].is_sleep
         self._deliver(*found)
         return True
 
@@ -301,13 +283,16 @@ class Sequencer:
         elif request.kind == "cancel" and self._main.task is not None:
             self._main.task.cancel()
 
+    def _outstanding(self) -> list[Request]:
+        requests = (*self._new, *self._started, *self._history.requests())
+        return [request for request in requests if not request.done()]
+
     def _release_io(self) -> bool:
         if not self.scheduler.release_io():
             return False
         self.moved_at = self._now()
         if not self._history.raced:
-            requests = (*self._new, *self._started, *self._history.requests())
-            has_timer = any(one.kind == "timer" and not one.done() for one in requests)
+            has_timer = any(one.kind == "timer" for one in self._outstanding())
             self._history.raced = has_timer or self.scheduler.task_count > 1
         return True
 
@@ -326,8 +311,9 @@ class Sequencer:
             self._stalled_at = now
         if self._release_io():
             return True
-        # The body may poll, and need more rounds than it did before.
-        sleeps = [request for request in self._new if request.is_sleep]
+        # The body may poll, and need more rounds than before; or its timeouts were not recorded.
+        any_timer = any(row.asked < 0 for row in rows.values())
+        sleeps = [one for one in self._new if one.is_sleep or (any_timer and one.fire is not None)]
         first = min(sleeps, key=lambda request: request.due_at, default=None)
         if first is not None and first.due_at <= now:
             del self._new[first]
@@ -335,7 +321,9 @@ class Sequencer:
             self._deliver(first, None)
             return True
         blocked = self.scheduler.blocked()
-        wait_s = self._patience.seconds(rows.values(), self._new, blocked, is_final=bool(objection))
+        wait_s = self._patience.seconds(
+            rows.values(), self._new, blocked, is_final=bool(objection), sleeps=bool(sleeps)
+        )
         until = self._stalled_at + wait_s
         if now < until:
             self._wake_in(min(until, math.inf if first is None else first.due_at) - now)
@@ -363,6 +351,12 @@ class Sequencer:
 
     def end_if_replayed(self, outcome: Outcome) -> None:
         """End with the outcome of the main task, unless it got there on another path."""
+        if self.cancelled and self.scheduler.task_count > 1:
+            self._last = outcome  # `gather` returns as soon as one of its tasks has ended
+            for request in self._outstanding():
+                if request.fire is None and not request.origin.cleanup:
+                    request.cancel()
+            return
         objection = None if outcome.mismatch else self._history.objection(())
         self.end(outcome if objection is None else Outcome(mismatch=objection[1]))
 
@@ -383,7 +377,7 @@ class Sequencer:
         self.scheduler.close()
         if self._main.task is not None:
             self._main.task.cancel()
-        for request in (*self._new, *self._started, *self._history.requests()):
+        for request in self._outstanding():
             if request.fire is None:
                 request.cancel()
             elif not request.done():  # its task may outlive the body

@@ -7,10 +7,11 @@ from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import suppress
 from enum import IntEnum
 from hashlib import blake2b
-from operator import attrgetter
+from operator import attrgetter, methodcaller
 from typing import Any, Final, Protocol, Self, cast
 
 DIGEST_MASK: Final = (1 << 60) - 1
+_is_done: Final = methodcaller("done")
 _SIMPLE: Final = (str, int, bool, bytes, type(None))
 
 
@@ -134,9 +135,9 @@ class Strand(Coroutine[Any, Any, Any]):
         return self.waits_on
 
     def _note_winners(self) -> None:
-        for racer in self.racers:
+        for racer in filter(_is_done, self.racers):
             strand = self._scheduler.strand_of(racer)
-            if strand is not None and racer.done() and not strand.has_won:
+            if strand is not None and not strand.has_won:
                 strand.has_won = True
                 self.race = (self.race + strand.id) & DIGEST_MASK
         self.racers = ()
@@ -155,11 +156,11 @@ class StrandTask(asyncio.Task[Any]):
     """A task with a stable hash, so that sets of tasks have the same order in every execution."""
 
     def __init__(self, strand: Strand, **options: Any) -> None:
-        self.strand = strand
+        self.strand, self._hash = strand, strand.id.__index__
         super().__init__(strand, **options)
 
-    def __hash__(self) -> int:
-        return self.strand.id
+    # `asyncio.wait` hashes all its tasks on every call, and this way runs no Python code for it.
+    __hash__ = cast("Any", property(attrgetter("_hash")))
 
 
 def start_in_given_order(strands: list[Strand], given: object) -> None:

@@ -1,0 +1,41 @@
+"""Tells whose code called asyncio while a body runs: the body's own, or quorate's."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from types import FrameType
+from typing import Final
+
+_LOOPS: Final = ("asyncio.", "quorate.chaos.virtual.loop")
+_INTERNAL: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.")
+_PART_OF_BODY: Final = ("quorate.hosts.ai.", "quorate.hosts.agents.runs.replay.")
+
+
+def module_of(frame: FrameType) -> str:
+    """Return the name of the module whose code runs in the frame."""
+    return frame.f_globals.get("__name__", "")
+
+
+@lru_cache(maxsize=1024)
+def _is_internal(module: str) -> bool | None:
+    if module.startswith(_LOOPS):
+        return None
+    return module.startswith(_INTERNAL) and not module.startswith(_PART_OF_BODY)
+
+
+def inspect_caller(frame: FrameType | None) -> tuple[bool, FrameType | None]:
+    """Follow the stack to the first caller outside asyncio.
+
+    Returns:
+        Whether that is quorate itself, for example to send a message; and the frame of
+        `asyncio.as_completed`, if the call went through it.
+    """
+    as_completed = None
+    while frame is not None:
+        is_internal = _is_internal(frame.f_globals.get("__name__", ""))
+        if is_internal is not None:
+            return is_internal, as_completed
+        if frame.f_code.co_name == "as_completed":
+            as_completed = frame
+        frame = frame.f_back
+    return False, as_completed
