@@ -289,3 +289,28 @@ def test_a_timeout_without_a_row_cuts_its_step_off_again(why, monkeypatch):
         assert (await stage.run, EFFECTS) == (7, ["fallback"])
 
     play(scenario)
+
+
+@pytest.mark.parametrize("decides", [False, True])
+def test_the_order_of_real_io_matters_only_if_a_step_shows_it(decides):
+    takes = {"a": 0.1, "b": 0.5}
+
+    async def body(_):
+        arrived = []
+
+        async def fetch(name):
+            await real_io(takes[name])
+            arrived.append(name)
+            await quorate.step(f"save/{name}", do, f"page of {takes[name]} s")
+
+        await asyncio.gather(fetch("a"), fetch("b"))
+        await quorate.step("tell", do, arrived[0] if decides else min(arrived))
+        await quorate.receive("end")
+
+    async def scenario(stage):
+        await stage.start(body)
+        takes.update(a=0.5, b=0.1)
+        await stage.replay()
+        assert stage.run.status == ("suspended" if decides else "running")
+
+    play(scenario)

@@ -200,7 +200,7 @@ def _repeats(history: History) -> Iterator[str]:
     by_step, undone = _by_step(history), _undone_at(history)
     for result in history.results:
         for one in by_step.get((result.round, result.label), ()):
-            if one.tick <= result.tick:
+            if one.tick <= result.tick or _cleans_up_again(one, result.era):
                 continue
             if result.token is None:
                 if one.era == result.era or _was_handled(history, result):
@@ -210,7 +210,7 @@ def _repeats(history: History) -> Iterator[str]:
     for attempts in by_step.values():
         for one, later in combinations(attempts, 2):
             kept = any(one.token in end.listed and end.tick < later.tick for end in history.endings)
-            if kept and one.token not in undone:
+            if kept and one.token not in undone and not _cleans_up_again(later, one.era):
                 yield f"{later.token} began after watch() had listed {one.token}"
             if one.returned and _same_stay(one, later):
                 yield f"{later.token} began after {one.token} had returned on the same host"
@@ -227,6 +227,11 @@ def _was_handled(history: History, failure: Result) -> bool:
         for one in history.results
         if one.token and one.era == failure.era
     )
+
+
+def _cleans_up_again(attempt: Attempt, earlier_era: int) -> bool:
+    """Whether it is a step in `finally`, which a retried run may do once more."""
+    return attempt.step.label.startswith("c") and attempt.era != earlier_era
 
 
 def _same_stay(one: Attempt, other: Attempt) -> bool:

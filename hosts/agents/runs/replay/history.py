@@ -223,7 +223,8 @@ class History:
         row, now = request.recorded, request.origin
         if row is None or not self.raced or not self.is_strict(row):
             return False
-        return row.race != now.race or bool(row.args and now.args and row.args != now.args)
+        other_args = bool(row.args and now.args) and row.args != now.args
+        return row.race != now.race or (other_args and row.io_order != now.io_order)
 
     def objection(self, new: Iterable[Request]) -> tuple[dict[str, StepRow], str] | None:
         """Return the unasked rows that forbid the body to go on, and the reason.

@@ -73,7 +73,7 @@ class BodyScheduler:
         self.inside = self.closed = False
         self.current: Strand | None = None
         self.starting: Strand | None = None
-        self.io_count = 0
+        self.io_count = self.io_order = 0
         self.io_s = 0.0
         """How long tasks have waited for real I/O. The body resets it."""
         self._loop = loop
@@ -199,8 +199,7 @@ class BodyScheduler:
     def defer(self, strand: Strand) -> asyncio.Future[None]:
         """Return the future on which a task that real I/O woke waits for `release_io`."""
         self.io_s += self.now() - strand.waits_since if strand.waits_since else 0.0
-        if strand.parent is not None:
-            strand.parent.child_did_io = True
+        strand.did_io = True
         self._held.append(_Gate(loop=self._loop))
         self._on_io()
         return self._held[-1]
@@ -262,6 +261,8 @@ class BodyScheduler:
         """The task has ended."""
         self._strands.pop(strand, None)
         strand.task = strand.waits_on = None
+        if strand.did_io:
+            self.io_order = digest(f"{self.io_order} {strand.id}")
 
     def _create_task(self, loop: Any, coroutine: Any, **options: Any) -> Any:
         parent, caller, context = self.current, _frame(1), options.get("context")
@@ -365,6 +366,4 @@ class BodyScheduler:
             strand.made = future, Blocked.UNKNOWN
         if name == "_wait":
             strand.racers = tuple(caller.f_locals.get("fs", ()))
-        elif caller.f_back is not None and caller.f_back.f_code.co_name == "_wait_for_one":
-            strand.uses_as_completed = True
         return future

@@ -136,7 +136,8 @@ class Sequencer:
             strand = self._main
             scheduler.io_count += not scheduler.inside
             self.wake()
-        unordered = call is not None and strand.uses_as_completed and strand.child_did_io
+        # The arguments of a task that does I/O itself may differ because the world has changed.
+        unordered = call is not None and history.raced and not strand.did_io
         request.asked_at, request.io_count = self._now(), scheduler.io_count
         request.origin = StepRow(
             0,
@@ -150,6 +151,7 @@ class Sequencer:
             raced=history.raced,
             race=strand.race,
             args=digest(simple_text(call.args)) if call and unordered else 0,
+            io_order=scheduler.io_order if unordered else 0,
             cleanup=strand.cleans_up or sys.exception() is not None,
             seconds=request.seconds,
             patches=KNOWN_PATCHES.get(self._code, 0),

@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol, Self, cast
 
 DIGEST_MASK: Final = (1 << 60) - 1
 _is_done: Final = methodcaller("done")
-_SIMPLE: Final = (str, int, bool, bytes, type(None))
+SIMPLE_CHARS_MAX: Final = 256
 
 
 class Blocked(IntEnum):
@@ -33,8 +33,14 @@ def digest(text: str) -> int:
 
 
 def simple_text(values: Iterable[object]) -> str:
-    """Describe the values whose `repr` is the same in every process, and skip the others."""
-    return repr([value for value in values if type(value) in _SIMPLE])
+    """Describe the short values whose `repr` is the same in every process."""
+    return repr([value for value in values if _is_simple(value)])
+
+
+def _is_simple(value: Any) -> bool:
+    if type(value) in (str, bytes):
+        return len(value) <= SIMPLE_CHARS_MAX
+    return value is None or (type(value) in (int, bool) and value.bit_length() <= 64)
 
 
 class Scheduler(Protocol):
@@ -62,7 +68,7 @@ class Strand(Coroutine[Any, Any, Any]):
     race = 0
     """A digest of the tasks that `asyncio.wait` has reported as done."""
     racers: tuple[asyncio.Future[Any], ...] = ()
-    uses_as_completed = child_did_io = has_won = False
+    did_io = has_won = False
     is_abandoned = False
     """It swallows every error, so its task ends without resuming it."""
     waits_on: object = None
@@ -84,7 +90,7 @@ class Strand(Coroutine[Any, Any, Any]):
         parent: Strand | None,
         id_: int,
     ) -> None:
-        self.coroutine, self.parent, self.id = coroutine, parent, id_
+        self.coroutine, self.id = coroutine, id_
         self.__qualname__ = getattr(coroutine, "__qualname__", "")
         self._scheduler = scheduler
         self._counts: dict[str, int] = {}
