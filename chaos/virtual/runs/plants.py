@@ -50,11 +50,11 @@ class KeepsFirst(StepWork):
 
 
 class ForgetsOnMoves(Journal):
-    """The next host sees only every other step."""
+    """The next host sees only the first step."""
 
     def __init__(self, bindings: Any, activation: Any, id_: str) -> None:
         super().__init__(bindings, activation, id_)
-        for name in list(self.steps)[::2]:
+        for name in sorted(self.steps, key=lambda name: self.steps[name].number)[1:]:
             del self.steps[name]
 
 

@@ -178,7 +178,8 @@ class LiveExecutor:
         if row is None:
             self._counts[False] -= 1
             self._discard(request)
-        elif (slot := self._numbered.pop(request, None)) is not None:
+        else:  # without a number, its turn has found a row that was committed earlier
+            slot = self._numbered.pop(request, None) or self._reserve(request, _State.WRITING, None)
             slot.state, slot.row = _State.COMMITTED, row
         self.sequencer.wake()
 

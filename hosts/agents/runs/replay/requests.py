@@ -35,6 +35,9 @@ class Request(asyncio.Future[StepRow]):
     """Whether that timer belongs to `asyncio.sleep`; if not, it is a timeout."""
     io_count = 0
     """How often real I/O had woken the body when it asked."""
+    strand_id = 0
+    follows_io = False
+    """Whether the task that asked has done real I/O."""
     origin: StepRow
     """The fields of its row that describe where the body asked."""
     recorded: StepRow | None = None

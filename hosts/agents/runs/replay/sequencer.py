@@ -139,6 +139,7 @@ class Sequencer:
         # The arguments of a task that does I/O itself may differ because the world has changed.
         unordered = call is not None and history.raced and not strand.did_io
         request.asked_at, request.io_count = self._now(), scheduler.io_count
+        request.strand_id, request.follows_io = strand.id, strand.did_io
         request.origin = StepRow(
             0,
             0,
@@ -313,9 +314,7 @@ class Sequencer:
             self._stalled_at = now
         if self._release_io():
             return True
-        # The body may poll, and need more rounds than before; or its timeouts were not recorded.
-        any_timer = any(row.asked < 0 for row in rows.values())
-        sleeps = [one for one in self._new if one.is_sleep or (any_timer and one.fire is not None)]
+        sleeps = self._patience.timers_to_fire(rows.values(), self._new)
         first = min(sleeps, key=lambda request: request.due_at, default=None)
         if first is not None and first.due_at <= now:
             del self._new[first]
