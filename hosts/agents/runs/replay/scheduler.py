@@ -199,7 +199,8 @@ class BodyScheduler:
     def defer(self, strand: Strand) -> asyncio.Future[None]:
         """Return the future on which a task that real I/O woke waits for `release_io`."""
         self.io_s += self.now() - strand.waits_since if strand.waits_since else 0.0
-        strand.did_io = True
+        if not strand.did_io:
+            strand.did_io, self.io_order = True, digest(f"{self.io_order} {strand.id}")
         self._held.append(_Gate(loop=self._loop))
         self._on_io()
         return self._held[-1]
