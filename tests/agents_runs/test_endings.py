@@ -319,6 +319,25 @@ def test_a_finally_step_is_done_again_once_a_retry_gets_past_the_failure():
     play(scenario)
 
 
+def test_a_failure_counts_as_handled_while_its_fallback_is_under_way():
+    async def body(_):
+        async def pay():
+            with suppress(ConnectionError):
+                await quorate.step("card", fail, "card")
+            await step("bank", 5)
+
+        await asyncio.wait([asyncio.ensure_future(pay())], timeout=1)
+        raise RuntimeError("too slow")
+
+    async def scenario(stage):
+        await stage.start(body)
+        await stage.run.retry()
+        await ending(stage.run)
+        assert EFFECTS == ["card failed"]
+
+    play(scenario)
+
+
 def test_a_step_whose_result_cannot_be_recorded_is_done_once_and_named():
     async def book():
         await do("book")

@@ -166,7 +166,8 @@ def _timers(history: History, faults: Sequence[Fault]) -> Iterator[str]:
             exposed_until = begun + COMMIT_S if wait.durable else again
             if again <= wait.ended_at and _disturbed(faults, begun, exposed_until):
                 begun = again
-        if _calm_s(faults, begun + wait.seconds, wait.ended_at) > LATE_S:
+        # After `retry()`, a recorded result waits for the undone steps that preceded it.
+        if not era and _calm_s(faults, begun + wait.seconds, wait.ended_at) > LATE_S:
             yield f"{took}: too late"
     for attempts in _by_step(history).values():
         for one, following in pairwise(attempts):

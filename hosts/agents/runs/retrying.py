@@ -22,7 +22,7 @@ from quorate.hosts.agents.runs.rows import (
 
 
 def unhandled_failures(
-    rows: Mapping[str, StepRow], raised: Collection[int], position: int, *, cancelled: bool
+    rows: Mapping[str, StepRow], raised: Collection[int], position: int, *, handled: int = 0
 ) -> list[int]:
     """Return the numbers of the results that ended a run, and of failures it never dealt with.
 
@@ -30,18 +30,16 @@ def unhandled_failures(
         rows: The rows of the run.
         raised: The rows to which the run's exception could be traced.
         position: The number of the last result that the body received.
-        cancelled: Whether the run ended by its cancellation.
+        handled: If nothing was traced: failures up to this number are known to be handled.
     """
     results = [row for name, row in rows.items() if kind_of(name)]
     if raised:
         handled = min(position, *raised)
-    elif cancelled:
-        handled = position
     else:  # a failure after which the body asked for something else was handled
         later = (
             row.number * (row.error is None) if row.asked < 0 else row.asked for row in results
         )
-        handled = min(position, max(later, default=0))
+        handled = min(position, max((handled, *later)))
     followed = {row.before for name, row in rows.items() if kind_of(name)}
     found = {
         row.number
@@ -76,7 +74,7 @@ def retry_writes(
     first = rows[step].number if step else last + 1
     causes = set(run.causes or ())
     if run.causes is None and not run.suspended:
-        causes = set(unhandled_failures(rows, (), last, cancelled=False))
+        causes = set(unhandled_failures(rows, (), last))
 
     def put(name: str, row: StepRow) -> commands.Command:
         return commands.put(step_key(id_, name), stamped(row.encode()), ns=STEPS)

@@ -47,8 +47,8 @@ class History:
         self.rows = {name: rows[name] for _, name in ordered}
         self._last = self.rows[ordered[-1][1]] if ordered else rows.get(BEGUN)
         self._was_retried_last = AGAIN in rows and all(one <= self._retried for one, _ in ordered)
-        self.position = 0
-        """The highest number that was handed over."""
+        self.position = self.last_asked = 0
+        """The highest number that was handed over; and what that was at the body's last request."""
         self.raced = any(row.raced for row in self.rows.values())
         """Whether real I/O ran beside other work of the body, in any execution."""
         self.unasked = dict(self.rows)
@@ -105,6 +105,8 @@ class History:
 
     def match(self, request: Request) -> None:
         """Give the request its row, if it has one: a step by name, a wait by its place."""
+        if request.kind not in ("timer", "cancel"):
+            self.last_asked = self.position
         name = request.name or self._row_of_wait(request)
         if name in self.unasked and self._was_clean_up(name, request):
             self._after.get(self.unasked.pop(name).before, set()).discard(name)
@@ -122,12 +124,14 @@ class History:
         row = self.rows.get(name)
         if row is None or (row.seconds == request.seconds and name in self.unasked):
             return name
+        if row.code == self._code and request.kind == "timer" and not request.is_sleep:
+            return name  # the duration of a timeout is computed from the clock
         alike = self._alike.get((request.kind, request.of, row.before, request.seconds), deque())
         while alike and alike[0] not in self.unasked:
             alike.popleft()
         if alike:
             return alike[0]
-        return name if self.is_strict(row) else ""  # otherwise `adopt` decides, after the others
+        return name if row.code == self._code else ""  # or `adopt` decides, after the others
 
     def _was_clean_up(self, name: str, request: Request) -> bool:
         """Whether a `finally` block did the step for a failure that `retry()` has overcome."""

@@ -342,7 +342,7 @@ class BodyScheduler:
         if self.current is None or self.closed or inspect_caller(caller)[0]:
             return self._hooks.plain(how)(time, callback, *args, context=context)
         now = self._loop.time()
-        seconds = time - now if how == "call_at" else time
+        seconds = round(time - now, 3) if how == "call_at" else time
         if module_of(caller) in ("asyncio.tasks", "asyncio.timeouts"):
             fire = Ready(callback, args, context).run
             return self._on_timer(seconds, caller.f_code.co_name == "sleep", fire)
