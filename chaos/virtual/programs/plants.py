@@ -102,7 +102,7 @@ def undo_oldest_first(steps_to_undo: Bug, *args: Any) -> list[str]:
 
 
 @_replaces(Journal, "request_id", "same-key-after-undo", "keys")
-def same_key_after_undo(_: Bug, journal: Journal, name: str, _of_step: str) -> str:
+def same_key_after_undo(_: Bug, journal: Journal, name: str) -> str:
     """A step that is done again after its undo has its old idempotency key."""
     return f"{journal.id}/{journal.run.generation}/{name}"
 
