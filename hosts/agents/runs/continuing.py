@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.runs.journal import Journal
 
 REMEMBERED_MESSAGES_MAX: Final = 1000
-"""So many request ids of messages to earlier generations are still recognised."""
+"""The number of request ids of messages to earlier generations that are still recognised."""
 
 
 async def start_next_generation(machine: Machine, journal: Journal) -> None:

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.model.classes import AgentClass, Method
 
 REFUSALS_MAX: Final = 1000
-"""A body that goes on asking after so many refused requests is ended."""
+"""The number of refused requests after which a body that keeps asking is ended."""
 PATCHES_MAX: Final = 1000
 
 

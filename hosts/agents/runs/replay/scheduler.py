@@ -28,9 +28,9 @@ from quorate.hosts.agents.runs.replay.strands import (
 from quorate.hosts.agents.runs.steps import last_step
 
 ROUNDS_AT_ONCE: Final = 50
-"""After so many rounds of callbacks, the rest of the application gets its turn."""
+"""The rounds of callbacks that run before the scheduler yields to the event loop."""
 ROUNDS_TO_SETTLE: Final = 1000
-"""A body that is still busy after so many rounds spins, and counts as settled."""
+"""The rounds after which a busy body is assumed to spin, and counts as settled."""
 _EAGER: Final[object] = getattr(asyncio, "eager_task_factory", None)
 
 _owner: ContextVar[BodyScheduler | None] = ContextVar("quorate_body", default=None)
@@ -141,7 +141,7 @@ class BodyScheduler:
         return self._rounds >= ROUNDS_TO_SETTLE
 
     def start_outside(self, work: Coroutine[Any, Any, None], context: Context | None) -> Any:
-        """Create a task that is no part of the body. It takes its first step in `run_started`."""
+        """Create a task outside the body. It takes its first step in `run_started`."""
         if not self._hooks.installed or self._hooks.factory is not None:
             self._hooks.remove()
             return self._loop.create_task(work, context=context)

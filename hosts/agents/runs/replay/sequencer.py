@@ -26,7 +26,7 @@ from quorate.hosts.agents.runs.steps import last_step
 
 RESULTS_AT_ONCE: Final = 50
 BUSY_S: Final = 0.01
-"""After so long, the rest of the application gets its turn."""
+"""How long the sequencer runs before it yields to the event loop."""
 KNOWN_PATCHES: Final[dict[int, int]] = {}
 """By fingerprint: a bit for each name that this process has seen the code pass to `patched`."""
 
