@@ -1,0 +1,144 @@
+"""The description of an experiment, as the loader produces it and the runners execute it.
+
+All values have been validated. Times are seconds since the load began, unless stated otherwise.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final, Literal
+
+OperationKind = Literal["write", "insert", "read", "call"]
+ActionKind = Literal[
+    "isolate",
+    "partition",
+    "cut",
+    "latency",
+    "heal",
+    "kill",
+    "stop",
+    "start",
+    "restart",
+    "pause",
+    "rolling-restart",
+]
+ExpectationKind = Literal[
+    "no-lost-writes", "resumes", "never-stops", "linearizable", "converges", "latency"
+]
+
+WRITE_LEVELS: Final = ("strong", "session", "eventual")
+READ_LEVELS: Final = ("linearizable", "bounded", "session", "local")
+ROLES: Final = ("leader", "follower", "followers", "others", "all")
+"""Targets that are resolved when an action starts.
+
+`follower` is the first running host, in the file's order, that is neither the leader nor already
+named by the action; each further mention is another one. `followers` is every host but the leader,
+and `others` is every host that the action does not otherwise name.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """One entry of the operation mix. Each of its hosts issues it at `rate`, independently.
+
+    `write` overwrites one of a few shared keys, `read` reads one of those, `insert` writes a new
+    key, and `call` calls a method of the user's agent.
+    """
+
+    kind: OperationKind
+    level: str
+    """One of `WRITE_LEVELS` or `READ_LEVELS`. For a call, the name under which it is reported."""
+    hosts: tuple[str, ...]
+    rate: float = 20.0
+    """Operations per second on each host, shared among that host's `clients`."""
+    clients: int = 2
+    timeout_s: float = 2.0
+    store: str = ""
+    """The write level whose store is used. Each write level has its own store."""
+    keys: int = 4
+    """The number of shared keys in use at a time, or the number of agents that are called."""
+    value_bytes: int = 0
+    """The size to which written values are padded."""
+    staleness_s: float | None = None
+    """The bound of a `bounded` read."""
+    agent: str = ""
+    """The agent class, as `module:Class`."""
+    method: str = ""
+    args: tuple[Any, ...] = ()
+    kwargs: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    line: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Action:
+    """One entry of the timeline. Targets are host names or `ROLES`."""
+
+    kind: ActionKind
+    at_s: float
+    for_s: float | None = None
+    """When to undo the action. Without it, the action lasts until `heal`, `start` or the end.
+
+    For `restart`, how long the hosts stay down. For `rolling-restart`, the time over which the
+    restarts are spread.
+    """
+    hosts: tuple[str, ...] = ()
+    """The targets of `isolate`, `kill`, `stop`, `start`, `restart`, `pause`, `rolling-restart`."""
+    groups: tuple[tuple[str, ...], ...] = ()
+    """The groups of a `partition`, the (from, to) of a `cut`, or the two ends of a `latency`."""
+    delay_s: float = 0.0
+    """The latency added in each direction."""
+    jitter_s: float = 0.0
+    line: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Expectation:
+    """A statement that must hold for the recorded history."""
+
+    kind: ExpectationKind
+    text: str
+    """The statement in words, for the verdict."""
+    level: str | None = None
+    """The level of the operations that count, or None for all levels."""
+    kinds: tuple[OperationKind, ...] = ()
+    """The kinds of the operations that count, or empty for all kinds."""
+    hosts: tuple[str, ...] = ()
+    """The hosts that count, or empty to decide by level."""
+    limit_s: float | None = None
+    percentile: float = 99.0
+    line: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Experiment:
+    """A cluster, a load, a timeline of faults, and what is expected of the outcome."""
+
+    name: str
+    path: Path
+    """The absolute path of the file. Agent modules are imported from its folder."""
+    hosts: Mapping[str, Mapping[str, Any]]
+    """Each host's name and its keyword arguments for `Host`, including the shared ones."""
+    duration_s: float
+    operations: tuple[Operation, ...]
+    timeline: tuple[Action, ...] = ()
+    """The actions, ordered by `at_s`."""
+    expectations: tuple[Expectation, ...] = ()
+    agents: tuple[str, ...] = ()
+    """The agent classes to register on every host, as `module:Class`."""
+    seed: int = 1
+    description: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Disturbance:
+    """What an action did, with its roles resolved. Times are seconds on the history's clock."""
+
+    text: str
+    start_s: float
+    end_s: float
+    cut: frozenset[tuple[str, str]] = frozenset()
+    """The (from, to) pairs of hosts between which nothing was delivered."""
+    down: frozenset[str] = frozenset()
+    """The hosts that were stopping, dead, paused or starting."""
