@@ -126,7 +126,8 @@ class Faults:
             self._restart(nemesis, rng, machine, down_s, hand_over=hand_over)
         if len(self._world.machines) > 1:
             # Handing work back needs a majority, so stopping all hosts may count as one crash.
-            self._outage(0.0)
+            # It is counted at the takeover, for all work that was submitted until then.
+            self._outage(down_s + 0.5)
 
     def _restart(
         self,

@@ -15,13 +15,21 @@ from quorate.chaos.virtual.attempts import checker
 from quorate.chaos.virtual.attempts.configuration import ATTEMPTS, Configuration
 from quorate.chaos.virtual.attempts.durations import DURATION_KINDS, STORED_KINDS, DurationProgram
 from quorate.chaos.virtual.attempts.faults import Faults
-from quorate.chaos.virtual.attempts.history import POISONS, Attempt, Duration, History, Work
+from quorate.chaos.virtual.attempts.history import (
+    POISONS,
+    SAMPLE_S,
+    Attempt,
+    Duration,
+    History,
+    Work,
+)
 from quorate.chaos.virtual.attempts.work import PlannedFailure, WorkProgram
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
+from quorate.core.group.time_keeper import BUSY_TICK_MS
 
 WORK_PER_KIND = 3
 POLL_S = 0.5
@@ -50,7 +58,7 @@ class AttemptsSubject(Subject):
         self._calm_at = math.inf
         self._unstable_at = 0.0
         self._leaderless: list[float] = []
-        self._clock_was_wrong = False
+        self._clock_was_wrong = self._majority_was_down = False
         self._looks = 0
 
     def begin(self) -> None:
@@ -202,10 +210,15 @@ class AttemptsSubject(Subject):
         if world.leader() is None:
             self._leaderless.append(now)
             self._clock_was_wrong |= bool(self._faults.wrong_clocks())
+            self._majority_was_down |= 2 * len(world.running()) <= len(world.machines)
             return
         if self._clock_was_wrong:
             history.uncounted += self._leaderless
-        self._leaderless, self._clock_was_wrong = [], False
+            if self._majority_was_down:
+                # Cluster time resumes from its last recorded value.
+                history.uncounted += [now] * round(BUSY_TICK_MS / 1000 / SAMPLE_S)
+        self._leaderless = []
+        self._clock_was_wrong = self._majority_was_down = False
         if now > self._unstable_at + SETTLE_S:
             history.stable.append(now)
 
