@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import pairwise
@@ -127,17 +127,25 @@ def recorded(
     starts = [told.seconds(told.operations[0].start)] if told.operations else []
     starts += [event["t"] for event in spoken]
     zero = min(starts, default=0.0)
-    for event in spoken:
-        event["t"] -= zero
-    calls = [_call(operation, told, zero) for operation in told.operations]
+    calls = calls_of(told, zero)
     struck = [
         replace(one, hosts=tuple(_named_hosts(body)))
         if one.name == EVERY and not one.hosts
         else one
-        for one in spans(spoken)
+        for one in faults_of(spoken, zero)
     ]
     notes += [note for note in told.notes if note not in notes]
     return Recorded(name, body, calls, struck, told, zero, notes[:NOTES_MAX])
+
+
+def calls_of(history: History, zero_s: float) -> list[Call]:
+    """Return the calls of a history, timed from `zero_s`."""
+    return [_call(operation, history, zero_s) for operation in history.operations]
+
+
+def faults_of(events: Iterable[Mapping[str, Any]], zero_s: float) -> list[Fault]:
+    """Return the faults that these events describe, timed from `zero_s`."""
+    return spans({**event, "t": event["t"] - zero_s} for event in events)
 
 
 def _run(text: str, notes: list[str]) -> dict[str, Any]:

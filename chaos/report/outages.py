@@ -1,0 +1,204 @@
+"""Measures the outages of each consistency level, for the whole cluster and for each host.
+
+An outage starts when a call is waiting or has failed, and ends with the next acknowledgement. Time
+in which nobody called does not start an outage, unless the hosts were down or paused. A measurement
+is therefore only as precise as the interval between calls.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import accumulate, pairwise
+from typing import Any, Literal
+
+from quorate.chaos.report import units
+from quorate.chaos.report.faults import Fault, film
+from quorate.chaos.report.recorded import Call, calls_of, faults_of
+from quorate.consistency.check.history import History
+
+Kind = Literal["write", "read"]
+Period = tuple[float, float]
+
+OUTAGE_MIN_S = 0.25
+"""A shorter wait counts as latency, not as an outage."""
+LISTED_MAX = 100
+"""The number of outages of one level and host that `run.json` lists."""
+READS = ("read", "get", "look", "scan", "list")
+"""An operation whose name starts with one of these words is a read. All others are writes."""
+LEVEL_ORDER = ("strong", "linearizable", "lease", "bounded", "session", "eventual", "crdt", "local")
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    """A period without an acknowledgement, in seconds."""
+
+    start: float
+    end: float
+    recovered: bool = True
+    """False if no call succeeded again. `end` is then the end of the last attempt."""
+    down: bool = False
+    """Whether the host (for the cluster: every host) was down or paused during the outage."""
+
+    @property
+    def seconds(self) -> float:
+        return self.end - self.start
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """How the writes or the reads of one consistency level were served."""
+
+    level: str
+    """Empty if the history records no levels."""
+    kind: Kind
+    host: str | None
+    """The host that was called. None stands for the cluster, which serves while any host does."""
+    calls: int
+    acknowledged: int
+    outages: tuple[Outage, ...]
+    """In time order."""
+
+    @property
+    def name(self) -> str:
+        """A label such as `strong writes`."""
+        return f"{self.level} {self.kind}s".lstrip()
+
+    @property
+    def longest(self) -> Outage | None:
+        return max(self.outages, key=lambda outage: outage.seconds, default=None)
+
+    @property
+    def longest_s(self) -> float:
+        return max((outage.seconds for outage in self.outages), default=0.0)
+
+    @property
+    def total_s(self) -> float:
+        return sum(outage.seconds for outage in self.outages)
+
+    def text(self) -> str:
+        """Return the longest outage as `680 ms`, `over 3 s` if it never ended, or `none`."""
+        longest = self.longest
+        if longest is None:
+            return "none"
+        return ("" if longest.recovered else "over ") + units.seconds(longest.seconds)
+
+    def as_dict(self) -> dict[str, Any]:
+        """Return plain values for `run.json`."""
+        return {
+            "level": self.level,
+            "kind": self.kind,
+            "host": self.host,
+            "calls": self.calls,
+            "acknowledged": self.acknowledged,
+            "longest_s": round(self.longest_s, 4),
+            "total_s": round(self.total_s, 4),
+            "periods": [
+                {
+                    "start_s": round(outage.start, 4),
+                    "end_s": round(outage.end, 4),
+                    "recovered": outage.recovered,
+                    "down": outage.down,
+                }
+                for outage in self.outages[:LISTED_MAX]
+            ],
+        }
+
+
+def outages(
+    history: History,
+    fault_events: Iterable[Mapping[str, Any]] = (),
+    *,
+    zero_s: float = 0.0,
+    min_s: float = OUTAGE_MIN_S,
+) -> list[Service]:
+    """Measure the outages in a history.
+
+    Args:
+        history: Operations recorded with `client.op(..., level="strong")`. The final reads are
+            ignored. So are operations without a level, unless no operation has one.
+        fault_events: The lines of `faults.jsonl`. They tell when a host was down or paused.
+        zero_s: The time on the history's clock that the result calls 0.
+        min_s: The shortest wait that counts as an outage.
+
+    Returns:
+        For each level and kind, the cluster's entry followed by one entry for each host.
+    """
+    return measure(calls_of(history, zero_s), faults_of(fault_events, zero_s), min_s)
+
+
+def measure(
+    calls: Sequence[Call], faults: Sequence[Fault], min_s: float = OUTAGE_MIN_S
+) -> list[Service]:
+    """Like `outages`, for the calls and faults of a report."""
+    load = [call for call in calls if not call.final]
+    load = [call for call in load if call.level] or load
+    end_s = max((_end(call) for call in load), default=0.0)
+    groups: dict[tuple[str, Kind], list[Call]] = {}
+    for call in load:
+        groups.setdefault((call.level, kind_of(call.f)), []).append(call)
+    stopped = [
+        (frame.begin, frame.end, set(frame.hosts))
+        for frame in film([one for one in faults if one.condition in ("down", "paused")], end_s)
+    ]
+    found: list[Service] = []
+    for level, kind in sorted(groups, key=_rank):
+        group = groups[level, kind]
+        hosts = sorted({call.host for call in group})
+        for host in (None, *filter(None, hosts)):
+            own = [call for call in group if host in (None, call.host)]
+            called = hosts if host is None else [host]
+            down = [(begin, end) for begin, end, gone in stopped if gone.issuperset(called)]
+            acknowledged = sum(call.outcome == "ok" for call in own)
+            found.append(
+                Service(level, kind, host, len(own), acknowledged, _gaps(own, down, min_s))
+            )
+    return found
+
+
+def kind_of(name: str) -> Kind:
+    """Return whether the operation called `name` is a read or a write."""
+    return "read" if name.startswith(READS) else "write"
+
+
+def _rank(group: tuple[str, Kind]) -> tuple[int, str, bool]:
+    level, kind = group
+    place = LEVEL_ORDER.index(level) if level in LEVEL_ORDER else len(LEVEL_ORDER)
+    return place, level, kind == "read"
+
+
+def _end(call: Call) -> float:
+    return call.start if call.end is None else call.end
+
+
+def _gaps(calls: Sequence[Call], down: Sequence[Period], min_s: float) -> tuple[Outage, ...]:
+    """Return the parts of the gaps between acknowledgements in which service was wanted."""
+    wanted = sorted([*((call.start, _end(call)) for call in calls), *down])
+    reach = list(accumulate((end for _, end in wanted), max))
+    acknowledged = sorted(_end(call) for call in calls if call.outcome == "ok")
+    found: list[Outage] = []
+    for last, following in pairwise([float("-inf"), *acknowledged, float("inf")]):
+        first = bisect_right(reach, last)
+        if first == len(wanted):
+            break
+        start, end = max(last, wanted[first][0]), min(following, reach[-1])
+        if end - start >= min_s:
+            stopped = any(begin < end and start < until for begin, until in down)
+            found.append(Outage(start, end, following == end, stopped))
+    return tuple(found)
+
+
+def headline(services: Sequence[Service]) -> list[str]:
+    """Return a table of the longest outage per level, for the terminal."""
+    hosts = sorted({one.host for one in services if one.host is not None})
+    rows: dict[str, dict[str | None, str]] = {}
+    for one in services:
+        rows.setdefault(one.name, {})[one.host] = one.text()
+    table = [["longest outage", "cluster", *(f"host {host}" for host in hosts)]]
+    table += [
+        [name, *(row.get(host, "-") for host in (None, *hosts))] for name, row in rows.items()
+    ]
+    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    lines = ["   ".join(map(str.ljust, row, widths)).rstrip() for row in table]
+    return lines if rows else []

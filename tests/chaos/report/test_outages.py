@@ -1,0 +1,105 @@
+"""Outages per consistency level, measured in small written histories."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorate.chaos.report.outages import headline, outages
+from quorate.consistency.check.history import Event, merge, pair
+
+
+def history(*calls):
+    """Build a history from (host, name, level, start, end, outcome) tuples."""
+    recordings = []
+    for number, (host, name, level, start, end, outcome) in enumerate(calls):
+        process = f"{host}.1/{number}"
+        events = [Event("invoke", process, float(start), name, level=level, host=host)]
+        recordings.append(events + ([] if end is None else [Event(outcome, process, float(end))]))
+    return pair(merge(*recordings))
+
+
+def steady(host, name, level, start, end):
+    """Ten quick successful calls per second."""
+    ticks = range(round(start * 10), round(end * 10))
+    return [(host, name, level, tick / 10, tick / 10 + 0.01, "ok") for tick in ticks]
+
+
+def periods(services):
+    return {
+        (one.name, one.host): [(round(o.start, 2), round(o.end, 2)) for o in one.outages]
+        for one in services
+    }
+
+
+def test_eventual_calls_do_not_hide_an_outage_of_strong_calls():
+    found = outages(
+        history(
+            *steady("a", "write", "eventual", 0, 3),
+            *steady("a", "write", "strong", 0, 1),
+            ("a", "write", "strong", 1, 1.68, "ok"),
+            *steady("a", "read", "strong", 0, 3),
+        )
+    )
+    assert headline(found) == [
+        "longest outage    cluster   host a",
+        "strong writes     680 ms    680 ms",
+        "strong reads      none      none",
+        "eventual writes   none      none",
+    ]
+
+
+def test_the_cluster_serves_while_any_host_does_and_quick_refusals_are_an_outage():
+    refused = [(*call[:5], "fail") for call in steady("b", "cas", "strong", 1, 2)]
+    calls = history(
+        *steady("a", "cas", "strong", 0, 3), *refused, *steady("b", "cas", "strong", 2, 3)
+    )
+    assert periods(outages(calls, zero_s=1.0)) == {
+        ("strong writes", None): [],
+        ("strong writes", "a"): [],
+        ("strong writes", "b"): [(0.0, 1.01)],
+    }
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_idle_time_is_an_outage_only_while_the_host_is_down(fault):
+    calls = history(*steady("a", "get", None, 0, 1), *steady("a", "get", None, 3, 4))
+    assert periods(outages(calls)) == {("reads", None): [], ("reads", "a"): []}
+    events = [
+        {"name": fault, "phase": phase, "t": time, "hosts": ["a"]}
+        for phase, time in (("begin", 1.5), ("end", 2.5))
+    ]
+    found = outages(calls, events)
+    assert periods(found) == {("reads", None): [(1.5, 3.01)], ("reads", "a"): [(1.5, 3.01)]}
+    assert found[1].outages[0].down
+
+
+def test_an_outage_that_never_ends_is_a_lower_bound():
+    calls = history(*steady("a", "put", "strong", 0, 1), ("a", "put", "strong", 1, 4, "unknown"))
+    cluster = outages(calls)[0]
+    assert cluster.text() == "over 3 s"
+    assert cluster.as_dict()["periods"] == [
+        {"start_s": 1.0, "end_s": 4.0, "recovered": False, "down": False}
+    ]
+
+
+def test_operations_without_a_level_count_only_if_none_has_one():
+    waiting = ("a", "wait", None, 0, 5, "ok")
+    assert {one.name for one in outages(history(waiting))} == {"writes"}
+    mixed = history(waiting, *steady("a", "put", "strong", 0, 1))
+    assert {one.name for one in outages(mixed)} == {"strong writes"}
+    assert headline(outages(history())) == []
+
+
+@given(st.lists(st.tuples(st.integers(0, 30), st.integers(1, 9), st.booleans()), max_size=12))
+def test_a_second_is_in_an_outage_if_a_call_was_unserved_since_the_last_success(drawn):
+    calls = [
+        ("a", "put", "strong", at, at + took, "ok" if ok else "fail") for at, took, ok in drawn
+    ]
+    found = [outage for one in outages(history(*calls))[:1] for outage in one.outages]
+    for second in range(max((call[4] for call in calls), default=0)):
+        now = second + 0.5
+        last = max((call[4] for call in calls if call[5] == "ok" and call[4] < now), default=-1)
+        unserved = any(call[3] < now and call[4] > last for call in calls)
+        assert any(outage.start < now < outage.end for outage in found) == unserved
