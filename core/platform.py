@@ -174,6 +174,11 @@ def descriptor_limit() -> int | None:
     return None if limit == resource.RLIM_INFINITY else limit
 
 
+def thread_exists(thread_id: int) -> bool:
+    """Return whether a thread of this process still runs. Without /proc, none seems to."""
+    return os.path.exists(f"/proc/self/task/{thread_id}")
+
+
 def after_fork(callback: Callable[[], object]) -> None:
     """Call `callback` in the child after every fork. Windows has no fork."""
     if sys.platform != "win32":

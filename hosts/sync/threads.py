@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import os
 import sys
 import threading
 import time
@@ -20,6 +19,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Final, TypeVar
 
+from quorate.core.platform import thread_exists
 from quorate.hosts.model.functions import use_executor
 
 T = TypeVar("T")
@@ -147,7 +147,7 @@ def _in_os_thread(call: Callable[[], T]) -> Future[T]:
         try:
             return call()
         finally:
-            _leaving.difference_update([one for one in _leaving.copy() if not _exists(one)])
+            _leaving.difference_update([one for one in _leaving.copy() if not thread_exists(one)])
             _leaving.add(_original("get_native_id")())
 
     def run() -> None:
@@ -160,16 +160,11 @@ def _in_os_thread(call: Callable[[], T]) -> Future[T]:
     return work
 
 
-def _exists(thread_id: int) -> bool:
-    """Return whether a thread of this process still runs. Without /proc, none seems to."""
-    return os.path.exists(f"/proc/self/task/{thread_id}")
-
-
 @atexit.register  # before `roots.stop_all`, and therefore called after it
 def _wait_for_leaving_threads() -> None:
     """greenlet crashes if it cleans up after a thread while the process exits."""
     until = time.monotonic() + LEAVE_S
-    while any(map(_exists, _leaving.copy())) and time.monotonic() < until:
+    while any(map(thread_exists, _leaving.copy())) and time.monotonic() < until:
         import_module("gevent.monkey").get_original("time", "sleep")(0.001)
 
 
