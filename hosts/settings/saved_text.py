@@ -69,7 +69,7 @@ def read_toml(path: str | Path) -> dict[str, Any]:
     try:
         values = tomllib.loads(text)
     except (ValueError, RecursionError) as error:
-        raise ConfigError(f"{what} is not TOML: {error}{_cause(text, error)}") from error
+        raise ConfigError(f"{what} is not TOML: {error}{likely_cause(text, error)}") from error
     for name, value in values.items():
         if re.search(NO_TEXT, json.dumps([name, value], ensure_ascii=False, default=str)):
             raise ConfigError(
@@ -79,7 +79,8 @@ def read_toml(path: str | Path) -> dict[str, Any]:
     return values
 
 
-def _cause(text: str, error: Exception) -> str:
+def likely_cause(text: str, error: Exception) -> str:
+    """Return the end of a message that explains a TOML syntax error, or an empty string."""
     at = re.search(r"at line (\d+)", str(error))
     line = text.split("\n")[int(at[1]) - 1] if at else ""
     return next((f"; that line {why}" for sign, why in CAUSES if re.search(sign, line)), "")

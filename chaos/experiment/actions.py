@@ -1,0 +1,142 @@
+"""Parses and validates the timeline, whose entries read "at 5 s isolate the leader for 10 s"."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, cast
+
+from quorate.chaos.experiment import phrases
+from quorate.chaos.experiment.model import ROLES, Action, ActionKind
+from quorate.chaos.experiment.source import Source
+from quorate.core.errors import UsageError
+
+ACTIONS_MAX: Final = 1000
+FORMS: Final = {
+    "isolate": (r"(.+)", "isolate HOSTS"),
+    "partition": (r"(.+ from .+)", "partition HOSTS from HOSTS"),
+    "cut": (r"from (.+?) to (.+)", "cut from HOSTS to HOSTS"),
+    "add": (
+        r"(.+?)(?: with (.+?) jitter)? between (.+?) and (.+)",
+        "add DURATION [with DURATION jitter] between HOSTS and HOSTS",
+    ),
+    "heal": (r"", "heal"),
+    "kill": (r"(.+)", "kill HOSTS"),
+    "stop": (r"(.+)", "stop HOSTS"),
+    "start": (r"(.+)", "start HOSTS"),
+    "restart": (r"(.+)", "restart HOSTS"),
+    "pause": (r"(.+)", "pause HOSTS"),
+    "rolling-restart": (r"(.*)", "rolling-restart [HOSTS]"),
+}
+"""For each verb, the pattern of what follows it, and its form for messages."""
+NETWORK: Final = ("isolate", "partition", "cut", "latency")
+
+
+def read_timeline(source: Source, hosts: Sequence[str], duration_s: float) -> tuple[Action, ...]:
+    """Return the valid actions in order of time, and report the others to `source`."""
+    found: list[tuple[int, Action]] = []
+    entries: list[object] = []
+    with source.at("timeline"):
+        listed = phrases.items(source.values.get("timeline", []), "timeline")
+        if len(listed) > ACTIONS_MAX:
+            raise UsageError(f"the timeline must have at most {ACTIONS_MAX} entries")
+        entries = listed
+    for index, entry in enumerate(entries):
+        with source.at("timeline", index):
+            action = parse_action(entry, hosts)
+            _check_time(action, duration_s)
+            found.append((index, replace(action, line=source.line(("timeline", index)))))
+    found.sort(key=lambda entry: entry[1].at_s)
+    if len(found) == len(entries):  # a missing action would make later ones look wrong
+        for position, (index, action) in enumerate(found):
+            with source.at("timeline", index):
+                _check_order(action, [earlier for _, earlier in found[:position]])
+    return tuple(action for _, action in found)
+
+
+def parse_action(entry: object, hosts: Sequence[str]) -> Action:
+    """Parse one entry of the timeline. Raises `UsageError`."""
+    text = phrases.sentence(entry, "an entry of the timeline")
+    text = text.replace("rolling restart", "rolling-restart")
+    parts = re.fullmatch(r"at (\S+(?: ms| s| min)?),? (\S+) ?(.*?)(?: ?\bfor (.+))?", text)
+    if parts is None:
+        raise UsageError(f'write "at TIME ACTION", as in "at 5 s kill the leader", not {text!r}')
+    at_s = phrases.seconds(parts[1], "the time", zero=True)
+    verb = phrases.choice(parts[2], "action", FORMS)
+    for_s = None if parts[4] is None else phrases.seconds(parts[4], "the time after 'for'")
+    pattern, form = FORMS[verb]
+    rest = re.fullmatch(pattern, parts[3])
+    if rest is None or (for_s is not None and verb in ("heal", "start")):
+        raise UsageError(f'write "at TIME {form}", not {text!r}')
+    known = (*hosts, *ROLES)
+    action = Action(cast(ActionKind, "latency" if verb == "add" else verb), at_s, for_s)
+    if verb == "add":
+        delay_s = phrases.seconds(rest[1], "the latency")
+        jitter_s = phrases.seconds(rest[2] or "0 s", "the jitter", zero=True)
+        if jitter_s > delay_s:
+            raise UsageError("the jitter must not be above the latency")
+        groups = tuple(phrases.targets(side, known) for side in rest.groups()[2:])
+        action = replace(action, groups=groups, delay_s=delay_s, jitter_s=jitter_s)
+    elif verb in ("partition", "cut"):
+        sides = rest.groups() if verb == "cut" else rest[1].split(" from ")
+        action = replace(action, groups=tuple(phrases.targets(side, known) for side in sides))
+    elif verb != "heal":
+        action = replace(action, hosts=phrases.targets(rest[1] or "all", known))
+    _check_targets(action, hosts)
+    return action
+
+
+def _check_targets(action: Action, hosts: Sequence[str]) -> None:
+    named = [*action.hosts, *(name for group in action.groups for name in group)]
+    if action.kind in NETWORK and len(hosts) < 2:
+        raise UsageError("a network fault needs at least two hosts")
+    if "all" in named:
+        if len(named) > 1 and not (action.kind == "latency" and len(named) == 2):
+            raise UsageError("'all' includes the other hosts of this action: write 'the others'")
+        return
+    for name in named:
+        if name != "follower" and named.count(name) > 1:
+            raise UsageError(f"{name!r} is named twice")
+    if named == ["others"]:
+        raise UsageError("'the others' needs another host in the same action: write 'all'")
+    followers = named.count("follower") + named.count("followers")
+    if len(named) > len(hosts) or followers >= len(hosts):
+        raise UsageError(f"this action names more hosts than a cluster of {len(hosts)} has")
+    if action.kind == "start" and {"leader", "follower"} & set(named):
+        raise UsageError("a host that is down has no role: name it, or write 'start all'")
+    is_open = {"others", "followers"} & set(named)
+    if action.kind == "partition" and len(named) < len(hosts) and not is_open:
+        raise UsageError("a partition must place every host: add the rest, or 'the others'")
+
+
+def _check_time(action: Action, duration_s: float) -> None:
+    end = f"the experiment ends at {duration_s:g} s: raise `duration`"
+    if action.at_s >= duration_s:
+        raise UsageError(f"this action starts at {action.at_s:g} s, but {end}")
+    until_s = round(action.at_s + (action.for_s or 0.0), 6)
+    if until_s > duration_s:
+        raise UsageError(f"this action lasts until {until_s:g} s, but {end}")
+
+
+def _check_order(action: Action, earlier: Sequence[Action]) -> None:
+    """Refuse an action that cannot have an effect, as far as that is known without the roles."""
+    lasting = [one for one in earlier if one.for_s is None or one.at_s + one.for_s > action.at_s]
+    if action.kind == "heal" and not any(one.kind in (*NETWORK, "pause") for one in lasting):
+        raise UsageError("there is no network fault or pause to heal; 'start' starts a host")
+    down: dict[str, Action] = {}
+    for one in lasting:
+        if one.kind in ("kill", "stop"):
+            down |= dict.fromkeys(one.hosts, one)
+        elif one.kind == "start":
+            everybody = set(one.hosts) & set(ROLES)
+            down = {} if everybody else {k: v for k, v in down.items() if k not in one.hosts}
+    if action.kind == "start":
+        if not down or not {*down, *action.hosts} & set(ROLES):
+            for name in action.hosts:
+                if name not in down:
+                    raise UsageError(f"cannot start {name!r}: it is not down at that time")
+    elif action.kind in ("kill", "stop", "pause", "restart", "rolling-restart"):
+        for name in action.hosts:
+            if name in down and name not in ROLES:
+                raise UsageError(f"{name!r} is down at that time, since line {down[name].line}")

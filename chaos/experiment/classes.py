@@ -1,0 +1,53 @@
+"""Loads the agent classes of an experiment, and validates calls to them."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Mapping, Sequence
+from importlib import invalidate_caches
+from pathlib import Path
+from typing import Any
+
+from quorate.core.errors import UnknownClass, UsageError
+from quorate.core.loading import load_class
+from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.model.classes import Base, look_at
+from quorate.hosts.model.envelope import encode_call
+
+
+def agent_class(name: str, folder: Path) -> type[Agent]:
+    """Import "module:Class", looking in `folder` first. The folder stays on `sys.path`.
+
+    Raises:
+        UnknownClass: The class cannot be imported, or is not an agent class.
+        UsageError: The class definition is invalid.
+    """
+    if str(folder) not in sys.path:
+        sys.path.insert(0, str(folder))
+    invalidate_caches()
+    try:
+        cls = load_class(name, Agent, "quorate.Agent")
+    except UnknownClass as error:
+        module, cause = name.partition(":")[0], error.__cause__
+        if isinstance(cause, ModuleNotFoundError) and cause.name == module:
+            file = module.replace(".", "/") + ".py"
+            text = f"the class {name!r} cannot be loaded: there is no {file} in {folder}"
+            raise UnknownClass(text) from error
+        raise
+    look_at(cls, Base(Agent, AgentProxy))
+    return cls
+
+
+def check_call(cls: type[Agent], name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+    """Raise `UsageError` unless agents of `cls` can be called with this method and arguments."""
+    method = look_at(cls, Base(Agent, AgentProxy)).method(name)
+    what = f"{cls.__name__}.{name}"
+    if method.streams:
+        raise UsageError(f"{what} streams its result: call a method that returns one")
+    try:
+        inspect.signature(method.durable or method.function).bind(None, *args, **kwargs)
+    except TypeError as error:
+        raise UsageError(f"`args` and `kwargs` do not fit {what}: {error}") from error
+    encode_call(tuple(args), dict(kwargs), what)

@@ -1,0 +1,159 @@
+"""Loads an experiment file, and reports all its mistakes before anything starts."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import string
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, cast
+
+from quorate.chaos.experiment import phrases
+from quorate.chaos.experiment.actions import read_timeline
+from quorate.chaos.experiment.classes import agent_class
+from quorate.chaos.experiment.mix import read_mix
+from quorate.chaos.experiment.model import Experiment
+from quorate.chaos.experiment.source import Place, Source
+from quorate.chaos.experiment.statements import read_expectations
+from quorate.chaos.live.running.options import HOSTS_MAX
+from quorate.core.errors import UsageError
+from quorate.hosts.adapters import raft_config_of
+from quorate.hosts.settings.config import Settings, check_host_id, make_settings
+
+KEYS: Final = (
+    *("description", "hosts", "duration", "seed", "agents", "timeline", "expect"),
+    *("operations", "settings", "host_settings"),
+)
+SEED_BITS_MAX: Final = 63
+NAME_CHARS_MAX: Final = 60
+MANAGED: Final = (
+    *("cluster", "listen", "advertise", "peers", "founders", "join", "found", "restored", "dial"),
+    *("secret", "tls", "admin", "admin_token", "admin_tokens", "admin_tls", "tune_interpreter"),
+)
+"""Settings that belong to the runner, which connects the hosts and owns their processes."""
+
+
+def load(path: str | Path) -> Experiment:
+    """Read and validate an experiment file. This imports the agent classes that it names.
+
+    Args:
+        path: The TOML file.
+
+    Returns:
+        The experiment.
+
+    Raises:
+        ExperimentError: The file cannot be read, or has mistakes. The message lists all of them.
+    """
+    source = Source(path)
+    values, file = source.values, Path(path).absolute()
+    _lift_misplaced(source)
+    source.check_keys((), values, KEYS)
+    hosts: tuple[str, ...] = ()
+    duration_s, seed, description = None, 1, ""
+    with source.at("hosts"):
+        hosts = _hosts(values.get("hosts", 3))
+    with source.at("duration"):
+        if "duration" not in values:
+            raise UsageError('the duration is missing: add a line such as duration = "20 s"')
+        duration_s = phrases.seconds(values["duration"], "duration")
+    with source.at("seed"):
+        seed = phrases.integer(values.get("seed", 1), "seed", 0, 2**SEED_BITS_MAX - 1)
+    with source.at("description"):
+        description = phrases.string(values.get("description", ""), "description")
+    if not hosts:  # everything else refers to them
+        source.raise_mistakes()
+    agents = _agents(source, file.parent)
+    mix = read_mix(source, hosts, file.parent, duration_s or 0.0)
+    experiment = Experiment(
+        name=re.sub(r"[^\w.-]+", "-", file.stem)[:NAME_CHARS_MAX],
+        path=file,
+        hosts=_host_settings(source, hosts),
+        duration_s=duration_s or 0.0,
+        operations=mix or (),
+        timeline=read_timeline(source, hosts, duration_s or float("inf")),
+        expectations=read_expectations(source, hosts, mix),
+        agents=tuple(dict.fromkeys([*agents, *(one.agent for one in mix or () if one.agent)])),
+        seed=seed,
+        description=description,
+    )
+    source.raise_mistakes()
+    return experiment
+
+
+def _lift_misplaced(source: Source) -> None:
+    """Report top-level keys below a table header, where TOML makes them part of that table."""
+    tables: list[tuple[Place, Any]] = [(("settings",), source.values.get("settings"))]
+    operations, own = source.values.get("operations"), source.values.get("host_settings")
+    if isinstance(operations, list):
+        tables += [(("operations", i), one) for i, one in enumerate(cast("list[Any]", operations))]
+    if isinstance(own, dict):
+        tables += [(("host_settings", h), one) for h, one in cast("dict[str, Any]", own).items()]
+    for place, table in tables:
+        for key in ("description", "duration", "seed", "agents", "timeline", "expect"):
+            if isinstance(table, dict) and key in table:
+                source.report((*place, key), f"move `{key}` above the first [table] of the file")
+                del table[key]
+
+
+def _hosts(value: object) -> tuple[str, ...]:
+    if not isinstance(value, list):
+        count = phrases.integer(value, "hosts, unless it is a list of names,", 1, HOSTS_MAX)
+        return tuple(string.ascii_lowercase[:count])
+    names = [phrases.string(name, "a host's name") for name in cast("list[Any]", value)]
+    if not 1 <= len(names) <= HOSTS_MAX:
+        raise UsageError(f"there must be 1 to {HOSTS_MAX} hosts, not {len(names)}")
+    for name in names:
+        if not re.fullmatch(r"[a-z][a-z0-9-]*", name):
+            raise UsageError(
+                f"the host name {name!r} must start with a letter, and consist of a-z, 0-9 and -"
+            )
+        if check_host_id(name) in phrases.RESERVED:
+            raise UsageError(f"{name!r} has a meaning in the timeline: choose another host name")
+        if names.count(name) > 1:
+            raise UsageError(f"the host {name!r} is listed twice")
+    return tuple(names)
+
+
+def _agents(source: Source, folder: Path) -> list[str]:
+    found: list[str] = []
+    with source.at("agents"):
+        for index, name in enumerate(phrases.items(source.values.get("agents", []), "agents")):
+            with source.at("agents", index):
+                agent_class(phrases.string(name, "an agent class"), folder)
+                found.append(name)
+    return found
+
+
+def _host_settings(source: Source, hosts: Sequence[str]) -> dict[str, dict[str, Any]]:
+    shared = _settings(source, ("settings",), source.values.get("settings", {}), {})
+    found = {host: dict(shared) for host in hosts}
+    with source.at("host_settings"):
+        tables = phrases.table(source.values.get("host_settings", {}), "host_settings")
+        for host, own in tables.items():
+            place = ("host_settings", host)
+            with source.at(*place):
+                found[phrases.choice(host, "host", hosts)] = _settings(source, place, own, shared)
+    return found
+
+
+def _settings(
+    source: Source, place: Place, table: object, shared: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return `shared` with the settings of a table, or unchanged if they contradict each other."""
+    own: dict[str, Any] = {}
+    names = {one.name for one in dataclasses.fields(Settings)} - {*MANAGED, "agents"}
+    with source.at(*place):
+        for key, value in phrases.table(table, ".".join(map(str, place))).items():
+            with source.at(*place, key):
+                if key in MANAGED:
+                    raise UsageError(f"the setting {key!r} is chosen by the experiment's runner")
+                make_settings({phrases.choice(key, "setting", names): value})
+                own[key] = value
+    try:
+        raft_config_of(make_settings({**shared, **own}))
+    except UsageError as error:
+        source.report((*place, next((key for key in own if key in str(error)), "")), str(error))
+        return dict(shared)
+    return {**shared, **own}

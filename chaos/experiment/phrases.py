@@ -1,0 +1,86 @@
+"""Parses the values that occur throughout an experiment file. Mistakes raise `UsageError`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from typing import Any, Final, cast
+
+from quorate.chaos.experiment.model import ROLES
+from quorate.core.errors import UsageError
+from quorate.hosts.settings.config import suggestion
+
+DURATION_MAX_S: Final = 3600.0
+SENTENCE_CHARS_MAX: Final = 1000
+UNITS: Final = {"ms": 0.001, "s": 1.0, "min": 60.0}
+RESERVED: Final = (*ROLES, "and", "another", "for", "from", "on", "the", "to")
+"""Words of the timeline, which therefore cannot name a host."""
+
+
+def seconds(value: object, what: str, *, zero: bool = False) -> float:
+    """Parse a duration such as "80 ms", which must be above 0 unless `zero` is true."""
+    found = re.fullmatch(r"([0-9]*\.?[0-9]+) ?([a-z]+)", str(value).strip())
+    if found is None or found[2] not in UNITS:
+        raise UsageError(
+            f'{what} must be a duration with a unit, such as "80 ms", "5 s" or "2 min", '
+            f"not {value!r}"
+        )
+    amount = round(float(found[1]) * UNITS[found[2]], 6)
+    if amount > DURATION_MAX_S:
+        raise UsageError(f"{what} must be at most {DURATION_MAX_S:g} s, not {value}")
+    if not amount and not zero:
+        raise UsageError(f"{what} must be above 0")
+    return amount
+
+
+def integer(value: object, what: str, low: int, high: int) -> int:
+    """Return a whole number from `low` to `high`."""
+    if not isinstance(value, int) or isinstance(value, bool) or not low <= value <= high:
+        raise UsageError(f"{what} must be a whole number from {low} to {high}, not {value!r}")
+    return value
+
+
+def string(value: object, what: str) -> str:
+    """Return a string."""
+    if not isinstance(value, str):
+        raise UsageError(f"{what} must be a quoted string, not {value!r}")
+    return value
+
+
+def items(value: object, what: str) -> list[Any]:
+    """Return a list."""
+    if not isinstance(value, list):
+        raise UsageError(f"{what} must be a list in square brackets, not {value!r}")
+    return cast("list[Any]", value)
+
+
+def table(value: object, what: str) -> dict[str, Any]:
+    """Return a table."""
+    if not isinstance(value, dict):
+        raise UsageError(f"{what} must be a table of keys and values, not {value!r}")
+    return cast("dict[str, Any]", value)
+
+
+def choice(value: object, what: str, known: Collection[str]) -> str:
+    """Return one of the `known` names."""
+    name = string(value, f"the {what}")
+    if name not in known:
+        raise UsageError(f"unknown {what} {name!r}{suggestion(name, known)}")
+    return name
+
+
+def sentence(value: object, what: str) -> str:
+    """Return a sentence with single spaces between its words."""
+    text = " ".join(string(value, what).split())
+    if len(text) > SENTENCE_CHARS_MAX:
+        raise UsageError(f"{what} must have at most {SENTENCE_CHARS_MAX} characters")
+    return text
+
+
+def targets(text: str, known: Sequence[str]) -> tuple[str, ...]:
+    """Parse a list such as "the leader, b and a follower" into names from `known`."""
+    found: list[str] = []
+    for part in re.split(r" ?, ?(?:and )?| and ", text):
+        name = re.sub(r"^(the |(a|another) (?=follower$))", "", part.strip())
+        found.append(choice(name, "host", known))
+    return tuple(found)
