@@ -82,7 +82,7 @@ class Canvas:
             label = str(fault.number)
             room = int((nexts[place] - x1 - 6) / 6.2)
             if names and room > len(label) + 3:
-                label = clip(f"{label} {fault.name}", room)
+                label = clip(f"{label} {fault.label}", room)
             if x1 >= free:
                 parts.append(tag("text", label, x=x1 + 3, y=top + 10, class_="bandname"))
                 free = x1 + 8 + 6.2 * len(label)
@@ -125,4 +125,4 @@ def looks(fault: Fault) -> str:
     """Return the CSS class for a fault, according to what it affects."""
     if fault.pairs or fault.condition is None:
         return fault.harm
-    return "down" if fault.condition in ("down", "paused") else "hurt"
+    return "down" if fault.condition in ("down", "paused") else "degraded"

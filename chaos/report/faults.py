@@ -12,24 +12,25 @@ from typing import Any, Literal, cast
 
 Pair = tuple[str, str]
 Harm = Literal["cut", "impaired"]
-Condition = Literal["down", "paused", "hurt"]
+Condition = Literal["down", "paused", "degraded"]
 
 CUTTING = frozenset(
     (
         *("halves", "isolate", "isolate-leader", "majority-ring", "bridge", "one-way"),
-        *("non-transitive", "flapping", "black-hole", "refuse", "stall", "partition"),
+        *("non-transitive", "flapping", "black-hole", "refuse", "stall", "partition", "cut"),
     )
 )
 """Faults that block their links completely. Other link faults only degrade them."""
 CONDITIONS: dict[str, Condition] = {
     "kill": "down",
     "stop": "down",
+    "restart": "down",
     "restart-all": "down",
     "rolling-restart": "down",
     "pause": "paused",
 }
-"""The effect of a fault on its hosts. `hurt` hosts keep running with a disk, clock or drain
-fault.
+"""The effect of a fault on its hosts. `degraded` hosts keep running with a disk, clock or
+drain fault.
 """
 CUT_KINDS = frozenset({"black_hole", "refused", "stalled", "cut"})
 """Link conditions that block all traffic, for events that name the condition."""
@@ -53,6 +54,12 @@ class Fault:
     """The other fields of its events, such as the observed `effect`."""
 
     @property
+    def label(self) -> str:
+        """The fault in words, such as `isolate the leader (b)`, or else its name."""
+        text = self.more.get("text")
+        return text if isinstance(text, str) and text else self.name
+
+    @property
     def harm(self) -> Harm:
         if self.kind:
             return "cut" if CUT_KINDS.issuperset(self.kind.split(", ")) else "impaired"
@@ -62,7 +69,7 @@ class Fault:
     def condition(self) -> Condition | None:
         """The effect on its hosts, or None for a link fault."""
         known = CONDITIONS.get(self.name)
-        return known if known or self.pairs or self.name in CUTTING else "hurt"
+        return known if known or self.pairs or self.name in CUTTING else "degraded"
 
     def lasts_until(self, end_s: float) -> float:
         return max(self.begin, end_s) if self.end is None else self.end
@@ -72,23 +79,23 @@ _KNOWN = ("k", "name", "phase", "t", "time", "hosts", "pairs", "kind", "kinds")
 
 
 def spans(events: Iterable[Mapping[str, Any]]) -> list[Fault]:
-    """Match each end event with the oldest open fault of the same name.
+    """Match each end event with the oldest open fault of the same name and `id`.
 
     A `change` event, such as that of a flapping link, ends one span and starts the next.
     """
-    running: dict[str, list[Fault]] = {}
+    running: dict[tuple[str, str], list[Fault]] = {}
     done: list[Fault] = []
     for event in sorted(events, key=lambda event: event["t"]):
         name, time = str(event["name"]), float(event["t"])
         phase = event.get("phase", "begin")
         if name == "none" or phase not in ("begin", "end", "change"):
             continue
-        before = running.get(name, [])
+        before = running.setdefault((name, str(event.get("id"))), [])
         if phase != "begin" and before:
             ended = before.pop(0)
             done.append(replace(ended, end=time, more={**ended.more, **_more(event)}))
         if phase != "end":
-            running.setdefault(name, []).append(_begun(event, name, time))
+            before.append(_begun(event, name, time))
     done += [fault for waiting in running.values() for fault in waiting]
     done = [fault for fault in done if fault.more.get("phase") != "change" or fault.pairs]
     done.sort(key=lambda fault: (fault.begin, fault.name))
@@ -150,15 +157,14 @@ def state_of(running: Sequence[Fault]) -> tuple[dict[Pair, Harm], dict[str, Cond
     """Return the state of links and hosts under these faults. The more severe fault wins."""
     links: dict[Pair, Harm] = {}
     hosts: dict[str, Condition] = {}
-    worst: tuple[Condition, ...] = ("hurt", "paused", "down")
+    worst: tuple[Condition, ...] = ("degraded", "paused", "down")
     for fault in running:
         for pair in fault.pairs:
             if links.get(pair) != "cut":
                 links[pair] = fault.harm
         condition = fault.condition
         for host in fault.hosts if condition else ():
-            worse = max(worst.index(hosts.get(host, "hurt")), worst.index(condition or "hurt"))
-            hosts[host] = worst[worse]
+            hosts[host] = max(hosts.get(host, "degraded"), condition or "degraded", key=worst.index)
     return links, hosts
 
 

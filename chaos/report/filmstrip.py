@@ -37,7 +37,7 @@ def said(frame: Frame, hosts: Sequence[str]) -> str:
 
 
 def _frame(frame: Frame, hosts: Sequence[str]) -> Markup:
-    names = ", ".join(dict.fromkeys(fault.name for fault in frame.faults)) or "calm"
+    names = ", ".join(dict.fromkeys(fault.name for fault in frame.faults)) or "no fault"
     picture = tag(
         "svg",
         _network(frame, hosts[:HOSTS_DRAWN_MAX]),
@@ -63,7 +63,7 @@ def _network(frame: Frame, hosts: Sequence[str]) -> Markup:
     for number, host in enumerate(hosts):
         turn = 2 * math.pi * number / max(1, len(hosts)) - math.pi / 2
         places[host] = (middle + radius * math.cos(turn), middle + radius * math.sin(turn))
-    gone = [host for host, condition in frame.hosts.items() if condition != "hurt"]
+    gone = [host for host, condition in frame.hosts.items() if condition != "degraded"]
     parted = sides(hosts, frame.links, gone)
     best = parted[0] if parted and 2 * len(parted[0]) > len(hosts) else []
     parts: list[str] = []

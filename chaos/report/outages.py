@@ -45,6 +45,10 @@ class Outage:
     def seconds(self) -> float:
         return self.end - self.start
 
+    def text(self) -> str:
+        """Return the length as `680 ms`, or as `over 3 s` if the outage never ended."""
+        return ("" if self.recovered else "over ") + units.seconds(self.seconds)
+
 
 @dataclass(frozen=True, slots=True)
 class Service:
@@ -59,11 +63,13 @@ class Service:
     acknowledged: int
     outages: tuple[Outage, ...]
     """In time order."""
+    noun: str
+    """`writes` or `reads`, or `calls` for operations named `call`."""
 
     @property
     def name(self) -> str:
         """A label such as `strong writes`."""
-        return f"{self.level} {self.kind}s".lstrip()
+        return f"{self.level} {self.noun}".lstrip()
 
     @property
     def longest(self) -> Outage | None:
@@ -78,11 +84,9 @@ class Service:
         return sum(outage.seconds for outage in self.outages)
 
     def text(self) -> str:
-        """Return the longest outage as `680 ms`, `over 3 s` if it never ended, or `none`."""
+        """Return the longest outage in words, or `none`."""
         longest = self.longest
-        if longest is None:
-            return "none"
-        return ("" if longest.recovered else "over ") + units.seconds(longest.seconds)
+        return "none" if longest is None else longest.text()
 
     def as_dict(self) -> dict[str, Any]:
         """Return plain values for `run.json`."""
@@ -146,14 +150,14 @@ def measure(
     for level, kind in sorted(groups, key=_rank):
         group = groups[level, kind]
         hosts = sorted({call.host for call in group})
+        noun = "calls" if all(call.f == "call" for call in group) else f"{kind}s"
         for host in (None, *filter(None, hosts)):
             own = [call for call in group if host in (None, call.host)]
             called = hosts if host is None else [host]
             down = [(begin, end) for begin, end, gone in stopped if gone.issuperset(called)]
             acknowledged = sum(call.outcome == "ok" for call in own)
-            found.append(
-                Service(level, kind, host, len(own), acknowledged, _gaps(own, down, min_s))
-            )
+            gaps = _gaps(own, down, min_s)
+            found.append(Service(level, kind, host, len(own), acknowledged, gaps, noun))
     return found
 
 
@@ -189,16 +193,20 @@ def _gaps(calls: Sequence[Call], down: Sequence[Period], min_s: float) -> tuple[
     return tuple(found)
 
 
-def headline(services: Sequence[Service]) -> list[str]:
-    """Return a table of the longest outage per level, for the terminal."""
+def summary(services: Sequence[Service]) -> list[list[str]]:
+    """Return the longest outages as a table: a header, then one row for each level and kind."""
     hosts = sorted({one.host for one in services if one.host is not None})
     rows: dict[str, dict[str | None, str]] = {}
     for one in services:
         rows.setdefault(one.name, {})[one.host] = one.text()
-    table = [["longest outage", "cluster", *(f"host {host}" for host in hosts)]]
-    table += [
-        [name, *(row.get(host, "-") for host in (None, *hosts))] for name, row in rows.items()
+    return [
+        ["longest outage", "cluster", *(f"host {host}" for host in hosts)],
+        *([name, *(row.get(host, "-") for host in (None, *hosts))] for name, row in rows.items()),
     ]
+
+
+def headline(services: Sequence[Service]) -> list[str]:
+    """Return the lines of `summary` for the terminal, or none if there were no calls."""
+    table = summary(services)
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    lines = ["   ".join(map(str.ljust, row, widths)).rstrip() for row in table]
-    return lines if rows else []
+    return ["   ".join(map(str.ljust, row, widths)).rstrip() for row in table if services]

@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 from typing import Literal
 
-from quorate.chaos.report import recovery, sections, tables
+from quorate.chaos.report import outages, recovery, sections, tables
 from quorate.chaos.report.faults import Fault
 from quorate.chaos.report.grid import grid
 from quorate.chaos.report.lanes import examples
@@ -69,12 +69,16 @@ def _over(record: Recorded) -> Markup:
 def _body(record: Recorded) -> list[Markup]:
     cells = grid(record.end_s)
     recoveries = recovery.recoveries(record.calls, record.faults, record.end_s)
+    services = outages.measure(record.calls, record.faults)
     found = examples(record)
     marked = found[0].marked if found else ()
     return [
         tables.banner(record),
-        tables.tiles(record, recoveries),
+        *([tables.expectation_list(record)] if tables.expectations_of(record.run) else []),
+        tables.outage_tiles(services),
         *([sections.example_section(found[0])] if found else []),
+        *([sections.outage_section(record, services, cells)] if services else []),
+        tables.tiles(record, recoveries),
         tag("div", tables.promise(record), tables.replay(record), class_="two screen"),
         sections.pace_section(record, cells),
         sections.latency_section(record, cells),
@@ -88,14 +92,19 @@ def _body(record: Recorded) -> list[Markup]:
 
 
 def _worst(recoveries: Sequence[recovery.Recovery]) -> Fault | None:
-    """Return the fault with the longest silence, to show when there is no counterexample."""
+    """Return the fault with the longest outage, to show when there is no counterexample."""
     worst = max(recoveries, key=lambda one: one.silence_s, default=None)
     return worst and worst.fault
 
 
 def write_report(folder: Path) -> Path:
     """Write `report.html` atomically. Raises `FileNotFoundError` if the run folder is missing."""
-    text = page(read_folder(folder))
+    return save_page(read_folder(folder), folder)
+
+
+def save_page(record: Recorded, folder: Path) -> Path:
+    """Like `write_report`, for a run that has been read already."""
+    text = page(record)
     target = folder / REPORT
     draft = folder / f".{REPORT}.new"
     draft.write_text(text, encoding="utf-8", errors="replace")

@@ -7,6 +7,7 @@ or repaired, and listed in `notes` so that the report does not hide them.
 from __future__ import annotations
 
 import json
+import math
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -126,7 +127,7 @@ def recorded(
     spoken = list(_fault_events(faults, notes))
     starts = [told.seconds(told.operations[0].start)] if told.operations else []
     starts += [event["t"] for event in spoken]
-    zero = min(starts, default=0.0)
+    zero = min([*starts, *_timeline_start(body)], default=0.0)
     calls = calls_of(told, zero)
     struck = [
         replace(one, hosts=tuple(_named_hosts(body)))
@@ -160,6 +161,13 @@ def _run(text: str, notes: list[str]) -> dict[str, Any]:
         return cast("dict[str, Any]", body)
     notes.append("run.json cannot be read and was left out")
     return {}
+
+
+def _timeline_start(run: dict[str, Any]) -> list[float]:
+    """Return the time at which an experiment's timeline began, if there is one."""
+    timeline = run.get("timeline")
+    first = cast("list[Any]", timeline)[:1] if isinstance(timeline, list) else []
+    return [time for time in first if isinstance(time, float) and math.isfinite(time)]
 
 
 def _named_hosts(run: dict[str, Any]) -> list[str]:

@@ -14,6 +14,7 @@ from quorate.chaos.report.canvas import looks
 from quorate.chaos.report.grid import Grid, grid
 from quorate.chaos.report.lanes import Example, Marked, lanes, window
 from quorate.chaos.report.markup import Markup, join, tag
+from quorate.chaos.report.outages import OUTAGE_MIN_S, Service, summary
 from quorate.chaos.report.parts import figure, folded, legend, table
 from quorate.chaos.report.recorded import Recorded
 
@@ -21,9 +22,31 @@ BAND_WORDS = {
     "cut": "links cut",
     "impaired": "links degraded",
     "down": "hosts down or paused",
-    "hurt": "hosts degraded",
+    "degraded": "hosts degraded",
 }
 SERVED_ROWS_MAX = 60
+SERVICES_MAX = 200
+
+
+def outage_section(record: Recorded, services: Sequence[Service], cells: Grid) -> Markup:
+    said = (
+        "An outage lasts from the first call that waits or fails until the next one succeeds. "
+        "The bold rows show the cluster, which serves while any host does. A host has its own "
+        f"row if it had an outage. Waits below {units.seconds(OUTAGE_MIN_S)} count as latency."
+    )
+    heads, *rows = summary(services[:SERVICES_MAX])
+    named = [("works", "no outage"), ("cut", "outage")]
+    if any(outage.down for one in services for outage in one.outages):
+        named.append(("down", "outage of a host that was down or paused"))
+    return figure(
+        "outages",
+        "Outages by consistency level",
+        said,
+        lambda width: strips.outage_chart(services, record.faults, record.end_s, width),
+        legend=legend([*named, *_bands(record)]),
+        tips=(strips.outage_tips(services, cells), cells),
+        below=table(heads, rows, ["", *["n"] * (len(heads) - 1)]),
+    )
 
 
 def pace_section(record: Recorded, cells: Grid) -> Markup:
@@ -177,7 +200,7 @@ def network_section(record: Recorded, cells: Grid) -> Markup:
     if not pairs and not strips.faulty_hosts(record.faults):
         return film
     lines = [
-        f"{fault.number} {fault.name} from {units.moment(fault.begin)} to "
+        f"{fault.number} {fault.label} from {units.moment(fault.begin)} to "
         f"{units.moment(fault.lasts_until(record.end_s))}"
         for fault in record.faults[:12]
     ]

@@ -10,6 +10,7 @@ from quorate.chaos.report.faults import Fault, Pair, looks_worse, state_of
 from quorate.chaos.report.figures import Cell, Row
 from quorate.chaos.report.grid import Grid
 from quorate.chaos.report.markup import Markup, clip, join, tag
+from quorate.chaos.report.outages import LISTED_MAX, Service
 
 ROWS_MAX = 40
 ROW = 20
@@ -37,11 +38,11 @@ def availability_chart(
     return canvas.svg(y + 22, bands, *parts, *strips, canvas.time_axis(y), label="who")
 
 
-def _name(canvas: Canvas, y: float, text: str) -> Markup:
+def _name(canvas: Canvas, y: float, text: str, style: str = "row") -> Markup:
     if canvas.narrow:
-        return tag("text", clip(text, 50), x=canvas.left, y=y - 3, class_="row")
+        return tag("text", clip(text, 50), x=canvas.left, y=y - 3, class_=style)
     shown = clip(text, 24)
-    return tag("text", shown, x=canvas.left - 8, y=y + 13, class_="row", text_anchor="end")
+    return tag("text", shown, x=canvas.left - 8, y=y + 13, class_=style, text_anchor="end")
 
 
 def _strip(canvas: Canvas, cells: Grid, row: Sequence[Cell], y: float) -> Markup:
@@ -92,6 +93,56 @@ def availability_tips(rows: Mapping[Row, Sequence[Cell]], cells: Grid) -> list[s
                 each.append(f"{host} {level}: {said}")
         tips.append(" · ".join(each[:8]) or "all answers acknowledged")
     return tips
+
+
+# --- outages --------------------------------------------------------------------------------------
+
+
+def outage_chart(
+    services: Sequence[Service], faults: Sequence[Fault], end_s: float, width: int
+) -> Markup:
+    """Draw one strip for each level, followed by one for each host on which it had an outage."""
+    canvas = Canvas(width, end_s, _left(width))
+    y = 14.0
+    parts: list[str] = []
+    for one in [one for one in services if one.host is None or one.outages][:ROWS_MAX]:
+        y += (14 if canvas.narrow else 0) + (8 if one.host is None else 0)
+        if one.host is None:
+            parts.append(_name(canvas, y, one.name, "row level"))
+        else:
+            parts.append(_name(canvas, y, f"on host {one.host}"))
+        parts.append(_outage_strip(canvas, one, y))
+        y += ROW
+    bands = canvas.bands(faults, 2, y, names=True)
+    return canvas.svg(y + 22, bands, *parts, canvas.time_axis(y), label="outages")
+
+
+def _outage_strip(canvas: Canvas, service: Service, y: float) -> Markup:
+    """Draw a line for the time of service, and a bar with its length for each outage."""
+    parts = [tag("rect", x=canvas.left, y=y + 7, width=canvas.plot, height=3, class_="works")]
+    longest = service.longest
+    for outage in service.outages[:LISTED_MAX]:
+        x = canvas.x(outage.start)
+        wide = max(1.5, canvas.x(outage.end) - x)
+        style = "down" if outage.down else "cut"
+        parts.append(tag("rect", x=x, y=y + 1, width=wide, height=15, rx=2, class_=style))
+        text = outage.text()
+        room = 7 * len(text) + 8
+        if wide > room:
+            parts.append(tag("text", text, x=x + 5, y=y + 12, class_="inbar"))
+        elif outage is longest and x + wide + room < canvas.width:
+            parts.append(tag("text", text, x=x + wide + 4, y=y + 12, class_="panel beside"))
+    return join(parts)
+
+
+def outage_tips(services: Sequence[Service], cells: Grid) -> list[str]:
+    found: list[list[str]] = [[] for _ in range(cells.count)]
+    for one in services:
+        where = "the cluster" if one.host is None else f"host {one.host}"
+        for outage in one.outages:
+            for bucket in range(cells.of(outage.start), cells.of(outage.end) + 1):
+                found[bucket].append(f"{one.name} on {where}: {outage.text()}")
+    return [" · ".join(each[:8]) or "no outage" for each in found]
 
 
 # --- links ----------------------------------------------------------------------------------------
@@ -150,7 +201,7 @@ def links_tips(faults: Sequence[Fault], cells: Grid) -> list[str]:
         middle = (cells.begin(bucket) + cells.stop(bucket)) / 2
         running = [f for f in faults if f.begin <= middle < f.lasts_until(cells.end_s)]
         links, hosts = state_of(running)
-        each = [f"{fault.number} {fault.name}" for fault in running]
+        each = [f"{fault.number} {fault.label}" for fault in running]
         each += [f"{a}→{b} {harm}" for (a, b), harm in looks_worse(links)[:8]]
         each += [f"host {host} {condition}" for host, condition in sorted(hosts.items())]
         tips.append(" · ".join(each) or "all links open")

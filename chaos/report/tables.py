@@ -13,12 +13,15 @@ from typing import Any, cast
 from quorate.chaos.report import figures, recovery, units
 from quorate.chaos.report.lanes import objects, verdicts_of
 from quorate.chaos.report.markup import Markup, clip, join, tag
+from quorate.chaos.report.outages import Service
 from quorate.chaos.report.parts import WORDS, chip, folded, sign, table
 from quorate.chaos.report.recorded import Recorded
 from quorate.consistency.check.names import MODELS
 
 FAULT_ROWS_MAX = 80
 ANOMALIES_MAX = 12
+LEVEL_TILES_MAX = 16
+EXPECTATIONS_MAX = 100
 NOT_MEASURED = "\u2013"
 SAYS = {
     "held": "All invariants held.",
@@ -48,16 +51,46 @@ def word_of(run: Mapping[str, Any]) -> str:
 def title_of(record: Recorded) -> str:
     options = options_of(record.run)
     workload, nemesis = options.get("workload"), options.get("nemesis")
-    if not workload:
+    own = record.run.get("title") or record.run.get("experiment")
+    if not own and not workload:
         return record.name
-    injected = f", with the injected bug {options['plant']}" if options.get("plant") else ""
-    return f"{workload} under {nemesis or 'no fault'}{injected}"
+    title = str(own or f"{workload} under {nemesis or 'no fault'}")
+    title += ", in virtual time" if record.run.get("virtual") else ""
+    return title + (f", with the injected bug {options['plant']}" if options.get("plant") else "")
+
+
+def expectations_of(run: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return an experiment's expectations, each with a `text`, a `verdict` and a `reason`."""
+    return list(objects(run.get("expectations")))
+
+
+def expectation_list(record: Recorded) -> Markup:
+    rows = [
+        (
+            chip(str(one.get("verdict"))),
+            clip(str(one.get("text", "")), 300),
+            clip(str(one.get("reason", "")), 1200),
+        )
+        for one in expectations_of(record.run)[:EXPECTATIONS_MAX]
+    ]
+    return tag(
+        "section",
+        tag("h2", "Expectations"),
+        table(("result", "expectation", "reason"), rows, ("", "wrap", "wrap")),
+        class_="card",
+        id="expectations",
+    )
 
 
 def reasons_of(record: Recorded) -> list[str]:
     """Return the recorded reasons for the verdict."""
     run = record.run
     found = [
+        f"Expected: {one.get('text')}. Found: {one.get('reason')}"
+        for one in expectations_of(run)
+        if one.get("verdict") == "broken"
+    ]
+    found += [
         f"{anomaly.get('kind', 'anomaly')}: {anomaly.get('text', '')}"
         for verdict in verdicts_of(run)
         for anomaly in objects(verdict.get("anomalies"))
@@ -78,6 +111,16 @@ def strings_of(value: Any) -> list[str]:
     return [str(item) for item in cast("list[Any]", value)] if isinstance(value, list) else []
 
 
+def _conclusion(run: Mapping[str, Any]) -> str:
+    word = word_of(run)
+    results = [one.get("verdict") for one in expectations_of(run)]
+    if word == "broken" and "broken" in results:
+        return f"Expectations not met: {results.count('broken')} of {len(results)}."
+    if word == "held" and results:
+        return "All expectations were met, and all invariants held."
+    return SAYS[word]
+
+
 def banner(record: Recorded) -> Markup:
     word = word_of(record.run)
     reasons = reasons_of(record)
@@ -95,7 +138,8 @@ def banner(record: Recorded) -> Markup:
     more = len(reasons) - len(strings)
     if more > 0 and word != "held":
         strings.append(tag("p", f"And {units.many(more, 'more reason', 'more reasons')} below."))
-    said = tag("p", tag("b", SAYS[word]))
+    said = tag("p", tag("b", _conclusion(record.run)))
+    strings += [tag("p", clip(text, 600)) for text in strings_of(record.run.get("description"))[:1]]
     return tag(
         "section",
         sign(word),
@@ -111,7 +155,6 @@ def tiles(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Markup:
     unknown = sum(call.outcome not in ("ok", "fail") for call in record.calls)
     spread = figures.spread(call.took_s or 0.0 for call in ok)
     per_s = len(record.calls) / record.end_s if record.end_s else 0.0
-    silence = max((one.silence_s for one in recoveries), default=None)
     firsts = [one.every_s for one in recoveries]
     never = any(one.every_s is None and one.watched_s > 0 for one in recoveries)
     back = max((first for first in firsts if first is not None), default=None)
@@ -126,8 +169,7 @@ def tiles(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Markup:
         ),
         ("faults", units.count(len(record.faults)), f"in {units.moment(record.end_s)}"),
     ]
-    if silence is not None:
-        shown.append(("longest silence", units.seconds(silence), "no call succeeded"))
+    if recoveries:
         text = "never" if never else NOT_MEASURED if back is None else units.seconds(back)
         shown.append(
             (
@@ -139,6 +181,24 @@ def tiles(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Markup:
     seed = record.run.get("seed", options_of(record.run).get("seed"))
     if seed is not None:
         shown.append(("seed", str(seed), "determines calls and faults"))
+    return _tiles(shown)
+
+
+def outage_tiles(services: Sequence[Service]) -> Markup:
+    """Render the headline: the longest outage of each level, and of its worst host."""
+    shown: list[tuple[str, str, str]] = []
+    for one in [one for one in services if one.host is None][:LEVEL_TILES_MAX]:
+        hosts = [other for other in services if other.host and other.name == one.name]
+        worst = max(hosts, key=lambda other: other.longest_s, default=one)
+        note = "none on any host"
+        if worst.outages:
+            note = f"{worst.text()} on host {worst.host}" if worst.host else ""
+        shown.append((one.name, one.text(), note))
+    title = tag("h2", "Longest outage of the cluster")
+    return tag("section", title, _tiles(shown), id="headline") if shown else join([])
+
+
+def _tiles(shown: Sequence[tuple[str, str, str]]) -> Markup:
     cells = [
         tag("div", tag("dt", name), tag("dd", value, tag("small", note) if note else ""))
         for name, value, note in shown
@@ -192,6 +252,8 @@ def replay(record: Recorded) -> Markup:
         "The seed determines the calls and faults, but the timing of real processes varies. A "
         "rare failure may need several runs."
     )
+    if record.run.get("virtual"):
+        note = "In virtual time, the same seed repeats the run exactly."
     known = tag("div", tag("pre", text), class_="replay")
     return tag(
         "section",
@@ -216,10 +278,11 @@ def fault_table(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Ma
         effect = fault.more.get("effect")
         affected += [f"seen: {clip(effect, 160)}"] if isinstance(effect, str) and effect else []
         end = "not ended" if fault.end is None else units.moment(fault.end)
+        kind = fault.kind.replace("_", " ")
         rows.append(
             (
                 str(fault.number),
-                fault.name + (f" ({fault.kind})" if fault.kind else ""),
+                fault.label + (f" ({kind})" if kind and fault.label == fault.name else ""),
                 "; ".join(affected),
                 units.moment(fault.begin),
                 end,
@@ -230,10 +293,11 @@ def fault_table(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Ma
                 _back(one.pace_s, one) if one.alone else NOT_MEASURED,
             )
         )
-    heads = ("", "fault", "affected", "begin", "end", "ok / refused / unknown", "longest silence")
+    heads = ("", "fault", "affected", "begin", "end", "ok / refused / unknown", "no call served")
     heads += ("first success", "all hosts", "80 % throughput")
     styles = ("n", "", "long", "n", "n", "n", "n", "n", "n", "n")
     note = (
+        "“No call served” is the longest time in which no call of any level succeeded. "
         "The last three columns are times from the end of the fault: until a new call succeeded "
         "on any host, until one succeeded on every host that worked before, and until throughput "
         "over half a second reached 80 % of its level before the first fault. “Not seen” means "
@@ -291,7 +355,8 @@ def verdict_list(record: Recorded) -> Markup:
 def environment(record: Recorded) -> Markup:
     """Render the options and versions in `run.json`, and any defects of the recorded data."""
     parts: list[Markup] = []
-    known = {"verdicts", "verdict", "promise", "command", "replay"}
+    known = {"verdicts", "verdict", "promise", "command", "replay", "outages", "expectations"}
+    known |= {"report", "title", "description", "calm", "timeline"}
     flat = {name: value for name, value in record.run.items() if name not in known}
     simple: dict[str, Any] = {}
     for name, value in flat.items():

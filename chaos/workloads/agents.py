@@ -82,10 +82,10 @@ class AgentsWorkload(Workload):
         name, rng = f"teller/{client.rng.randrange(TELLERS)}", client.rng.random()
         proxy = client.host.agents.get(name).options(timeout=CALL_S)
         if rng < 0.6:
-            async with client.op("turn", name) as op:
+            async with client.op("turn", name, level="strong") as op:
                 op.ok(await proxy.turn())
         elif rng < 0.8:
-            async with client.op("read", name) as op:
+            async with client.op("read", name, level="agent") as op:
                 op.ok(await proxy.total())
         elif rng < 0.95:
             async with client.op("act", name) as op:

@@ -40,7 +40,7 @@ class AppendWorkload(Workload):
                 steps.append(["append", f"l/{at}", f"{client.id}#{number}.{len(steps)}"])
             else:
                 steps.append(["r", f"l/{at}", None])
-        async with client.op("txn", None, steps) as op:
+        async with client.op("txn", None, steps, level="strong") as op:
             answer = await self._txn(client, steps)
             if answer is None:
                 op.fail("another transaction came in between")

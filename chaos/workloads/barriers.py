@@ -31,7 +31,7 @@ class BarriersWorkload(Workload):
     async def invoke(self, client: Client) -> None:
         name = f"second-{int(client.now())}"
         barrier = client.host.barrier(name, PARTIES, ttl=TTL_S)
-        async with client.op("wait", name) as op:
+        async with client.op("wait", name, level="strong") as op:
             op.ok(await barrier.wait(timeout=0.2 if client.rng.random() < 0.1 else 1.5))
 
     def check(self, history: History) -> Verdict:

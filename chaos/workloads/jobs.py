@@ -98,7 +98,7 @@ async def _put(client: Client) -> None:
     rng = client.rng
     again = await client.resource.take(SHELF) if rng.random() < TWICE else None
     id_ = again or client.unique()
-    async with client.op("put", id_) as op:
+    async with client.op("put", id_, level="strong") as op:
         delay = rng.choice((0, 0, 0.1))
         await _queue(client).put(None, delay=delay, request_id=id_, timeout=CALL_S)
         op.ok()
@@ -121,7 +121,7 @@ async def _work(client: Client, *, faulty: bool) -> None:
         if luck > 1 - FAILING:
             await job.fail("as planned")
             return
-    async with client.op("done", job.id, job.token) as op:
+    async with client.op("done", job.id, job.token, level="strong") as op:
         await job.done(job.token, timeout=CALL_S, retry=5)
         op.ok()
 

@@ -40,17 +40,17 @@ class LeasesWorkload(Workload):
     async def _key(self, client: Client) -> None:
         kv, key = client.host.kv, f"leased/{client.unique()}"
         lease = None
-        async with client.op("hold", key) as op:
+        async with client.op("hold", key, level="strong") as op:
             lease = await client.host.leases.grant(TTL_S, timeout=CALL_S)
             await kv.put(key, client.id, lease=lease.id, timeout=CALL_S)
             op.ok()
         if lease is None or not op.done:
             return
         for _ in range(LOOKS):
-            async with client.op("look", key) as op:
+            async with client.op("look", key, level="linearizable") as op:
                 there = await kv.get(key, timeout=CALL_S) is not None
                 op.ok([there, lease.remaining > 0])
-        async with client.op("revoke", key) as op:
+        async with client.op("revoke", key, level="strong") as op:
             await lease.revoke(timeout=CALL_S)
             op.ok()
         async with client.op("gone", key) as op:

@@ -33,7 +33,7 @@ class LimitsWorkload(Workload):
         name, amount = "tight" if rng.random() < 0.2 else "wide", rng.randint(1, 5)
         limit = client.host.limit(name, AMOUNTS[name], per=PER_S)
         take = limit.take(amount, timeout=WAIT_S, wait=rng.random() < 0.3)
-        async with client.op("take", name, amount) as op, take as budget:
+        async with client.op("take", name, amount, level="strong") as op, take as budget:
             if rng.random() < 0.2:
                 budget.used = rng.randint(0, amount)
             op.ok(budget.used)

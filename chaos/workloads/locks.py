@@ -41,7 +41,7 @@ class LocksWorkload(Workload):
 async def hold(client: Client, name: str, claim: Any) -> None:
     """Take a lock or a leadership, and act under its token a few times."""
     token = 0
-    async with client.op("acquire", name) as op:
+    async with client.op("acquire", name, level="strong") as op:
         await claim.__aenter__()
         token = claim.term if hasattr(claim, "term") else claim.token
         op.ok(token)
@@ -56,6 +56,6 @@ async def hold(client: Client, name: str, claim: Any) -> None:
     except BaseException as error:
         await claim.__aexit__(type(error), error, error.__traceback__)
         raise
-    async with client.op("release", name, token) as op:
+    async with client.op("release", name, token, level="strong") as op:
         await claim.__aexit__(None, None, None)
         op.ok()

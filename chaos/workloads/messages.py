@@ -128,7 +128,7 @@ class MessagesWorkload(Workload):
             await move(client, name)
         clerk: Any = client.host.agents.get(name)
         clerk = clerk.options(timeout=CALL_S, request_id=request, retry=RETRY)
-        async with client.op("tell", name, [request, targets]) as op:
+        async with client.op("tell", name, [request, targets], level="strong") as op:
             try:
                 op.ok(await clerk.pass_on(request, targets))
             except AgentError:

@@ -36,7 +36,7 @@ class NamesWorkload(Workload):
         registry, name = client.host.registry, f"n/{client.rng.randrange(NAMES)}"
         epoch, holder = 0, client.unique()
         policy: Any = "replace" if client.rng.random() < 0.2 else "fail"
-        async with client.op("acquire", name, holder) as op:
+        async with client.op("acquire", name, holder, level="strong") as op:
             try:
                 bound = await registry.register(name, holder, on_conflict=policy, timeout=CALL_S)
             except NameTaken:
@@ -54,7 +54,7 @@ class NamesWorkload(Workload):
             if not op.done:
                 break
             await client.pause(client.rng.uniform(0, PAUSE_S))
-        async with client.op("release", name, epoch) as op:
+        async with client.op("release", name, epoch, level="strong") as op:
             op.ok(await registry.unregister(name, epoch=epoch, timeout=CALL_S))
 
     async def _look(self, client: Client, name: str) -> None:

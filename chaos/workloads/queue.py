@@ -63,7 +63,7 @@ class QueueWorkload(Workload):
         proxy = client.host.agents.get(name).options(timeout=CALL_S)
 
         async def one(number: int, pending: Any, beside: Client) -> None:
-            async with beside.op("push", name, [client.id, number]) as op:
+            async with beside.op("push", name, [client.id, number], level="strong") as op:
                 sent = pending()
                 started.set_result(None)
                 op.ok(await sent)

@@ -34,19 +34,19 @@ class RegisterWorkload(Workload):
         key = f"r/{number // ROUND_CALLS}/{client.rng.randrange(KEYS)}"
         rng = client.rng.random()
         if rng < 0.45:
-            async with client.op("read", key) as op:
+            async with client.op("read", key, level="linearizable") as op:
                 value = await kv.get(key, timeout=CALL_S)
                 client.here[key] = value
                 op.ok(value)
             return
         value = f"{client.id}#{number}"
         if rng < 0.75:
-            async with client.op("write", key, value) as op:
+            async with client.op("write", key, value, level="strong") as op:
                 receipt = await kv.put(key, value, timeout=CALL_S)
                 op.ok(witness=(receipt.term, receipt.index, receipt.revision))
             return
         expected = client.here.get(key)
-        async with client.op("cas", key, [expected, value]) as op:
+        async with client.op("cas", key, [expected, value], level="strong") as op:
             try:
                 receipt = await kv.cas(key, value, expected=expected, timeout=CALL_S)
             except Refused:

@@ -224,7 +224,7 @@ async def start_job(client: Client, job: Job, timeout_s: float) -> bool:
     """Start a run, and return whether the start was acknowledged."""
     author: Any = client.host.agents.get(job.author)
     id_ = id_of(job.number)
-    async with client.op("start", id_, list(job)) as op:
+    async with client.op("start", id_, list(job), level="strong") as op:
         call = author.write(job.number, job.steps, job.fails)
         await client.host.runs.start(call, request_id=id_, timeout=timeout_s, retry=RETRY)
         op.ok()

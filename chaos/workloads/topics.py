@@ -140,7 +140,8 @@ async def send(host: Host, value: str) -> None:
 async def _publish(client: Client) -> None:
     method, desk = client.rng.choice(METHODS), client.rng.choice(DESKS)
     value = f"{method} {desk} {client.id} {client.number()}"
-    async with client.op("publish", None, value) as op:
+    level = "eventual" if method == "eventual" else "strong"
+    async with client.op("publish", None, value, level=level) as op:
         try:
             op.ok(await send(client.host, value))
         except AgentError:

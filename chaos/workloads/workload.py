@@ -35,10 +35,10 @@ class Workload:
 
             async def invoke(self, client):
                 kv, value = client.host.kv, client.unique()
-                async with client.op("write", "x", value) as op:
+                async with client.op("write", "x", value, level="strong") as op:
                     await kv.put("x", value, timeout=CALL_S)
                     op.ok()
-                async with client.op("read", "x") as op:
+                async with client.op("read", "x", level="linearizable") as op:
                     op.ok(await kv.get("x", timeout=CALL_S))
 
             def check(self, history):

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import platform
 from contextlib import suppress
+from dataclasses import replace
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
 
+from quorate.chaos.live.running.folder import RunFolder
 from quorate.chaos.live.running.options import RunOptions, RunResult
+from quorate.chaos.report.outages import measure
+from quorate.chaos.report.page import REPORT, save_page, write_report
+from quorate.chaos.report.recorded import read_folder
 from quorate.core.version import VERSION
 
 PACKAGES = ("pysyncobj", "lmdb", "cbor2", "uvloop")
@@ -30,6 +35,9 @@ def body_of(options: RunOptions, result: RunResult, more: dict[str, Any]) -> dic
         "faults": result.faults,
         "interrupted": result.interrupted,
         "notes": result.notes,
+        "outages": [one.as_dict() for one in result.outages],
+        "expectations": result.expectations,
+        "report": result.report and str(result.report),
         **more,
         "verdicts": [verdict.as_dict() for verdict in result.verdicts],
     }
@@ -44,9 +52,23 @@ def versions() -> dict[str, str]:
     return found
 
 
-def write_page(folder: Path) -> None:
-    """Write the HTML report, unless its modules cannot be imported."""
-    with suppress(ImportError):
-        from quorate.chaos.report.page import write_report
+def conclude(
+    folder: RunFolder, options: RunOptions, result: RunResult, more: dict[str, Any]
+) -> RunResult:
+    """Write `run.json` and the report, and return the result with its outages and report."""
+    folder.result(body_of(options, result, more))  # the verdict is kept even if the rest fails
+    record = read_folder(folder.path)
+    result = replace(
+        result,
+        outages=measure(record.calls, record.faults),
+        report=folder.path / REPORT if options.report else None,
+    )
+    folder.result(body_of(options, result, more))
+    if options.report:
+        save_page(record, folder.path)
+    return result
 
-        write_report(folder)
+
+def write_page(folder: Path) -> None:
+    """Write the HTML report."""
+    write_report(folder)

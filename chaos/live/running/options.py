@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
+from quorate.chaos.report.outages import Service, headline
 from quorate.consistency.check.verdict import Verdict
 from quorate.core.errors import UsageError
 
@@ -94,13 +95,19 @@ class RunResult:
     notes: list[str] = field(default_factory=list[str])
     """The reasons why the test is invalid or inconclusive, if any."""
     interrupted: bool = False
+    outages: list[Service] = field(default_factory=list[Service])
+    """The outages of each consistency level, in seconds since the test began."""
+    expectations: list[dict[str, str]] = field(default_factory=list[dict[str, str]])
+    """The `text`, `verdict` and `reason` of each expectation of an experiment."""
+    report: Path | None = None
+    """The HTML report, if one was written."""
 
     @property
     def exit_code(self) -> int:
         return 130 if self.interrupted else EXIT_CODES[self.verdict]
 
     def text(self) -> str:
-        """Return a readable summary, including any counterexample."""
+        """Return a readable summary, including any counterexample. It ends with the verdict."""
         lines = [
             f"{self.verdict}: {self.operations} operations, {self.per_s:.0f}/s before the "
             f"faults, {self.faults} faults"
@@ -108,4 +115,12 @@ class RunResult:
         lines += [f"  {note}" for note in self.notes]
         for verdict in self.verdicts:
             lines += [f"  {line}" for line in verdict.text().splitlines()]
-        return "\n".join([*lines, f"folder: {self.folder}"])
+        if self.outages:
+            lines += ["", *headline(self.outages)]
+        if self.expectations:
+            lines += ["", "expectations:"]
+        for one in self.expectations:
+            lines += [f"  {one['verdict']:<8}{one['text']}", f"  {'':<8}{one['reason']}"]
+        report = self.report or "not written"
+        lines += ["", f"folder: {self.folder}", f"verdict: {self.verdict}", f"report: {report}"]
+        return "\n".join(lines)

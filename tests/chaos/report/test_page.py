@@ -18,7 +18,7 @@ from tests.chaos.report.world import Cut, Run, Scene, make
 BYTES_MAX = 3_000_000
 RATE = 13.5 if os.environ.get("QUORATE_SOAK") else 3.0
 """Of each of 140 clients in a long run; the higher one makes 100,000 operations."""
-CHARTS = ("pace", "latency", "who", "links", "workers", "window")
+CHARTS = ("outages", "pace", "latency", "who", "links", "workers", "window")
 
 
 def read(run: Run) -> Recorded:
