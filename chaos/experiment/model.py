@@ -129,16 +129,3 @@ class Experiment:
     """The agent classes to register on every host, as `module:Class`."""
     seed: int = 1
     description: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Disturbance:
-    """What an action did, with its roles resolved. Times are seconds on the history's clock."""
-
-    text: str
-    start_s: float
-    end_s: float
-    cut: frozenset[tuple[str, str]] = frozenset()
-    """The (from, to) pairs of hosts between which nothing was delivered."""
-    down: frozenset[str] = frozenset()
-    """The hosts that were stopping, dead, paused or starting."""

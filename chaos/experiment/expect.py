@@ -1,0 +1,232 @@
+"""Evaluates the expectations of an experiment against what its run recorded.
+
+A host is excused while it is down or paused. For operations that need a majority, it is also
+excused while it cannot reach one. Nobody is excused while that would leave no host to serve the
+operations, or if the expectation names its hosts. An expectation with nothing to judge is unknown.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from quorate.chaos.experiment.model import Expectation, Experiment
+from quorate.chaos.experiment.statements import concerns
+from quorate.chaos.report import units
+from quorate.chaos.report.faults import Frame, film
+from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
+from quorate.chaos.report.recorded import Call, Recorded
+from quorate.consistency.check.verdict import Verdict, Word
+
+STOP_MIN_S: Final = 0.5
+"""An outage of this length breaks "never stop". It is below the default election timeout."""
+WITHOUT_MAJORITY: Final = ("eventual", "crdt", "local")
+"""The levels that the minority side of a partition must serve too."""
+CHECKED: Final = {
+    "no-lost-writes": ("durability", "lost-write", "all {} acknowledged writes are accounted for"),
+    "converges": ("durability", "diverged", "all hosts have the same data after {} writes"),
+    "linearizable": ("register", None, "{} strong reads agree with one order of the writes"),
+}
+"""Expectations that a checker decides: its model, the anomaly that counts, and the reason."""
+Finding = tuple[Word, str]
+"""A verdict and its reason."""
+
+
+def evaluate(
+    experiment: Experiment, recorded: Recorded, verdicts: Sequence[Verdict]
+) -> list[dict[str, str]]:
+    """Decide each expectation of an experiment.
+
+    Args:
+        experiment: The experiment.
+        recorded: Its calls and faults. `recorded.run["timeline"]` has the begin and the end of the
+            timeline, on the history's clock.
+        verdicts: The verdicts of the checkers, which run whatever the file expects.
+
+    Returns:
+        The `text`, `verdict` and `reason` of each expectation, in the file's order.
+    """
+    found: list[dict[str, str]] = []
+    for expectation in experiment.expectations:
+        if expectation.kind in CHECKED:
+            word, reason = _checked(expectation, recorded, verdicts)
+        else:
+            word, reason = _Timing(experiment, expectation, recorded).decide()
+        found.append({"text": expectation.text, "verdict": word, "reason": reason})
+    return found
+
+
+def _checked(expectation: Expectation, recorded: Recorded, verdicts: Sequence[Verdict]) -> Finding:
+    model, kind, reason = CHECKED[expectation.kind]
+    verdict = next((one for one in verdicts if one.model == model), None)
+    if verdict is None:
+        return "unknown", "the history was not checked"
+    if wrong := [one for one in verdict.anomalies if kind in (None, one.kind)]:
+        return "broken", wrong[0].text + (f" (and {len(wrong) - 1} more)" if wrong[1:] else "")
+    if verdict.verdict != "held":  # a list of other violations may be incomplete
+        return "unknown", "; ".join(verdict.notes) or f"the {model} check found other violations"
+    done = [call for call in recorded.calls if call.outcome == "ok"]
+    if kind is None:
+        count = sum(call.level == "linearizable" for call in done)
+    else:
+        count = sum(call.f in ("write", "insert") for call in done)
+    if not count:
+        return "unknown", "none of these operations was acknowledged"
+    return "held", reason.format(count)
+
+
+class _Timing:
+    """Decides one expectation about outages or latency. Times are those of `Recorded`."""
+
+    def __init__(self, experiment: Experiment, expectation: Expectation, recorded: Recorded):
+        self._expectation, self._recorded = expectation, recorded
+        self._hosts = tuple(experiment.hosts)
+        self._begin_s, self._end_s = (t - recorded.zero_s for t in recorded.run["timeline"])
+        self._frames = film(recorded.faults, max(recorded.end_s, self._end_s) + 1)
+        self._calls: dict[tuple[str, str, str], list[Call]] = {}
+        """The calls of each level, kind and host that the expectation is about."""
+        for one in experiment.operations:
+            for host in one.hosts if concerns(expectation, one) else ():
+                if not expectation.hosts or host in expectation.hosts:
+                    self._calls[one.level, one.kind, host] = []
+        for call in recorded.calls:
+            if not call.final and call.start < self._end_s:
+                self._calls.get((call.level, call.f, call.host), []).append(call)
+        self._excused = {group: self._excused_periods(*group) for group in self._calls}
+
+    def decide(self) -> Finding:
+        counted = [
+            call
+            for group, calls in self._calls.items()
+            for call in calls
+            if _until(call) > self._begin_s and not _overlaps(call, self._excused[group])
+        ]
+        if self._expectation.kind == "latency":
+            word, reason = self._latency(counted)
+        else:
+            word, reason = self._availability(counted)
+        if word != "held":
+            return word, reason
+        for (level, kind, host), calls in self._calls.items():
+            if not calls and not self._excused[level, kind, host]:
+                return "unknown", f"host {host} made no {level} {kind}"
+        faults = [(one.begin, one.lasts_until(self._end_s)) for one in self._recorded.faults]
+        if self._expectation.kind == "resumes" and not faults:
+            return "unknown", "there was no fault to resume from"
+        if faults and not any(_overlaps(call, faults) for call in counted):
+            return "unknown", "none of these operations met a fault on a host that counts"
+        return word, reason
+
+    def _excused_periods(self, level: str, kind: str, host: str) -> list[Period]:
+        """Return the periods in which a host does not count, in order."""
+        if self._expectation.hosts:
+            return []
+        issuing = [group[2] for group in self._calls if group[:2] == (level, kind)]
+        starts = [call.start for call in self._calls[level, kind, host]]
+        found: list[Period] = []
+        for frame in self._frames:
+            able = [one for one in issuing if self._can_serve(frame, one, level)]
+            if able and host not in able:
+                end = frame.end
+                if frame.hosts.get(host) == "down":  # its clients start after its process
+                    following = bisect_left(starts, end)
+                    end = starts[following] if following < len(starts) else end
+                found.append((frame.begin, end))
+        return found
+
+    def _can_serve(self, frame: Frame, host: str, level: str) -> bool:
+        running = [one for one in self._hosts if frame.hosts.get(one) not in ("down", "paused")]
+        reached = sum(
+            "cut" not in (frame.links.get((host, other)), frame.links.get((other, host)))
+            for other in running
+        )
+        return host in running and (level in WITHOUT_MAJORITY or 2 * reached > len(self._hosts))
+
+    def _outages(self, min_s: float) -> Iterator[tuple[Outage, str]]:
+        """Yield the parts of all outages that count, each with its description."""
+        for group, calls in self._calls.items():
+            level, kind, host = group
+            outside = [(-math.inf, self._begin_s), *self._excused[group]]
+            services = measure(calls, self._recorded.faults, min_s)
+            for outage in (one for service in services if service.host for one in service.outages):
+                for start, end in _without((outage.start, outage.end), outside):
+                    part = replace(outage, start=start, end=end)
+                    if start < self._end_s:
+                        what = f"{level} {kind}s on host {host}"
+                        yield replace(part, recovered=self._recovered(outage, end)), what
+
+    def _recovered(self, outage: Outage, end_s: float) -> bool:
+        """Return whether a part of an outage ended without the help of the final heal."""
+        if end_s < outage.end:
+            return True  # the host was excused from then on
+        last_s = self._end_s - OUTAGE_MIN_S
+        lasting = any(one.lasts_until(self._end_s) > last_s for one in self._recorded.faults)
+        return outage.recovered and not (lasting and end_s > self._end_s)
+
+    def _availability(self, counted: Sequence[Call]) -> Finding:
+        limit_s = self._expectation.limit_s or STOP_MIN_S
+        min_s = min(limit_s, OUTAGE_MIN_S)
+        outages = sorted(self._outages(min_s), key=lambda one: -one[0].seconds)
+        if outages and outages[0][0].seconds > limit_s:
+            return "broken", self._describe(*outages[0])
+        failed = [call for call in counted if call.outcome != "ok" and call.end is not None]
+        if failed and self._expectation.kind == "never-stops":
+            first = failed[0]
+            return "broken", (
+                f"{len(failed)} of {len(counted)} calls failed, the first on host {first.host} at "
+                f"{self._moment(first.start)}: {first.operation.error}"
+            )
+        if not any(call.outcome == "ok" for call in counted):
+            return "unknown", "none of these operations was acknowledged on a host that counts"
+        for outage, what in outages:
+            if not outage.recovered and outage.seconds >= min_s:
+                return "unknown", f"{self._describe(outage, what)}: raise `duration`"
+        if outages and outages[0][0].seconds >= min_s:
+            return "held", f"at worst, {self._describe(*outages[0])}"
+        return "held", f"no outage of {units.seconds(min_s)} or more in {len(counted)} calls"
+
+    def _latency(self, counted: Sequence[Call]) -> Finding:
+        limit_s, wanted = self._expectation.limit_s or 0.0, self._expectation.percentile
+        times = sorted((c.took_s or 0.0) if c.outcome == "ok" else math.inf for c in counted)
+        if not times:
+            return "unknown", "none of these operations was issued on a host that counts"
+        fast, failed = bisect_left(times, limit_s), times.count(math.inf)
+        reason = (
+            f"{fast} of {len(times)} calls ({math.floor(1000 * fast / len(times)) / 10:g}%) did"
+        )
+        took_s = times[math.ceil(round(len(times) * wanted / 100, 6)) - 1]
+        if took_s < math.inf:
+            reason += f"; {wanted:g}% took up to {units.seconds(took_s)}"
+        if failed:
+            reason += f"; {failed} failed"
+        return "held" if took_s < limit_s else "broken", reason
+
+    def _describe(self, outage: Outage, what: str) -> str:
+        ending = "" if outage.recovered else ", until the experiment ended"
+        length, start = units.seconds(outage.seconds), self._moment(outage.start)
+        return f"{what} stopped for {length} from {start}{ending}"
+
+    def _moment(self, time_s: float) -> str:
+        return units.moment(max(0.0, time_s - self._begin_s))
+
+
+def _until(call: Call) -> float:
+    return math.inf if call.end is None else call.end
+
+
+def _overlaps(call: Call, periods: Sequence[Period]) -> bool:
+    return any(call.start < end and _until(call) >= begin for begin, end in periods)
+
+
+def _without(period: Period, holes: Sequence[Period]) -> Iterator[Period]:
+    """Yield the parts of a period that lie outside the holes."""
+    start, end = period
+    for begin, until in sorted(holes):
+        if start < min(begin, end):
+            yield start, min(begin, end)
+        start = max(start, until)
+    if start < end:
+        yield start, end
