@@ -55,12 +55,9 @@ def too_old(binary: Path | None, why: str) -> ToxiproxyMissing:
 
 
 def instructions(why: str) -> str:
-    """Return instructions for installing a server manually."""
+    """Return one line that says why no server could be built, and how to get one."""
     return (
-        f"no {BINARY} was found, and it could not be built: {why}\n"
-        f"Either\n"
-        f"  1. install Go 1.23 or newer and run `quorate chaos install-toxiproxy` again, or\n"
-        f"  2. download {BINARY} {VERSION} from the releases of github.com/Shopify/toxiproxy, or\n"
-        f"  3. build it where there is Go: go install {MODULE}/cmd/server@v{VERSION}\n"
-        f"and put it on the PATH as {BINARY}, into {cache_folder()}, or name it in {NAMED}."
+        f"cannot build {BINARY} ({why}). Install Go 1.23 or newer and try again, or get the "
+        f"server from the releases of github.com/Shopify/toxiproxy or with `go install "
+        f"{MODULE}/cmd/server@v{VERSION}`, and set {NAMED} to its path."
     )
