@@ -37,7 +37,7 @@ def said(frame: Frame, hosts: Sequence[str]) -> str:
 
 
 def _frame(frame: Frame, hosts: Sequence[str]) -> Markup:
-    names = ", ".join(dict.fromkeys(fault.name for fault in frame.faults)) or "no fault"
+    names = ", ".join(dict.fromkeys(fault.label for fault in frame.faults)) or "no fault"
     picture = tag(
         "svg",
         _network(frame, hosts[:HOSTS_DRAWN_MAX]),

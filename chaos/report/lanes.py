@@ -204,7 +204,7 @@ def window(
         middle, why = (min(times), max(times)), "the counterexample"
     elif worst:
         middle = (worst.begin, worst.begin)
-        why = f"the start of fault {worst.number}, {worst.name}"
+        why = f"the start of fault {worst.number}, {worst.label}"
     else:
         middle, why = (0.0, 0.0), "the beginning"
     chosen = set(workers)

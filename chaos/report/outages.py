@@ -2,7 +2,8 @@
 
 An outage starts when a call is waiting or has failed, and ends with the next acknowledgement. Time
 in which nobody called does not start an outage, unless the hosts were down or paused. A measurement
-is therefore only as precise as the interval between calls.
+is therefore only as precise as the interval between calls. The wait for the first acknowledgement
+is startup, not an outage, if it ends before the first fault.
 """
 
 from __future__ import annotations
@@ -146,6 +147,7 @@ def measure(
         (frame.begin, frame.end, set(frame.hosts))
         for frame in film([one for one in faults if one.condition in ("down", "paused")], end_s)
     ]
+    first_fault = min((fault.begin for fault in faults), default=float("-inf"))
     found: list[Service] = []
     for level, kind in sorted(groups, key=_rank):
         group = groups[level, kind]
@@ -156,7 +158,7 @@ def measure(
             called = hosts if host is None else [host]
             down = [(begin, end) for begin, end, gone in stopped if gone.issuperset(called)]
             acknowledged = sum(call.outcome == "ok" for call in own)
-            gaps = _gaps(own, down, min_s)
+            gaps = _gaps(own, down, min_s, first_fault)
             found.append(Service(level, kind, host, len(own), acknowledged, gaps, noun))
     return found
 
@@ -176,7 +178,9 @@ def _end(call: Call) -> float:
     return call.start if call.end is None else call.end
 
 
-def _gaps(calls: Sequence[Call], down: Sequence[Period], min_s: float) -> tuple[Outage, ...]:
+def _gaps(
+    calls: Sequence[Call], down: Sequence[Period], min_s: float, first_fault: float
+) -> tuple[Outage, ...]:
     """Return the parts of the gaps between acknowledgements in which service was wanted."""
     wanted = sorted([*((call.start, _end(call)) for call in calls), *down])
     reach = list(accumulate((end for _, end in wanted), max))
@@ -187,7 +191,8 @@ def _gaps(calls: Sequence[Call], down: Sequence[Period], min_s: float) -> tuple[
         if first == len(wanted):
             break
         start, end = max(last, wanted[first][0]), min(following, reach[-1])
-        if end - start >= min_s:
+        starting = last == float("-inf") and following <= first_fault
+        if end - start >= min_s and not starting:
             stopped = any(begin < end and start < until for begin, until in down)
             found.append(Outage(start, end, following == end, stopped))
     return tuple(found)

@@ -78,13 +78,13 @@ def _body(record: Recorded) -> list[Markup]:
         tables.outage_tiles(services),
         *([sections.example_section(found[0])] if found else []),
         *([sections.outage_section(record, services, cells)] if services else []),
-        tables.tiles(record, recoveries),
+        tables.tiles(record),
         tag("div", tables.promise(record), tables.replay(record), class_="two screen"),
         sections.pace_section(record, cells),
         sections.latency_section(record, cells),
         sections.who_section(record, cells),
         sections.network_section(record, cells),
-        join([tag("div", tables.fault_table(record, recoveries), class_="screen")]),
+        join([tag("div", tables.fault_table(recoveries, services), class_="screen")]),
         sections.workers_section(record, cells, marked, _worst(recoveries)),
         tag("div", tables.verdict_list(record), class_="screen"),
         tables.environment(record),
@@ -92,7 +92,7 @@ def _body(record: Recorded) -> list[Markup]:
 
 
 def _worst(recoveries: Sequence[recovery.Recovery]) -> Fault | None:
-    """Return the fault with the longest outage, to show when there is no counterexample."""
+    """Return the fault that stopped all calls longest, to show when there is no counterexample."""
     worst = max(recoveries, key=lambda one: one.silence_s, default=None)
     return worst and worst.fault
 

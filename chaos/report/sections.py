@@ -6,7 +6,9 @@ Each chart has a summary computed from the same data, which also mentions any sa
 from __future__ import annotations
 
 import statistics
+from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 
 from quorate.chaos.report import charts, figures, filmstrip, recovery, strips, units, workers
 from quorate.chaos.report import faults as fault_facts
@@ -16,7 +18,7 @@ from quorate.chaos.report.lanes import Example, Marked, lanes, window
 from quorate.chaos.report.markup import Markup, join, tag
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Service, summary
 from quorate.chaos.report.parts import figure, folded, legend, table
-from quorate.chaos.report.recorded import Recorded
+from quorate.chaos.report.recorded import Call, Recorded
 
 BAND_WORDS = {
     "cut": "links cut",
@@ -50,7 +52,7 @@ def outage_section(record: Recorded, services: Sequence[Service], cells: Grid) -
 
 
 def pace_section(record: Recorded, cells: Grid) -> Markup:
-    pace = figures.pace([call for call in record.calls if not call.final], cells)
+    pace = figures.pace(_load(record), cells)
     total = pace.total_per_s()
     calm = [f for f in total[: cells.of(_first_fault(record))] if f] or total
     lowest = min(range(cells.count), key=lambda bucket: total[bucket])
@@ -75,6 +77,16 @@ def pace_section(record: Recorded, cells: Grid) -> Markup:
     )
 
 
+def _load(record: Recorded) -> list[Call]:
+    """Return all calls but the final reads, naming the level if an operation has several."""
+    load = [call for call in record.calls if not call.final]
+    levels = Counter(name for name, _ in {(call.f, call.level) for call in load})
+    return [
+        replace(call, f=f"{call.level} {call.f}".lstrip()) if levels[call.f] > 1 else call
+        for call in load
+    ]
+
+
 def _first_fault(record: Recorded) -> float:
     return min((fault.begin for fault in record.faults), default=record.end_s)
 
@@ -85,7 +97,7 @@ def _bands(record: Recorded) -> list[tuple[str, str]]:
 
 
 def latency_section(record: Recorded, cells: Grid) -> Markup:
-    load = [call for call in record.calls if not call.final]
+    load = _load(record)
     found = figures.latency(load, cells)
     whole = figures.latency(load, grid(0.0))
     each = [
@@ -158,7 +170,16 @@ def _served(served: Sequence[recovery.Served], cut_short: bool) -> Markup:
         for one in served[:SERVED_ROWS_MAX]
     ]
     more = len(served) - len(rows)
-    heads = ("fault", "side", "", "level", "calls", "served during", "served eventually", "p99")
+    heads = (
+        "fault",
+        "side",
+        "",
+        "level",
+        "calls",
+        "served during the fault",
+        "served at all",
+        "p99",
+    )
     styles = ("", "", "", "", "n", "n", "n", "n")
     note = "Calls made during a fault, grouped by the client's side of the partition."
     note += (
@@ -204,7 +225,7 @@ def network_section(record: Recorded, cells: Grid) -> Markup:
         f"{units.moment(fault.lasts_until(record.end_s))}"
         for fault in record.faults[:12]
     ]
-    words_ = f"{units.listed(lines, 12)}. a → b is the link that carries messages of a to b."
+    words_ = f"{units.listed(lines, 12)}. a → b is the link that carries messages from a to b."
     if len(pairs) > strips.LINKS_MAX:
         words_ += f" Drawn: {strips.LINKS_MAX} of {len(pairs)} links."
     chart = figure(
@@ -223,14 +244,14 @@ def workers_section(
     wanted = [one.call.worker for one in marked if one.call]
     found, left_out = lanes(record.calls, cells, wanted)
     said = (
-        f"{units.many(len(found), 'worker')}, one per row. Darker cells have more acknowledged "
+        f"{units.many(len(found), 'client')}, one per row. Darker cells have more acknowledged "
         "calls. A single refused or unknown call colours its whole bucket."
     )
-    said += f" {units.many(left_out, 'worker')} not drawn." if left_out else ""
+    said += f" {units.many(left_out, 'client')} not drawn." if left_out else ""
     said += " Numbered: the operations of the counterexample." if marked else ""
     overview = figure(
         "workers",
-        "Outcomes per worker",
+        "Outcomes per client",
         said,
         lambda width: workers.lanes_chart(found, cells, record.faults, marked, width),
         legend=legend(

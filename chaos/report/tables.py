@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
 from quorate.chaos.report import figures, recovery, units
+from quorate.chaos.report.faults import Fault
 from quorate.chaos.report.lanes import objects, verdicts_of
 from quorate.chaos.report.markup import Markup, clip, join, tag
 from quorate.chaos.report.outages import Service
@@ -116,6 +117,8 @@ def _conclusion(run: Mapping[str, Any]) -> str:
     results = [one.get("verdict") for one in expectations_of(run)]
     if word == "broken" and "broken" in results:
         return f"Expectations not met: {results.count('broken')} of {len(results)}."
+    if word == "broken" and run.get("test_failed"):
+        return "The test failed."
     if word == "held" and results:
         return "All expectations were met, and all invariants held."
     return SAYS[word]
@@ -130,8 +133,7 @@ def banner(record: Recorded) -> Markup:
             tag(
                 "p",
                 f"{units.many(len(record.calls), 'operation')} and "
-                f"{units.many(len(record.faults), 'fault')}: no violation was found. That is "
-                f"evidence, not a proof for other runs.",
+                f"{units.many(len(record.faults), 'fault')}: no violation was found.",
             )
         ]
     head = tag("h1", tag("span", word.capitalize(), class_="word"), f" · {title_of(record)}")
@@ -150,16 +152,13 @@ def banner(record: Recorded) -> Markup:
     )
 
 
-def tiles(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Markup:
+def tiles(record: Recorded) -> Markup:
     ok = [call for call in record.calls if call.outcome == "ok"]
     unknown = sum(call.outcome not in ("ok", "fail") for call in record.calls)
     spread = figures.spread(call.took_s or 0.0 for call in ok)
     per_s = len(record.calls) / record.end_s if record.end_s else 0.0
-    firsts = [one.every_s for one in recoveries]
-    never = any(one.every_s is None and one.watched_s > 0 for one in recoveries)
-    back = max((first for first in firsts if first is not None), default=None)
     shown = [
-        ("operations", units.count(len(record.calls)), f"{units.short(per_s)} a second"),
+        ("operations", units.count(len(record.calls)), f"{units.short(per_s)} per second"),
         ("acknowledged", units.percent(len(ok) / max(1, len(record.calls))), "of all calls"),
         ("unknown", units.count(unknown), "possibly applied"),
         (
@@ -169,15 +168,6 @@ def tiles(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Markup:
         ),
         ("faults", units.count(len(record.faults)), f"in {units.moment(record.end_s)}"),
     ]
-    if recoveries:
-        text = "never" if never else NOT_MEASURED if back is None else units.seconds(back)
-        shown.append(
-            (
-                "all hosts recovered",
-                text,
-                "some host, after a fault" if never else "after a fault, at worst",
-            )
-        )
     seed = record.run.get("seed", options_of(record.run).get("seed"))
     if seed is not None:
         shown.append(("seed", str(seed), "determines calls and faults"))
@@ -264,7 +254,7 @@ def replay(record: Recorded) -> Markup:
     )
 
 
-def fault_table(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Markup:
+def fault_table(recoveries: Sequence[recovery.Recovery], services: Sequence[Service]) -> Markup:
     rows: list[tuple[str, ...]] = []
     for one in recoveries[:FAULT_ROWS_MAX]:
         fault = one.fault
@@ -287,22 +277,22 @@ def fault_table(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Ma
                 units.moment(fault.begin),
                 end,
                 f"{units.count(one.ok)} / {units.count(one.fail)} / {units.count(one.unknown)}",
-                units.seconds(one.silence_s),
+                _outage_during(fault, services),
                 _back(one.first_s, one),
                 _back(one.every_s, one) + (f" ({', '.join(one.slow)})" if one.slow else ""),
                 _back(one.pace_s, one) if one.alone else NOT_MEASURED,
             )
         )
-    heads = ("", "fault", "affected", "begin", "end", "ok / refused / unknown", "no call served")
+    heads = ("", "fault", "affected", "begin", "end", "ok / refused / unknown", "longest outage")
     heads += ("first success", "all hosts", "80 % throughput")
-    styles = ("n", "", "long", "n", "n", "n", "n", "n", "n", "n")
+    styles = ("n", "", "long", "n", "n", "n", "", "n", "n", "n")
     note = (
-        "“No call served” is the longest time in which no call of any level succeeded. "
-        "The last three columns are times from the end of the fault: until a new call succeeded "
-        "on any host, until one succeeded on every host that worked before, and until throughput "
-        "over half a second reached 80 % of its level before the first fault. “Not seen” means "
-        "not before the next fault or the end of the run. A dash means not measured, because "
-        "another fault was active or there was no time."
+        "The outage is the cluster's longest that overlaps the fault. "
+        "The last three columns are times from the end of the fault: until a new call of any "
+        "level succeeded on any host, until one succeeded on every host that worked before, and "
+        "until throughput over half a second reached 80 % of its level before the first fault. "
+        "“Not seen” means not before the next fault or the end of the run. A dash means not "
+        "measured, because another fault was active or there was no time."
     )
     more = len(recoveries) - len(rows)
     note += f" And {units.many(more, 'more fault', 'more faults')}." if more else ""
@@ -315,6 +305,17 @@ def fault_table(record: Recorded, recoveries: Sequence[recovery.Recovery]) -> Ma
         class_="card",
         id="faults",
     )
+
+
+def _outage_during(fault: Fault, services: Sequence[Service]) -> str:
+    overlapping = [
+        (outage.seconds, f"{outage.text()} ({one.name})")
+        for one in services
+        if one.host is None
+        for outage in one.outages
+        if outage.end > fault.begin and outage.start < fault.lasts_until(outage.end)
+    ]
+    return max(overlapping, default=(0.0, "none"))[1]
 
 
 def _back(value: float | None, one: recovery.Recovery) -> str:
@@ -356,7 +357,7 @@ def environment(record: Recorded) -> Markup:
     """Render the options and versions in `run.json`, and any defects of the recorded data."""
     parts: list[Markup] = []
     known = {"verdicts", "verdict", "promise", "command", "replay", "outages", "expectations"}
-    known |= {"report", "title", "description", "calm", "timeline"}
+    known |= {"report", "title", "description", "calm", "timeline", "test_failed"}
     flat = {name: value for name, value in record.run.items() if name not in known}
     simple: dict[str, Any] = {}
     for name, value in flat.items():

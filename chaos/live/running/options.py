@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from quorate.chaos.report.outages import Service, headline
+from quorate.chaos.report.units import many
 from quorate.consistency.check.verdict import Verdict
 from quorate.core.errors import UsageError
 
@@ -110,17 +111,17 @@ class RunResult:
         """Return a readable summary, including any counterexample. It ends with the verdict."""
         lines = [
             f"{self.verdict}: {self.operations} operations, {self.per_s:.0f}/s before the "
-            f"faults, {self.faults} faults"
+            f"faults, {many(self.faults, 'fault')}"
         ]
         lines += [f"  {note}" for note in self.notes]
         for verdict in self.verdicts:
             lines += [f"  {line}" for line in verdict.text().splitlines()]
-        if self.outages:
-            lines += ["", *headline(self.outages)]
-        if self.expectations:
-            lines += ["", "expectations:"]
+        return "\n".join([*lines, f"folder: {self.folder}", "", *self.ending()])
+
+    def ending(self) -> list[str]:
+        """Return the last lines of `text`: outages, expectations, verdict and report."""
+        lines = [*headline(self.outages), ""] if self.outages else []
         for one in self.expectations:
-            lines += [f"  {one['verdict']:<8}{one['text']}", f"  {'':<8}{one['reason']}"]
-        report = self.report or "not written"
-        lines += ["", f"folder: {self.folder}", f"verdict: {self.verdict}", f"report: {report}"]
-        return "\n".join(lines)
+            lines += [f"{one['verdict']:<8}{one['text']}", f"{'':<8}{one['reason']}"]
+        lines += [""] if self.expectations else []
+        return [*lines, f"verdict: {self.verdict}", f"report: {self.report or 'not written'}"]

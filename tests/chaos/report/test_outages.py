@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.chaos.live.running.ending import conclude
+from quorate.chaos.live.running.folder import RunFolder
+from quorate.chaos.live.running.options import RunOptions, RunResult
 from quorate.chaos.report.outages import headline, outages
 from quorate.consistency.check.history import Event, merge, pair
+from tests.chaos.report.tell import parse
 
 
 def history(*calls):
@@ -75,6 +81,12 @@ def test_idle_time_is_an_outage_only_while_the_host_is_down(fault):
     assert found[1].outages[0].down
 
 
+def test_a_slow_first_call_is_an_outage_only_if_a_fault_has_begun():
+    calls = history(("a", "put", "strong", 0, 1, "ok"))
+    for time, expected in ((0.5, "1 s"), (2.0, "none")):
+        assert outages(calls, [{"name": "isolate", "t": time}])[0].text() == expected
+
+
 def test_an_outage_that_never_ends_is_a_lower_bound():
     calls = history(*steady("a", "put", "strong", 0, 1), ("a", "put", "strong", 1, 4, "unknown"))
     cluster = outages(calls)[0]
@@ -103,3 +115,32 @@ def test_a_second_is_in_an_outage_if_a_call_was_unserved_since_the_last_success(
         last = max((call[4] for call in calls if call[5] == "ok" and call[4] < now), default=-1)
         unserved = any(call[3] < now and call[4] > last for call in calls)
         assert any(outage.start < now < outage.end for outage in found) == unserved
+
+
+def test_a_run_ends_with_its_outages_expectations_verdict_and_report(tmp_path):
+    folder = RunFolder(tmp_path, "run")
+    for start, end in ((101.0, 101.01), (105.0, 105.68)):
+        call = {"process": "a.1/0", "f": "write", "level": "strong", "host": "a"}
+        folder.event({**call, "type": "invoke", "time": start})
+        folder.event({**call, "type": "ok", "time": end})
+    folder.close()
+    expected = {"text": "strong writes <never> stop", "verdict": "broken", "reason": "they stopped"}
+    result = RunResult("broken", [], 2, 1.0, 0, folder.path, expectations=[expected])
+    more = {"experiment": "failover", "virtual": True, "timeline": [100.0, 106.0]}
+    result = conclude(folder, RunOptions(), result, more)
+    assert result.text().splitlines()[-8:] == [
+        "longest outage   cluster   host a",
+        "strong writes    680 ms    680 ms",
+        "",
+        "broken  strong writes <never> stop",
+        "        they stopped",
+        "",
+        "verdict: broken",
+        f"report: {folder.path / 'report.html'}",
+    ]
+    body = json.loads((folder.path / "run.json").read_text())
+    assert body["outages"][0]["periods"][0]["start_s"] == 5.0
+    page = parse(result.report.read_text())
+    assert "failover, in virtual time Expectations not met: 1 of 1." in page.by_id("verdict").text
+    assert "strong writes <never> stop they stopped" in page.by_id("expectations").text
+    assert "strong writes 680 ms" in page.by_id("headline").text

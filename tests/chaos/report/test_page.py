@@ -262,7 +262,7 @@ def test_a_long_run_makes_a_small_page_that_says_what_it_left_out() -> None:
     text = page(read(run))
     assert len(text.encode()) < BYTES_MAX
     root = parse(text)
-    assert re.search(r"\d+ workers not drawn", root.by_id("workers-alt").text)
+    assert re.search(r"\d+ clients not drawn", root.by_id("workers-alt").text)
     assert re.search(r"Shown: 18 of \d+ diagrams", root.by_id("film-alt").text)
     assert "buckets of 500 ms" in root.by_id("pace-alt").text
 
