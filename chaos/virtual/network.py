@@ -90,6 +90,8 @@ class Fault:
 
     blocked: bool = False
     slow_s: float = 0.0
+    jitter_s: float = 0.0
+    """The most by which a delay differs from `slow_s`."""
 
 
 class Link:
@@ -188,6 +190,8 @@ class Network:
         weather, rng = self.weather, self.rng
         delay = rng.uniform(weather.delay_min_s, weather.delay_max_s)
         delay += len(data) / weather.bytes_per_s + link.fault.slow_s
+        if link.fault.jitter_s:
+            delay += max(-link.fault.slow_s, rng.uniform(-1, 1) * link.fault.jitter_s)
         if rng.random() < weather.spike_probability:
             delay += rng.random() * weather.spike_s
         at = connection.last_arrival = max(connection.last_arrival, self.queue.now + delay)
@@ -323,7 +327,7 @@ class Network:
     def heal(self) -> None:
         """Restore all links."""
         for link in self.links.values():
-            link.fault.slow_s = 0.0
+            link.fault.slow_s = link.fault.jitter_s = 0.0
             self.unblock(link)
 
     def idle_too_long(self) -> Link | None:

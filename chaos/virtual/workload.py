@@ -135,9 +135,9 @@ class WorkloadSubject(Subject):
         count = ceil(wanted / self.options.slowdown**0.5)
         rate = self.rate_per_client or self.workload.rate_per_client
         rate *= wanted / count / self.options.slowdown
-        for number in range(count):
+        for number, (invoke, per_s) in enumerate(self.workload.clients_of(machine.id, count, rate)):
             client = self.client(machine, number)
-            calls = client.repeat(self.workload.invoke, rate, lambda: self._loading, self._on_error)
+            calls = client.repeat(invoke, per_s, lambda: self._loading, self._on_error)
             self._tasks[machine.id].append(asyncio.ensure_future(calls))
 
     def _on_error(self, client: Client, error: Exception) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.consistency.check.history import History, Operation
@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 CALL_S = 3.0
 """The timeout of a workload's calls, in seconds."""
+Invoke = Callable[["Client"], Awaitable[None]]
 
 
 class Workload:
@@ -85,6 +86,19 @@ class Workload:
             NotImplementedError: The subclass does not override this method.
         """
         raise NotImplementedError
+
+    def clients_of(self, host: str, count: int, rate: float) -> list[tuple[Invoke, float]]:
+        """Describe the clients of a host. Override this method to give them different tasks.
+
+        Args:
+            host: The ID of the host.
+            count: The requested number of clients.
+            rate: The requested calls per second of each client.
+
+        Returns:
+            For each client, the function that it calls in a loop, and its calls per second.
+        """
+        return [(self.invoke, rate)] * count
 
     async def final_reads(self, client: Client) -> None:
         """Record the final state. Called on every host after the faults and the load have ended.

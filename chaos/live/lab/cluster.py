@@ -40,9 +40,10 @@ class LabCluster:
     """Host processes and their links. Use it with `async with`.
 
     `hosts` are the initial voters, and `learners` are added once there is a leader. `settings` are
-    keywords for every `Host`. The worker processes run `module`, and receive the extra settings in
-    `worker` and the injected bug `plant`. `on_event(host, event)` is called for every line that a
-    worker prints. The `network` "toxiproxy" starts its own server unless `server` is given.
+    keywords for every `Host`, and `host_settings` override them for single hosts. The worker
+    processes run `module`, and receive the extra settings in `worker` and the injected bug `plant`.
+    `on_event(host, event)` is called for every line that a worker prints. The `network` "toxiproxy"
+    starts its own server unless `server` is given.
 
     Entering the block raises `LabError`, `ToxiproxyMissing` or `ToxiproxyError` on failure.
     """
@@ -54,6 +55,7 @@ class LabCluster:
         hosts: Sequence[str],
         learners: Sequence[str] = (),
         settings: Mapping[str, Any] | None = None,
+        host_settings: Mapping[str, Mapping[str, Any]] | None = None,
         plant: str | None = None,
         on_event: OnEvent,
         server: ToxiproxyServer | None = None,
@@ -71,6 +73,7 @@ class LabCluster:
         self.events: dict[str, dict[str, Any]] = {}
         """The last `status` line of each host."""
         self._settings = dict(settings or {})
+        self._host_settings = host_settings or {}
         self._mutant = plant
         self._worker = dict(worker or {})
         self.module = module
@@ -215,6 +218,7 @@ class LabCluster:
         founders = {h: self.addresses[h] for h in self.founders}
         keywords: dict[str, Any] = {
             **self._settings,
+            **self._host_settings.get(host, {}),
             "host_id": host,
             "data": str(self.data_of(host)),
             "listen": self.addresses[host],

@@ -165,14 +165,15 @@ class LabWorker:
         self._loads += 1
         count = int(command.get("clients") or self._workload.clients_per_host)
         rate = float(command.get("rate") or self._workload.rate_per_client)
-        for number in range(count):
+        wanted = self._workload.clients_of(self._host.id, count, rate)
+        for number, (invoke, per_s) in enumerate(wanted):
             name = f"{self._loads}-{number}" if self._loads > 1 else str(number)
             client = self._client(name)
-            calls = client.repeat(self._workload.invoke, rate, lambda: self._loading, self._on_bug)
+            calls = client.repeat(invoke, per_s, lambda: self._loading, self._on_bug)
             task = asyncio.ensure_future(calls)
             self._clients.add(task)
             task.add_done_callback(self._clients.discard)
-        return {"clients": count}
+        return {"clients": len(wanted)}
 
     async def unload(self, command: Command) -> Answer:
         """Stop the clients, and wait until their operations finish or are cancelled."""
@@ -222,15 +223,18 @@ def tell_error(what: str, text: str) -> None:
     emit("error", what=what, text=text[:2000])
 
 
-async def main(settings: Answer) -> int:
-    """Run the host of `settings["host"]` until it is told to stop."""
+async def main(settings: Answer, workload: Workload | None = None) -> int:
+    """Run the host of `settings["host"]` until it is told to stop.
+
+    `workload` replaces the one that the settings name.
+    """
     plant = settings.get("plant")
     if plant:
         from quorate.chaos.mutants.catalogue import apply
 
         apply(str(plant))
     try:
-        workload = workload_of(str(settings.get("workload", "")))
+        workload = workload or workload_of(str(settings.get("workload", "")))
         host = Host(**{"tune_interpreter": True} | settings["host"])
         host_faults.prepare(host)
         await host.start()

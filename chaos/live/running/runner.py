@@ -22,13 +22,16 @@ from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import check_plan, plan_of
 from quorate.chaos.live.nemesis.validate import reasons_against
 from quorate.chaos.live.running import verdicts
-from quorate.chaos.live.running.ending import body_of, write_page
+from quorate.chaos.live.running.ending import conclude
 from quorate.chaos.live.running.folder import RunFolder
 from quorate.chaos.live.running.internals import Internals
 from quorate.chaos.live.running.options import FAST, RunOptions, RunResult
 from quorate.chaos.live.running.progress import Progress, Say, quiet
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.workloads.catalogue import workload_of
+from quorate.chaos.workloads.workload import Workload
+from quorate.consistency.check.history import History
+from quorate.consistency.check.verdict import Verdict
 from quorate.core.errors import QuorateError, UsageError
 from quorate.hosts.settings.config import make_settings
 
@@ -48,16 +51,21 @@ SECRET = "the laboratory runs on loopback only"
 
 
 class Run:
-    """One chaos test, started with `await run.go()`. Raises `UsageError` for invalid options."""
+    """One chaos test, started with `await run.go()`. Raises `UsageError` for invalid options.
+
+    `workload` replaces the one that the options name.
+    """
 
     network: ClassVar[Network] = "toxiproxy"
     module: ClassVar[str] = WORKER
     timeouts: ClassVar[Mapping[str, float]] = FAST
     """The hosts' Raft timeouts, unless the workload or the options override them."""
 
-    def __init__(self, options: RunOptions, say: Say = quiet) -> None:
+    def __init__(
+        self, options: RunOptions, say: Say = quiet, workload: Workload | None = None
+    ) -> None:
         self.options = options
-        self.workload = workload_of(options.workload)
+        self.workload = workload or workload_of(options.workload)
         self._plan = plan_of(options.nemesis)
         check_plan(self._plan, options.host_ids)
         lacking = self._plan.needs - self.workload.has
@@ -68,13 +76,14 @@ class Run:
             )
         self._settings = {**self.timeouts, **self.workload.settings, **options.settings}
         make_settings(self._settings)
+        self.host_settings: Mapping[str, Mapping[str, Any]] = {}
+        """Overrides the settings for single hosts."""
+        self.final_s = FINAL_S
         self.secret = SECRET
         self.worker: dict[str, Any] = {"workload": options.workload, "seed": options.seed}
         """The settings of every worker process; see `lab/worker.py`."""
         self._say = say
-        self.folder = RunFolder.make(
-            Path(options.folder), self.workload.name or "own", options.nemesis, options.seed
-        )
+        self.folder = RunFolder.make(Path(options.folder), *self._label(), options.seed)
         self.progress = Progress(time.monotonic)
         self.cluster: LabCluster | None = None
         self.admins: dict[str, str] = {}
@@ -90,6 +99,10 @@ class Run:
         self._scenario: asyncio.Task[Any] | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         self.failure: BaseException | None = None
+
+    def _label(self) -> tuple[str, str]:
+        """Return the two words in the name of the run's folder."""
+        return self.workload.name or "own", self.options.nemesis
 
     # --- phases -----------------------------------------------------------------------------------
 
@@ -124,6 +137,7 @@ class Run:
                 self.folder.path,
                 hosts=options.host_ids,
                 settings={**self._settings, "secret": self.secret},
+                host_settings=self.host_settings,
                 plant=options.plant,
                 on_event=self._on_event,
                 worker={**self.worker, "resource": self.resource.address},
@@ -203,7 +217,7 @@ class Run:
     async def read_finally(self) -> None:
         """Do the final reads on every host."""
         assert self.cluster is not None, "the cluster is not open"
-        orders = [self.cluster.order(host, "final", FINAL_S) for host in self.cluster.hosts]
+        orders = [self.cluster.order(host, "final", self.final_s) for host in self.cluster.hosts]
         await asyncio.gather(*(self._must(order, "final reads") for order in orders))
 
     def _fail(self, error: BaseException) -> None:
@@ -257,8 +271,8 @@ class Run:
         self.faults.append(event)
         self.folder.fault(event)
         self.progress.on_fault(event)
-        where = " ".join(map(str, event.get("hosts") or ()))
-        self._say(f"{event.get('phase'):>5} {event.get('name')} {where}".rstrip())
+        what = event.get("text") or " ".join([event["name"], *(event.get("hosts") or ())])
+        self._say(f"{event.get('phase'):>5} {what}")
 
     def _on_effect(self, effect: Effect) -> None:
         self.folder.effect({**effect._asdict(), "t": time.monotonic()})
@@ -308,6 +322,28 @@ class Run:
 
     # --- results ----------------------------------------------------------------------------------
 
+    def _summary(
+        self, history: History, evaluated: list[Verdict], per_s: float
+    ) -> verdicts.Summary:
+        """Combine the checkers' verdicts with the conditions for a valid test."""
+        return verdicts.summary(
+            evaluated,
+            per_s=per_s,
+            met_nobody=verdicts.missed(history, verdicts.fault_spans(self.faults)),
+            against=reasons_against(self._plan, self.faults),
+            doubts=self._doubts,
+        )
+
+    def _facts(self) -> dict[str, Any]:
+        """Return the entries of `run.json` that are not part of the result."""
+        return {
+            "promise": self.workload.promise,
+            "calm": list(self._calm),
+            "outcomes": dict(self.progress.outcomes),
+            "toxiproxy_revivals": 0 if self.cluster is None else self.cluster.server.revivals,
+            "errors": [f"{host}: {text}" for host, text in self._errors],
+        }
+
     async def _finish(self, interrupted: bool) -> RunResult:
         history = self.folder.close()
         self.progress.enter("check")
@@ -318,13 +354,7 @@ class Run:
         options = self.options
         begun = sum(event.get("phase") == "begin" for event in self.faults)
         per_s = verdicts.per_second(history, *self._calm)
-        found = verdicts.summary(
-            evaluated,
-            per_s=per_s,
-            met_nobody=verdicts.missed(history, verdicts.fault_spans(self.faults)),
-            against=reasons_against(self._plan, self.faults),
-            doubts=self._doubts,
-        )
+        found = self._summary(history, evaluated, per_s)
         count = len(verdicts.acknowledged(history))
         result = RunResult(
             found.word,
@@ -335,17 +365,9 @@ class Run:
             self.folder.path,
             found.notes,
             interrupted,
+            expectations=found.expectations,
         )
-        more = {
-            "promise": self.workload.promise,
-            "calm": list(self._calm),
-            "outcomes": dict(self.progress.outcomes),
-            "toxiproxy_revivals": 0 if self.cluster is None else self.cluster.server.revivals,
-            "errors": [f"{host}: {text}" for host, text in self._errors],
-        }
-        self.folder.result(body_of(options, result, more))
-        if options.report:
-            await asyncio.to_thread(write_page, self.folder.path)
+        result = await asyncio.to_thread(conclude, self.folder, options, result, self._facts())
         if result.verdict == "held":
             self.folder.drop_data()
         return result

@@ -27,6 +27,7 @@ class Summary:
     word: Word
     verdicts: list[Verdict]
     notes: list[str] = field(default_factory=list[str])
+    expectations: list[dict[str, str]] = field(default_factory=list[dict[str, str]])
 
 
 def ask(evaluate: Checker, history: History) -> list[Verdict]:
@@ -96,6 +97,7 @@ def summary(
     verdicts: Sequence[Verdict],
     *,
     per_s: float,
+    per_s_min: float = OPERATIONS_PER_S_MIN,
     met_nobody: Sequence[str] = (),
     against: Sequence[str] = (),
     doubts: Sequence[str] = (),
@@ -106,10 +108,9 @@ def summary(
     harness or the workload.
     """
     invalid = list(against)
-    if per_s < OPERATIONS_PER_S_MIN:
+    if per_s < per_s_min:
         invalid.append(
-            f"{per_s:.0f} operations/s before the faults; a valid test needs "
-            f"{OPERATIONS_PER_S_MIN:.0f}"
+            f"{per_s:.0f} operations/s before the faults; a valid test needs {per_s_min:.0f}"
         )
     invalid += [f"no operation was in flight during {name}" for name in sorted(set(met_nobody))]
     words = {verdict.verdict for verdict in verdicts}

@@ -1,0 +1,108 @@
+"""Runs an experiment on real host processes behind Toxiproxy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from time import monotonic
+from typing import ClassVar
+
+from quorate.chaos.experiment import worker
+from quorate.chaos.experiment.model import Experiment
+from quorate.chaos.experiment.run import ExperimentRun, options_for
+from quorate.chaos.live.lab.cluster import LabCluster
+from quorate.chaos.live.lab.links import Condition, Pair
+from quorate.chaos.live.running.options import RunResult
+from quorate.chaos.live.running.progress import Say, quiet
+from quorate.chaos.process.errors import LabError
+
+
+class LiveStage:
+    """The `Stage` of real processes."""
+
+    def __init__(self, cluster: LabCluster) -> None:
+        self._cluster = cluster
+
+    def now(self) -> float:
+        return monotonic()
+
+    def running(self, host: str) -> bool:
+        return host in self._cluster.up
+
+    async def leader(self, within_s: float) -> str:
+        return await self._cluster.leader(within_s)
+
+    async def set_links(self, links: Mapping[Pair, Condition]) -> None:
+        await self._cluster.links.apply(links)
+
+    async def kill(self, host: str) -> None:
+        await self._cluster.kill(host)
+
+    async def stop(self, host: str) -> None:
+        await self._cluster.terminate(host)
+
+    async def start(self, host: str) -> None:
+        await self._cluster.start_host(host)
+
+    async def ready(self, host: str, within_s: float) -> None:
+        answer = await self._cluster.order(host, "ready", 2 * within_s, within_s=within_s)
+        if not answer.get("ok"):
+            raise LabError(f"host {host} was not ready after {within_s:g} s: {answer.get('text')}")
+
+    def pause(self, host: str) -> None:
+        self._cluster.pause(host)
+
+    def resume(self, host: str) -> None:
+        self._cluster.resume(host)
+
+
+class _LiveRun(ExperimentRun):
+    module: ClassVar[str] = worker.__name__
+
+    async def _act(self) -> None:
+        assert self.cluster is not None, "the cluster is not open"
+        self._spawn(self._talk())
+        timeline = self.begin(LiveStage(self.cluster))
+        await self.load()
+        self.progress.enter("faults", self.experiment.duration_s)
+        await timeline.run(self.experiment.timeline, self.experiment.duration_s)
+        await self.heal()
+        await self.unload()
+        await self.read_finally()
+
+
+async def run_live(
+    experiment: Experiment,
+    *,
+    folder: str | Path = "runs",
+    plant: str | None = None,
+    say: Say = quiet,
+    command: str = "",
+    report: bool = True,
+) -> RunResult:
+    """Run an experiment on real processes, and write its results to a new folder.
+
+    If the call is cancelled, it stops all processes and returns a result marked `interrupted`.
+
+    Args:
+        experiment: What to run.
+        folder: The folder in which the run's own folder is created.
+        plant: The name of a known bug to inject into the hosts.
+        say: Receives each progress line.
+        command: The command that repeats the run, for the report.
+        report: Whether to write the HTML report.
+
+    Returns:
+        The result. Only the verdict `held` is a pass.
+
+    Raises:
+        UsageError: There is no such bug, or an agent class cannot be loaded.
+    """
+    if plant:
+        from quorate.chaos.mutants.catalogue import live_mutant
+
+        live_mutant(plant)
+    options = options_for(experiment, folder, plant, command, report=report)
+    run = _LiveRun(experiment, options, say)
+    run.worker |= worker.settings_for(experiment)
+    return await run.go()

@@ -1,0 +1,138 @@
+"""What live and virtual runs of an experiment share: the options, the verdict and the results."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, ClassVar, cast
+
+from quorate.chaos.experiment.expect import evaluate
+from quorate.chaos.experiment.model import Experiment
+from quorate.chaos.experiment.timeline import Stage, Timeline
+from quorate.chaos.experiment.workload import workload_for
+from quorate.chaos.live.running import verdicts
+from quorate.chaos.live.running.options import RunOptions
+from quorate.chaos.live.running.progress import Say
+from quorate.chaos.live.running.runner import Run
+from quorate.chaos.report.recorded import Recorded, calls_of, faults_of
+from quorate.consistency.check.history import History
+from quorate.consistency.check.verdict import Verdict, Word
+
+NAME_CHARS_MAX = 60
+"""How much of an experiment's name goes into the name of its folder."""
+FINAL_KEYS_PER_S = 500
+"""The slowest rate at which a host is expected to do its final reads."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExperimentOptions(RunOptions):
+    """The options of a run whose hosts have names of their own."""
+
+    names: tuple[str, ...] = ()
+    repeated_by: str = ""
+
+    @property
+    def host_ids(self) -> tuple[str, ...]:
+        return self.names
+
+    def command(self) -> str:
+        return self.repeated_by
+
+
+def options_for(
+    experiment: Experiment,
+    folder: str | Path,
+    plant: str | None,
+    command: str,
+    *,
+    report: bool,
+    virtual: bool = False,
+) -> ExperimentOptions:
+    """Return the options of one run; see `run_live`."""
+    words = ["quorate", "chaos", "run", str(experiment.path), "--seed", str(experiment.seed)]
+    words += [*(["--virtual"] if virtual else []), *(["--plant", plant] if plant else [])]
+    return ExperimentOptions(
+        workload=experiment.name,
+        hosts=len(experiment.hosts),
+        seconds=experiment.duration_s,
+        seed=experiment.seed,
+        folder=folder,
+        plant=plant,
+        calm_s=0.0,
+        report=report,
+        names=tuple(experiment.hosts),
+        repeated_by=command or shlex.join(words),
+    )
+
+
+class ExperimentRun(Run):
+    """A run whose load and faults are those of an experiment."""
+
+    timeouts: ClassVar[Mapping[str, float]] = {}
+    virtual: ClassVar[bool] = False
+
+    def __init__(self, experiment: Experiment, options: RunOptions, say: Say) -> None:
+        self.experiment = experiment
+        workload = workload_for(
+            experiment.operations, options.host_ids, experiment.agents, experiment.path.parent
+        )
+        super().__init__(options, say, workload)
+        self.host_settings = experiment.hosts
+        inserts = [one for one in experiment.operations if one.kind == "insert"]
+        keys = experiment.duration_s * sum(one.rate * len(one.hosts) for one in inserts)
+        self.final_s += keys / FINAL_KEYS_PER_S
+        self._timeline: Timeline | None = None
+
+    def _label(self) -> tuple[str, str]:
+        return self.experiment.name[:NAME_CHARS_MAX], "virtual" if self.virtual else "live"
+
+    def begin(self, stage: Stage) -> Timeline:
+        """Create the timeline, whose 0 s is now. Call this just before the load starts."""
+        self._timeline = timeline = Timeline(stage, self.options.host_ids, self._on_fault)
+        first_s = min((one.at_s for one in self.experiment.timeline), default=0.0)
+        self._calm = (timeline.began_s, timeline.began_s + (first_s or self.experiment.duration_s))
+        return timeline
+
+    def _facts(self) -> dict[str, Any]:
+        facts = super()._facts() | {
+            "title": self.experiment.name,
+            "description": self.experiment.description,
+            "virtual": self.virtual,
+            "hosts": list(self.options.host_ids),
+        }
+        if (timeline := self._timeline) is not None:
+            facts["zero_s"] = timeline.began_s
+            facts["timeline"] = [timeline.began_s, timeline.ended_s]
+            facts["duration_s"] = timeline.ended_s - timeline.began_s
+        return facts
+
+    def _summary(
+        self, history: History, evaluated: list[Verdict], per_s: float
+    ) -> verdicts.Summary:
+        against = [] if self._timeline is None else list(self._timeline.failures)
+        answered = {op.f for op in verdicts.acknowledged(history)}
+        if not answered - {"final"}:
+            against.append("no operation was acknowledged")
+        expected = self._expected(history, evaluated)
+        if not (evaluated or expected or self._doubts):
+            self._doubts.append("nothing was checked: add an expectation about the calls")
+        # An expectation says nothing about faults that did not happen as written.
+        counted = (
+            [] if against else [Verdict(cast(Word, one["verdict"]), "", 0) for one in expected]
+        )
+        found = verdicts.summary(
+            [*evaluated, *counted], per_s=per_s, per_s_min=0, against=against, doubts=self._doubts
+        )
+        return replace(found, verdicts=evaluated, expectations=expected)
+
+    def _expected(self, history: History, evaluated: list[Verdict]) -> list[dict[str, str]]:
+        """Evaluate the expectations, unless the run ended early."""
+        timeline = self._timeline
+        if timeline is None or self.failure is not None:
+            return []
+        zero_s = timeline.began_s
+        calls, faults = calls_of(history, zero_s), faults_of(self.faults, zero_s)
+        record = Recorded(self.folder.path.name, self._facts(), calls, faults, history, zero_s)
+        return evaluate(self.experiment, record, evaluated)
