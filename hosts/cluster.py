@@ -17,6 +17,7 @@ from quorate.core.errors import ConfigError, Timeout, UsageError
 from quorate.core.misuse import needs_async_with
 from quorate.core.wire.ports import free_addresses
 from quorate.hosts.host import Host, drain_workers
+from quorate.hosts.host_programs import HostPrograms
 from quorate.hosts.settings.keywords import HostSettings
 
 HOSTS_MAX = 9
@@ -54,6 +55,9 @@ class Cluster:
         asyncio.run(main())
         ```
     """
+
+    _programs: HostPrograms | None = None
+    """Set by the pytest plugin, which runs the user's code on each host."""
 
     def __init__(self, count: int, folder: str | Path | None, settings: dict[str, Any]) -> None:
         if not 1 <= count <= HOSTS_MAX:
@@ -169,7 +173,9 @@ class Cluster:
         Raises:
             UsageError: The host is not running.
         """
-        await self._take(host).kill()
+        taken = self._take(host)
+        self._on_ended(taken)
+        await taken.kill()
 
     async def stop_host(self, host: Host | str) -> None:
         """Stop a host gracefully, and remove it from `hosts`.
@@ -180,7 +186,15 @@ class Cluster:
         Raises:
             UsageError: The host is not running.
         """
-        await self._take(host).stop()
+        taken = self._take(host)
+        try:
+            await taken.stop()
+        finally:
+            self._on_ended(taken)
+
+    def _on_ended(self, host: Host) -> None:
+        if self._programs is not None:
+            self._programs.on_ended(host)
 
     def _take(self, host: Host | str) -> Host:
         host_id = host if isinstance(host, str) else host.id
@@ -208,6 +222,8 @@ class Cluster:
             await self.stop_host(host_id)
         host = self.hosts[host_id] = self.make(host_id, **more)
         await host.start()
+        if self._programs is not None and self.hosts.get(host_id) is host:
+            self._programs.on_started(host)
         return host
 
     async def stop(self) -> None:
@@ -216,6 +232,8 @@ class Cluster:
         The call does not raise if the cluster has already stopped.
         """
         hosts, self.hosts = list(self.hosts.values()), {}
+        if self._programs is not None:
+            self._programs.close()
         await drain_workers(hosts)
         await asyncio.gather(*(host.stop(hand_over=False) for host in hosts))
         if self._own_folder:

@@ -19,16 +19,18 @@ import asyncio
 import functools
 import inspect
 from collections.abc import Callable, Coroutine, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import pytest
 
 from quorate.core.errors import UsageError
+from quorate.hosts.host_programs import HostPrograms, StartHook
 
 if TYPE_CHECKING:
     from quorate.hosts.cluster import Cluster
     from quorate.hosts.host import Host
 
+T = TypeVar("T")
 Test = Callable[..., Coroutine[Any, Any, None]]
 FIXTURE = "quorate_cluster"
 START_TIMEOUT_S = 30.0
@@ -39,7 +41,8 @@ def pytest_configure(config: pytest.Config) -> None:
     """Register the `quorate` marker."""
     config.addinivalue_line(
         "markers",
-        "quorate(hosts=1, agents=[], **settings): the cluster that `quorate_cluster` starts; with "
+        "quorate(hosts=1, agents=[], on_start=None, **settings): the cluster that "
+        "`quorate_cluster` starts; with "
         'virtual=True, nemesis="kills,cuts", seeds=10 it runs in virtual time',
     )
 
@@ -81,11 +84,44 @@ class RunningCluster:
     def __init__(self, loop: asyncio.AbstractEventLoop, cluster: Cluster) -> None:
         self.loop = loop
         self.cluster = cluster
+        self._programs = cluster._programs = cluster._programs or HostPrograms()
 
     @property
     def hosts(self) -> dict[str, Host]:
         """The running hosts by ID: "a", "b", "c" and so on."""
         return self.cluster.hosts
+
+    def on_start(self, hook: StartHook) -> None:
+        """Run `hook(host)` on every running host, and again whenever a host restarts.
+
+        The hook runs in a task of its host, once that host is ready. It may run for ever, or create
+        tasks and return. An exception in it fails the test.
+
+        Args:
+            hook: A function of one host, usually `async`.
+
+        Raises:
+            UsageError: `hook` is not callable.
+        """
+        self._programs.add(hook)
+
+    def spawn(self, host_id: str, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Run a coroutine once, in a task that ends when its host is killed or stopped.
+
+        Args:
+            host_id: The ID of the host.
+            work: The coroutine.
+
+        Returns:
+            The task.
+
+        Raises:
+            UsageError: The host is not running.
+        """
+        if host_id not in self.hosts:
+            work.close()
+            raise UsageError(f"host {host_id!r} is not running; running: {', '.join(self.hosts)}")
+        return self._programs.spawn(self.hosts[host_id], work)
 
     def run(self, scenario: Coroutine[Any, Any, Any], timeout: float = 60.0) -> Any:
         """Run a coroutine on the cluster's loop, from a test that is not async.
@@ -106,7 +142,12 @@ class RunningCluster:
             raise UsageError(
                 "this test runs on the cluster's own loop: await the coroutine directly"
             )
-        return self.loop.run_until_complete(asyncio.wait_for(scenario, timeout))
+        watched = self._programs.watch(scenario)
+        return self.loop.run_until_complete(asyncio.wait_for(watched, timeout))
+
+    def around_plain(self, test: Callable[..., None]) -> Callable[..., None]:
+        """Wrap a test that is not async."""
+        return test
 
     def around(self, test: Test, classes: list[Any]) -> Test:
         """Wrap an `async def` test so that it starts and stops the cluster."""
@@ -116,8 +157,8 @@ class RunningCluster:
         async def scenario(*args: Any, **kwargs: Any) -> None:
             self.loop = asyncio.get_running_loop()
             try:
-                await asyncio.wait_for(_start(self.cluster, classes), START_TIMEOUT_S)
-                await test(*args, **kwargs)
+                await asyncio.wait_for(self.start(classes), START_TIMEOUT_S)
+                await self._programs.watch(test(*args, **kwargs))
             finally:
                 await asyncio.wait_for(self.cluster.stop(), START_TIMEOUT_S)
 
@@ -139,6 +180,13 @@ class RunningCluster:
         self.loop.run_until_complete(asyncio.wait_for(self.cluster.stop(), START_TIMEOUT_S))
         self.loop.run_until_complete(self.loop.shutdown_asyncgens())
         self.loop.close()
+        self._programs.check()
+
+    async def start(self, classes: list[Any]) -> None:
+        """Start the hosts, register the agent classes and start the hooks."""
+        await _start(self.cluster, classes)
+        for host in self.hosts.values():
+            self._programs.on_started(host)
 
 
 async def _start(cluster: Cluster, classes: list[Any]) -> None:
@@ -163,8 +211,9 @@ def quorate_cluster(request: pytest.FixtureRequest) -> Iterator[RunningCluster]:
     """Start a cluster for one test, and stop it afterwards.
 
     `@pytest.mark.quorate(...)` configures the cluster. `hosts` is the number of hosts (default 1),
-    and `agents` lists the classes to register on every host. `virtual=True` selects virtual time,
-    with the options `nemesis`, `seed` and `seeds`. Other keywords are host settings.
+    and `agents` lists the classes to register on every host. `on_start` is a hook, or a list of
+    them; see `RunningCluster.on_start`. `virtual=True` selects virtual time, with the options
+    `nemesis`, `seed` and `seeds`. Other keywords are host settings.
 
     Yields:
         The `RunningCluster`.
@@ -172,18 +221,21 @@ def quorate_cluster(request: pytest.FixtureRequest) -> Iterator[RunningCluster]:
     marker = request.node.get_closest_marker("quorate")
     wanted: dict[str, Any] = dict(marker.kwargs) if marker is not None else {}
     count, classes = wanted.pop("hosts", 1), list(wanted.pop("agents", ()))
+    hooks: Any = wanted.pop("on_start", None) or ()
     settings: dict[str, Any] = {**FAST, **wanted}
     opened = _open(count, settings, request)
+    for hook in cast("list[Any]", hooks if isinstance(hooks, list | tuple) else [hooks]):
+        opened.on_start(hook)
     test = request.node.obj
     if inspect.iscoroutinefunction(test):
         request.node.obj = functools.wraps(test)(opened.around(test, classes))
         if opened.begins_with_test:
             yield opened
             return
+    else:
+        request.node.obj = opened.around_plain(test)
     try:
-        opened.loop.run_until_complete(
-            asyncio.wait_for(_start(opened.cluster, classes), START_TIMEOUT_S)
-        )
+        opened.loop.run_until_complete(asyncio.wait_for(opened.start(classes), START_TIMEOUT_S))
         yield opened
     finally:
         opened.end()

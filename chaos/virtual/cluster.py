@@ -1,39 +1,49 @@
 """A simulated counterpart of `quorate.Cluster`, for testing applications in virtual time.
 
-The hosts and the test share one event loop, as in a local cluster. Hosts are therefore killed in
-the same way as by `Cluster.kill`, cannot be paused, and share one clock. The test makes its calls
-through the first host, so faults may partition that host but never kill it.
+The hosts and the test share one event loop, as in a local cluster, but each host has its own
+process on it (see `processes.py`) and its own clock. The test makes its calls through the first
+host, so faults may partition that host but never kill or pause it.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+from contextvars import Context
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-from quorate.chaos.virtual.faults import DISKS, LINKS, PROCESSES, possible
-from quorate.chaos.virtual.loop import LifeLoop
+from quorate.chaos.patches import changed
+from quorate.chaos.virtual.ambient import Ambient
+from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
+from quorate.chaos.virtual.loop import Act, LifeLoop
 from quorate.chaos.virtual.machine import PLACE, Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis, plan
+from quorate.chaos.virtual.processes import HostProcess, Processes
 from quorate.chaos.virtual.time import Hardware, Process
 from quorate.chaos.virtual.world import HOST_IDS, World
 from quorate.core.errors import ConfigError, UsageError
 from quorate.hosts.cluster import Cluster
 from quorate.hosts.host import Host
+from quorate.hosts.host_programs import HostPrograms
 
 T = TypeVar("T")
 
 KILLS = ("kill", "kill_leader", "kill_some", "kill_all")
+PAUSES = ("pause", "pause_leader")
 FAULTS: dict[str, Kind] = {
     **{name: PROCESSES[name] for name in KILLS},
     **LINKS,
     **{name: DISKS[name] for name in ("slow_disk", "full_disk")},
+    **{name: PROCESSES[name] for name in PAUSES},
+    **CLOCKS,
 }
 GROUPS: dict[str, tuple[str, ...]] = {
     "kills": KILLS,
     "cuts": tuple(LINKS),
     "disks": ("slow_disk", "full_disk"),
+    "pauses": PAUSES,
+    "clocks": tuple(CLOCKS),
     "all": tuple(FAULTS),
 }
 """Groups of faults that a test can name, in addition to single kinds."""
@@ -64,13 +74,47 @@ class SharedLoop(LifeLoop):
         self.life = Process(world.queue, Hardware(world.queue, skew_s=0, rate=1), clock_offset_s=0)
         super().__init__(self.life, lambda text: world.on_trouble("somebody", text))
         self.world = world
+        self.processes = Processes(world.queue, self.life)
+        self.ambient = Ambient(world.seed, lambda: self.processes.current or self.life)
+
+    def call_soon(
+        self, callback: Act, *args: Any, context: Context | None = None
+    ) -> asyncio.Handle:
+        handle = asyncio.Handle(callback, args, self, context)
+        self._life_of(callback).call_soon(lambda: self.processes.run(handle, callback))
+        return handle
+
+    def call_at(
+        self, when: float, callback: Act, *args: Any, context: Context | None = None
+    ) -> asyncio.TimerHandle:
+        handle = asyncio.TimerHandle(when, callback, args, self, context)
+        delay_s = max(0.0, when - self.time())
+        # A cancelled handle forgets its callback, which must not stay alive until `when`.
+        timer: Any = handle
+        life = self._life_of(callback)
+        life.call_later(delay_s, lambda: self.processes.run(handle, timer._callback))
+        return handle
+
+    def _life_of(self, callback: Act) -> Process:
+        return self.processes.owner(callback) or self.life
+
+    def _on_task(self, task: asyncio.Task[Any]) -> None:
+        self.processes.on_task(task)
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        # The scheduler of a run wakes its tasks itself, including those that a kill has ended.
+        process = self.processes.current
+        is_killed = process is not None and process.killed_at is not None
+        if not (is_killed and isinstance(context.get("exception"), asyncio.InvalidStateError)):
+            super().call_exception_handler(context)
 
     def run_until_complete(self, future: Generator[Any, None, T] | Awaitable[T]) -> T:
         """Run `future` to completion. Raises `AssertionError` at the first invariant violation."""
         awaitable = cast("Awaitable[T]", future)
         done: asyncio.Future[T] = asyncio.ensure_future(awaitable, loop=self)
         world = self.world
-        world.queue.run_until(float("inf"), lambda: done.done() or bool(world.findings))
+        with self.ambient.applied(), changed(self.processes.changes()):
+            world.queue.run_until(float("inf"), lambda: done.done() or bool(world.findings))
         if not done.done():
             done.cancel()
             raise AssertionError(world.findings[0])
@@ -82,6 +126,7 @@ class SharedLoop(LifeLoop):
     def close(self) -> None:
         """End the simulation and discard unfinished tasks."""
         self._life.end()
+        self.processes.close()
         self.abandon()
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:
@@ -122,8 +167,12 @@ class SharedMachine(Machine):
         host = self.cluster.hosts.get(self.id)
         if host is not None:
             self.cluster.hosts.pop(self.id)
-            self.unplug()
+            self.cluster.end_process(host)
             self._then(host.kill)
+
+    def pause(self) -> None:
+        if isinstance(self.life, HostProcess):  # not between two processes
+            super().pause()
 
     def unplug(self) -> None:
         """Disconnect the machine from the network."""
@@ -144,7 +193,7 @@ class SharedMachine(Machine):
                 await asyncio.wait([before])
             await act()
 
-        self._work = self.cluster.loop.create_task(work())
+        self._work = asyncio.Task(work(), loop=self.cluster.loop)  # it belongs to no host
 
 
 class _World(World):
@@ -178,8 +227,34 @@ def run(scenario: Coroutine[Any, Any, T]) -> T:
         loop.close()
 
 
+class VirtualPrograms(HostPrograms):
+    """Runs the user's code in the simulated process of each host."""
+
+    def __init__(self, processes: Processes) -> None:
+        super().__init__()
+        self._processes = processes
+
+    def _create_task(
+        self, loop: asyncio.AbstractEventLoop, host: Host, work: Coroutine[Any, Any, T]
+    ) -> asyncio.Task[T]:
+        task = loop.create_task(work)
+        self._processes.give(task, self._processes.of(host))
+        return task
+
+    def _follow_children(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Do nothing, because the loop knows the process of every task."""
+
+    def on_ended(self, host: Host) -> None:
+        super().on_ended(host)
+        self._processes.cancel_user_tasks(self._processes.of(host))
+
+
 class _Nemesis(Nemesis):
-    """A nemesis that never kills the first host."""
+    """A nemesis that never kills or pauses the first host."""
+
+    def pause(self, machine: Machine) -> None:
+        if machine.id != next(iter(self.world.machines)):
+            super().pause(machine)
 
     def kill(self, machine: Machine) -> None:
         if machine.id != next(iter(self.world.machines)):
@@ -277,17 +352,36 @@ class VirtualCluster(Cluster):
 
     def make(self, host_id: str, **more: Any) -> Host:
         host = super().make(host_id, **more)
-        self._machine(host_id).take(host, self.life)
+        machine, processes = self._machine(host_id), self.loop.processes
+        process = processes.add(host, machine.hardware, self.loop.run)
+        machine.take(host, process)
+        start = host.start
+
+        async def start_in_process() -> None:
+            with processes.inside(process):
+                await start()
+
+        host.start = start_in_process
         return host
+
+    def end_process(self, host: Host) -> None:
+        """End the user's code on a host and disconnect it. `host.kill()` must follow."""
+        self.loop.processes.kill(self.loop.processes.of(host))
+        self._on_ended(host)
+        self._machine(host.id).unplug()
 
     async def kill(self, host: Host | str) -> None:
         taken = self._take(host)
-        self._machine(taken.id).unplug()
+        self.end_process(taken)
         await taken.kill()
 
     async def stop_host(self, host: Host | str) -> None:
         taken = self._take(host)
-        await taken.stop()
+        self._machine(taken.id).resume()
+        try:
+            await taken.stop()
+        finally:
+            self._on_ended(taken)
         # Otherwise the network reconnects the idle machine, and its next host gets no handshake.
         self._machine(taken.id).unplug()
 

@@ -60,8 +60,7 @@ def pause_leader(nemesis: Nemesis, rng: random.Random) -> None:
 
 def _pause(nemesis: Nemesis, rng: random.Random, machine: Machine | None) -> None:
     if machine is not None and machine.awake:
-        nemesis.note("pause", machine.id)
-        machine.pause()
+        nemesis.pause(machine)
         nemesis.later(0.1, 2.5, rng, machine.resume)
 
 

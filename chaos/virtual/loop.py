@@ -108,7 +108,11 @@ class LifeLoop(asyncio.AbstractEventLoop):
                 task.set_name(name)
         if self._life.over:  # created by cleanup code of a killed process
             coro.close()
+        self._on_task(task)
         return task
+
+    def _on_task(self, task: asyncio.Task[Any]) -> None:
+        """Called with each new task, for subclasses."""
 
     def get_debug(self) -> bool:
         return False

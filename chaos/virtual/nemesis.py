@@ -121,6 +121,11 @@ class Nemesis:
             self._on_kill(machine)
             machine.kill()
 
+    def pause(self, machine: Machine) -> None:
+        """Pause the process on `machine`."""
+        self.note("pause", machine.id)
+        machine.pause()
+
     def revive(self, machine: Machine) -> None:
         """Ensure that a host runs on `machine`, replacing one that has stopped itself."""
         if machine.life is not None and not machine.running:

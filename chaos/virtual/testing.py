@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import random
-from collections.abc import Coroutine, Generator
+import functools
+import warnings
+from collections.abc import Callable, Coroutine, Generator
 from contextlib import contextmanager
 from typing import Any
 
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.cluster import PER_S, VirtualCluster
+from quorate.chaos.virtual.ambient import MISSING, has_time_machine
+from quorate.chaos.virtual.cluster import PER_S, VirtualCluster, VirtualPrograms
 from quorate.chaos.virtual.guard import Guard
 from quorate.hosts.pytest_plugin import RunningCluster, Test
 
@@ -52,6 +54,9 @@ class VirtualRun(RunningCluster):
     def __init__(self, count: int, settings: dict[str, Any], *, seed: int) -> None:
         trouble, per_s = settings.pop("nemesis", ()), settings.pop("per_s", PER_S)
         cluster = VirtualCluster(count, settings, seed=seed, trouble=trouble, per_s=per_s)
+        cluster._programs = VirtualPrograms(cluster.loop.processes)
+        if not has_time_machine():
+            warnings.warn(MISSING, stacklevel=1)
         super().__init__(cluster.loop, cluster)
         self.seed = seed
         self._guard = Guard(cluster.world)
@@ -103,6 +108,16 @@ class VirtualRun(RunningCluster):
 
         return scenario
 
+    def around_plain(self, test: Callable[..., None]) -> Callable[..., None]:
+        """Wrap a plain test, so that it also sees the simulated time between its calls of `run`."""
+
+        @functools.wraps(test)
+        def simulated(*args: Any, **kwargs: Any) -> None:
+            with self.cluster.loop.ambient.applied():
+                return test(*args, **kwargs)
+
+        return simulated
+
     async def calm(self, timeout: float = 30.0) -> None:
         """End all faults, and wait until every host serves again.
 
@@ -119,9 +134,7 @@ class VirtualRun(RunningCluster):
 
     @contextmanager
     def _told(self) -> Generator[None]:
-        """Seed the `random` module, and add the end of the transcript to any exception."""
-        before = random.getstate()
-        random.seed(self.seed)
+        """Add the end of the transcript to any exception."""
         try:
             with self.cluster.world.isolated():
                 yield
@@ -129,8 +142,6 @@ class VirtualRun(RunningCluster):
             lines = "\n".join(self.cluster.world.transcript.last()[-SCENARIO_LINES:])
             error.add_note(f"seed {self.seed}, in virtual seconds:\n{lines}")
             raise
-        finally:
-            random.setstate(before)
 
 
 @contextmanager

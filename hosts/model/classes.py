@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import difflib
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -168,6 +168,24 @@ class Classes:
         self.any = False
         """Whether external callers may have classes imported."""
         self.listener: Callable[[], object] | None = None
+        self._inherited: set[type[AgentHooks]] = set()
+
+    def inherit(self, previous: Classes) -> None:
+        """Register the classes of an earlier host. A new version of a class may replace them."""
+        self.any = previous.any
+        for found in previous.all():
+            if found.kind not in self._by_kind:
+                self._register(found.cls)
+                self._inherited.add(found.cls)
+
+    def _drop_inherited(self, kinds: Iterable[str]) -> None:
+        for kind in kinds:
+            old = self._by_kind.get(kind)
+            if old is not None and old.cls in self._inherited:
+                self._inherited.remove(old.cls)
+                del self._by_class[old.cls]
+                self._by_kind = {k: one for k, one in self._by_kind.items() if one is not old}
+                self._by_path = {k: one for k, one in self._by_path.items() if one is not old}
 
     def register(self, wanted: type[AgentHooks] | str) -> AgentClass:
         """Register a class, or the one that "module:Class" names. Registration is idempotent.
@@ -186,6 +204,7 @@ class Classes:
         if known is not None:
             return known
         found = look_at(cls, self._base)
+        self._drop_inherited(found.kinds)
         self._check_former_kinds(found)
         other = self._by_kind.get(found.kind)
         if other is not None and not _same(other.cls, cls):

@@ -1,0 +1,163 @@
+"""The user's program on each host of a test cluster: its agent classes, start hooks and tasks.
+
+In production, a supervisor starts the whole program again after a crash. This module does the same
+for the hosts of the `quorate_cluster` fixture.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from contextvars import ContextVar, copy_context
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from quorate.core.errors import Stopped, Unavailable, UsageError
+
+if TYPE_CHECKING:
+    from quorate.hosts.host import Host
+
+T = TypeVar("T")
+StartHook = Callable[["Host"], object]
+_owner: ContextVar[Host | None] = ContextVar("quorate_test_host", default=None)
+
+
+class HostPrograms:
+    """Starts the user's code with each host, and cancels it when the host ends."""
+
+    def __init__(self) -> None:
+        self._failure: BaseException | None = None
+        self._on_failure: Callable[[], object] | None = None
+        self._hooks: list[StartHook] = []
+        self._latest: dict[str, Host] = {}
+        self._tasks: dict[Host, dict[asyncio.Task[Any], None]] = {}
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._follows_children = False
+
+    def add(self, hook: StartHook) -> None:
+        """Run `hook` on the running hosts, and on every host that starts later."""
+        if not callable(hook):
+            raise UsageError(f"on_start takes a function of one host, not {hook!r:.60}")
+        self._hooks.append(hook)
+        for host in self._tasks:
+            self.spawn(host, self._run_hook(hook, host))
+
+    def on_started(self, host: Host) -> None:
+        """Give a host the agent classes of its predecessor, and start the hooks."""
+        self._loop = asyncio.get_running_loop()
+        previous, self._latest[host.id] = self._latest.get(host.id), host
+        if previous is not None:
+            host.runtime.agents.parts.classes.inherit(previous.runtime.agents.parts.classes)
+        self._tasks[host] = {}
+        for hook in self._hooks:
+            self.spawn(host, self._run_hook(hook, host))
+
+    def on_ended(self, host: Host) -> None:
+        """Cancel the tasks of a host that was killed or has stopped."""
+        for task in self._tasks.pop(host, {}):
+            task.cancel()
+
+    def close(self) -> None:
+        """Cancel the tasks of all hosts, because the cluster stops."""
+        for host in list(self._tasks):
+            self.on_ended(host)
+
+    def spawn(self, host: Host, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Run `work` in a task that ends with `host`, as do the tasks that it creates."""
+        if self._loop is None or host not in self._tasks:
+            work.close()
+            raise UsageError(f"host {host.id!r} is not running")
+        if not self._follows_children:
+            self._follows_children = True
+            self._follow_children(self._loop)
+        task = self._create_task(self._loop, host, work)
+        self._keep(host, task)
+        return task
+
+    def _create_task(
+        self, loop: asyncio.AbstractEventLoop, host: Host, work: Coroutine[Any, Any, T]
+    ) -> asyncio.Task[T]:
+        context = copy_context()
+        context.run(_owner.set, host)
+        return loop.create_task(work, context=context)
+
+    def _follow_children(self, loop: asyncio.AbstractEventLoop) -> None:
+        before: Any = loop.get_task_factory()
+
+        def create_task(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> Any:
+            if before is None:
+                task = asyncio.Task[Any](work, loop=loop, **options)
+            else:
+                task = before(loop, work, **options)
+            host = _owner.get()
+            if host is not None and is_users_coroutine(work):
+                self._keep(host, task)
+            return task
+
+        loop.set_task_factory(create_task)
+
+    def _keep(self, host: Host, task: asyncio.Task[Any]) -> None:
+        tasks = self._tasks.get(host)
+        if tasks is not None:
+            tasks[task] = None
+            task.add_done_callback(lambda done: tasks.pop(done, None))
+
+    async def watch(self, scenario: Coroutine[Any, Any, T]) -> T:
+        """Await `scenario`. If a start hook fails, cancel it and raise the hook's exception."""
+        task = asyncio.current_task()
+        assert task is not None
+        self._on_failure = task.cancel
+        try:
+            if self._failure is None:
+                return await scenario
+            scenario.close()
+            raise self._failure
+        finally:
+            self._on_failure = None
+            self.check()
+
+    def check(self) -> None:
+        """Raise the exception of a failed start hook, once."""
+        failure, self._failure = self._failure, None
+        if failure is not None:
+            raise failure from failure.__cause__
+
+    async def _run_hook(self, hook: StartHook, host: Host) -> None:
+        try:
+            await _until_ready(host)
+            result = hook(host)
+            if inspect.isawaitable(result):
+                await result
+        except (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException as error:  # `pytest.fail` does not raise an `Exception`
+            if self._failure is None and host in self._tasks and not _is_ending(host, error):
+                error.add_note(f"raised by the on_start hook of host {host.id!r}")
+                self._failure = error
+                if self._on_failure is not None:
+                    self._on_failure()
+
+
+def _is_ending(host: Host, error: BaseException) -> bool:
+    """Return whether `error` only says that the host is stopping or has failed."""
+    return host.state != "running" or (isinstance(error, Stopped) and host._stopping is not None)
+
+
+async def _until_ready(host: Host) -> None:
+    """Wait for as long as a partition lasts. `ready` raises another error if the host ends."""
+    while True:
+        with suppress(Unavailable):
+            return await host.ready()
+        host.check()
+
+
+def is_library(module: str) -> bool:
+    """Return whether a module is part of quorate, or of the standard library's async plumbing."""
+    return module.partition(".")[0] in ("quorate", "asyncio", "contextlib")
+
+
+def is_users_coroutine(work: Any) -> bool:
+    """Return whether `work` is an unfinished call of a function of the user."""
+    frame = getattr(work, "cr_frame", None)
+    return frame is not None and not is_library(frame.f_globals.get("__name__", ""))
