@@ -123,7 +123,7 @@ class ExperimentRun(Run):
             [] if against else [Verdict(cast(Word, one["verdict"]), "", 0) for one in expected]
         )
         found = verdicts.summary(
-            [*evaluated, *counted], per_s=per_s, per_s_min=0, against=against, doubts=self._doubts
+            [*evaluated, *counted], per_s=None, against=against, doubts=self._doubts
         )
         return replace(found, verdicts=evaluated, expectations=expected)
 

@@ -96,8 +96,7 @@ def per_second(history: History, begin_s: float, end_s: float) -> float:
 def summary(
     verdicts: Sequence[Verdict],
     *,
-    per_s: float,
-    per_s_min: float = OPERATIONS_PER_S_MIN,
+    per_s: float | None,
     met_nobody: Sequence[str] = (),
     against: Sequence[str] = (),
     doubts: Sequence[str] = (),
@@ -105,12 +104,13 @@ def summary(
     """Return the overall verdict.
 
     `against` lists reasons why the faults were ineffective, and `doubts` lists errors in the
-    harness or the workload.
+    harness or the workload. `per_s` is None if the user has chosen the load, however light.
     """
     invalid = list(against)
-    if per_s < per_s_min:
+    if per_s is not None and per_s < OPERATIONS_PER_S_MIN:
         invalid.append(
-            f"{per_s:.0f} operations/s before the faults; a valid test needs {per_s_min:.0f}"
+            f"{per_s:.0f} operations/s before the faults; a valid test needs "
+            f"{OPERATIONS_PER_S_MIN:.0f}"
         )
     invalid += [f"no operation was in flight during {name}" for name in sorted(set(met_nobody))]
     words = {verdict.verdict for verdict in verdicts}
