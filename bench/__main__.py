@@ -1,4 +1,4 @@
-"""The command `quorate bench [run|compare|report|peers]`, or `python -m quorate.bench`.
+"""The command `quorate bench [run|tradeoffs|compare|report|peers]`, or `python -m quorate.bench`.
 
 The exit code is 0 on success, 1 if a benchmark failed or a file could not be written, 2 for an
 invalid argument or file, and 130 if interrupted. A missed target is not a failure. Results are
@@ -8,26 +8,21 @@ printed even if they cannot be saved.
 from __future__ import annotations
 
 import argparse
-import asyncio
-import contextlib
 import json
 import shlex
-import signal
 import sys
 from pathlib import Path
-from typing import Any
 
-from quorate.bench import estimate, results_file
+from quorate.bench import estimate, plots, results_file, tradeoffs
 from quorate.bench.plan import FULL, QUICK, Plan
-from quorate.bench.questions import QUESTIONS, TOGETHER
+from quorate.bench.questions import QUESTIONS, TOGETHER, about_agents, measures
 from quorate.bench.report.blocks import as_text
 from quorate.bench.report.compare import compare
 from quorate.bench.report.document import report
-from quorate.bench.runner import run
+from quorate.bench.runner import INTERRUPTED, exit_code, run, until_interrupted
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS, peer_list
 
-INTERRUPTED = 130
-COMMANDS = ("run", "compare", "report", "peers")
+COMMANDS = ("run", "tradeoffs", "compare", "report", "peers")
 
 
 def parser() -> argparse.ArgumentParser:
@@ -55,6 +50,15 @@ def parser() -> argparse.ArgumentParser:
     one.add_argument("--seconds", type=float, metavar="S", help="the length of one measurement")
     one.add_argument("--repetitions", type=int, metavar="N")
     one.add_argument("--data", type=Path, metavar="FOLDER", help="a folder on the disk to measure")
+    tradeoffs.add_options(
+        commands.add_parser(
+            "tradeoffs",
+            help="measure what each consistency level costs: one table and one picture",
+            description="Measure the latency, throughput, availability during a network "
+            "partition, and staleness of every write and read level. Takes about two minutes.",
+            formatter_class=argparse.ArgumentDefaultsHelpFormatter,
+        )
+    )
     two = commands.add_parser("compare", help="compare two result files as ratios")
     two.add_argument("before", type=Path)
     two.add_argument("after", type=Path)
@@ -73,6 +77,8 @@ def main(arguments: list[str] | None = None) -> int:
         given = ["run", *given]
     options = parser().parse_args(given)
     try:
+        if options.do == "tradeoffs":
+            return tradeoffs.main(options, _say)
         if options.do == "compare":
             before, after = results_file.read(options.before), results_file.read(options.after)
             print(as_text(compare(before, after)))
@@ -88,6 +94,8 @@ def main(arguments: list[str] | None = None) -> int:
     except results_file.NotWritten as error:
         print(error, file=sys.stderr)
         return 1
+    except KeyboardInterrupt:
+        return INTERRUPTED
 
 
 def _peers(*, as_json: bool) -> int:
@@ -100,18 +108,16 @@ def _peers(*, as_json: bool) -> int:
 
 
 def _report(paths: list[Path], folder: Path) -> int:
-    from quorate.bench.plots.write import write  # only this command needs matplotlib
-
     results = {path.stem: results_file.read(path) for path in paths}
     if len(results) < len(paths):
         print("two result files have the same name: rename one of them", file=sys.stderr)
         return 2
-    try:
-        made = write(results, folder)
-    except ModuleNotFoundError as error:
-        print(f'{error}: pip install "quorate-cluster[plots]"', file=sys.stderr)
+    if not plots.available():
+        print(plots.HOW_TO_INSTALL, file=sys.stderr)
         return 1
-    print("\n".join(made))
+    from quorate.bench.plots.write import write
+
+    print("\n".join(write(results, folder)))
     return 0
 
 
@@ -130,8 +136,8 @@ def _run(options: argparse.Namespace, command: str) -> int:
     )
     questions, systems = _questions(options.only), options.systems or list(NAMES)
     _say(_estimated(plan, questions, systems))
-    result = asyncio.run(
-        _until_interrupted(
+    result = until_interrupted(
+        run(
             plan=plan,
             questions=questions,
             systems=systems,
@@ -143,11 +149,18 @@ def _run(options: argparse.Namespace, command: str) -> int:
     print(as_text(report(result)))
     if options.json is not None:
         results_file.write(options.json, result)
-    return INTERRUPTED if result["interrupted"] else 1 if result["failed"] else 0
+    return exit_code(result)
 
 
 def _estimated(plan: Plan, questions: list[str], systems: list[str]) -> str:
     """Describe the planned run and its estimated duration."""
+    agents = any(map(about_agents, questions))
+    systems = [
+        name
+        for name in systems
+        if (agents and name in AGENT_SYSTEMS)
+        or (name in SYSTEMS and any(measures(question, SYSTEMS[name]) for question in questions))
+    ] or ["quorate"]
     many = estimate.minutes(
         plan,
         questions,
@@ -168,16 +181,6 @@ def _questions(only: list[str] | None) -> list[str]:
 
 def _say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
-
-
-async def _until_interrupted(**wanted: Any) -> dict[str, Any]:
-    """Run the benchmarks in a task that Ctrl-C and SIGTERM cancel, so that it can clean up."""
-    task = asyncio.create_task(run(**wanted))
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        with contextlib.suppress(NotImplementedError, RuntimeError):
-            loop.add_signal_handler(number, task.cancel)
-    return await task
 
 
 if __name__ == "__main__":

@@ -28,8 +28,12 @@ class NotWritten(Exception):
 
 def write(path: Path, result: dict[str, Any]) -> None:
     """Write `result` (which must name the schema). Raises `NotWritten`."""
-    text = json.dumps(_without_nan(result), indent=1, allow_nan=False)
-    put_in_place(path, _one_line_lists(text) + "\n")
+    put_in_place(path, as_json(result) + "\n")
+
+
+def as_json(result: dict[str, Any]) -> str:
+    """Return `result` as it is written to a file."""
+    return _one_line_lists(json.dumps(_without_nan(result), indent=1, allow_nan=False))
 
 
 def put_in_place(path: Path, text: str) -> None:

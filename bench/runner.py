@@ -7,26 +7,30 @@ run's processes and folders are always removed.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import os
 import random
 import shutil
+import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine, Mapping
 from pathlib import Path
 from typing import Any
 
 from quorate.bench import machine
 from quorate.bench.load.closed_loop import overhead_ns
 from quorate.bench.plan import Plan
-from quorate.bench.questions import QUESTIONS, Context, about_agents, op_of
+from quorate.bench.questions import QUESTIONS, Ask, Context, about_agents, measures, op_of
 from quorate.bench.results_file import SCHEMA
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, AgentSystem, Missing, System
+from quorate.bench.systems.delays import DelayedLinks
 
 QUESTION_WITHIN_S = 3600.0
 SEED = 20
+INTERRUPTED = 130
 
 
 async def run(
@@ -37,9 +41,11 @@ async def run(
     data: Path | None,
     command: str,
     say: Callable[[str], None],
+    asks: Mapping[str, Ask] = QUESTIONS,
 ) -> dict[str, Any]:
-    """Run the benchmarks and return the result document.
+    """Run the benchmarks, which `asks` has by name, and return the result document.
 
+    Missing programs are reported before the first benchmark starts.
     A cancelled run returns its partial results, with `interrupted` set.
     """
     folder = Path(tempfile.mkdtemp(prefix="quorate-bench-", dir=data or data_home()))
@@ -51,9 +57,7 @@ async def run(
         "began_at": time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(began)),
         "plan": dataclasses.asdict(plan),
         "machine": machine.record(folder, min(machine.PROBE_S, plan.seconds)),
-        "overhead_ns": {
-            str(n): await overhead_ns(n, min(0.3, plan.seconds)) for n in plan.in_flight
-        },
+        "overhead_ns": {},
         "systems": {},
         "results": {},
         "failed": {},
@@ -62,16 +66,18 @@ async def run(
         "interrupted": False,
     }
     try:
-        asked = [about_agents(question) for question in questions]
-        here = await _systems_here([] if all(asked) else systems, questions, result, say)
+        questions = _possible(questions, result, say)
+        here = await _systems_here(systems, questions, result, say)
         ops = {op_of(question) for question in questions if about_agents(question)}
         agents = await _agent_systems_here(systems, ops, result, say)
+        for n in plan.in_flight:
+            result["overhead_ns"][str(n)] = await overhead_ns(n, min(0.3, plan.seconds))
         rng = random.Random(SEED)
         context = Context(
             *(plan, here, agents, folder, say, rng, result["results"], result["sync_us"]),
             lost=result["lost"],
         )
-        await _ask_all(context, questions, result)
+        await _ask_all(context, {name: asks[name] for name in questions}, result)
     except asyncio.CancelledError:
         result["interrupted"] = True
     finally:
@@ -81,11 +87,47 @@ async def run(
     return result
 
 
-async def _ask_all(context: Context, questions: list[str], result: dict[str, Any]) -> None:
-    for question in questions:
+def until_interrupted(
+    running: Coroutine[Any, Any, dict[str, Any]],
+    new_loop: Callable[[], asyncio.AbstractEventLoop] | None = None,
+) -> dict[str, Any]:
+    """Complete a `run` in a task that Ctrl-C and SIGTERM cancel, so that it can clean up."""
+
+    async def main() -> dict[str, Any]:
+        task = asyncio.create_task(running)
+        for number in (signal.SIGINT, signal.SIGTERM):
+            with contextlib.suppress(NotImplementedError, RuntimeError):
+                asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+        return await task
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        return runner.run(main())
+
+
+def exit_code(result: dict[str, Any]) -> int:
+    """Return 130 if the run was interrupted, 1 if a benchmark failed, and otherwise 0."""
+    return INTERRUPTED if result["interrupted"] else 1 if result["failed"] else 0
+
+
+def _possible(
+    questions: list[str], result: dict[str, Any], say: Callable[[str], None]
+) -> list[str]:
+    """Return the benchmarks that can run here, and record in the result why another cannot."""
+    try:
+        if "delays" in questions:
+            DelayedLinks.check()
+    except Missing as missing:
+        result["results"]["delays"] = {"missing": str(missing), "rows": []}
+        say(f"delays are not measured: {missing}")
+        return [question for question in questions if question != "delays"]
+    return questions
+
+
+async def _ask_all(context: Context, asks: Mapping[str, Ask], result: dict[str, Any]) -> None:
+    for question, ask in asks.items():
         try:
             async with asyncio.timeout(QUESTION_WITHIN_S):
-                await QUESTIONS[question](context)
+                await ask(context)
         except Exception as error:
             result["failed"][question] = f"{type(error).__name__}: {error}"
             context.say(f"{question} FAILED: {type(error).__name__}: {error}")
@@ -98,7 +140,7 @@ async def _systems_here(
     here: list[type[System]] = []
     for name in names:
         kind = SYSTEMS.get(name)
-        if kind is None or (kind.only_for and set(kind.only_for).isdisjoint(questions)):
+        if kind is None or not any(measures(question, kind) for question in questions):
             continue
         if not await _is_here(kind, result, say):
             continue

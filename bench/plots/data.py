@@ -36,6 +36,10 @@ class Guarantee(NamedTuple):
     """The percentage of calls that succeeded on the minority side of a partition."""
     stale_p99_ms: float
     """For reads, the p99 time since a newer version was acknowledged, or 0 if none was stale."""
+    in_majority_percent: float = math.nan
+    stale_majority_ms: float = math.nan
+    """The greatest staleness on the majority side of a partition."""
+    stale_minority_ms: float = math.nan
 
 
 class Ratio(NamedTuple):
@@ -51,7 +55,10 @@ Points = list[tuple[float, float]]
 
 
 def guarantees(found: dict[str, Any]) -> list[Guarantee]:
-    """Return one row per level, weakest first, or none if `levels` was not run."""
+    """Return one row per level, from `tradeoffs` or else from `levels`. Empty without both."""
+    if "tradeoffs" in found:
+        measured = found["tradeoffs"]["rows"]
+        return [Guarantee(*(row[field] for field in Guarantee._fields)) for row in measured]
     rows = {row["case"]: row for row in found.get("levels", {}).get("rows", ())}
     listed: list[Guarantee] = []
     for one, many, _ in GUARANTEES:

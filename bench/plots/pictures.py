@@ -1,4 +1,4 @@
-"""Plots of loads: tradeoff, latencies, throughput and peers. See also `more_pictures`.
+"""Plots of loads: latencies, throughput and peers. See also `more_pictures`.
 
 Each function returns a figure, or None if the result has no data for it. Every axis shows its unit,
 and is logarithmic if the values span several powers of ten.
@@ -17,59 +17,6 @@ from quorate.bench.plots import data, style
 Found = dict[str, Any]
 ROW_INCHES = 0.34
 CASES_MAX = 40
-
-
-def tradeoff(found: Found) -> Figure | None:
-    """Plot the cost of each guarantee, weakest first."""
-    rows = data.guarantees(found)
-    if not rows:
-        return None
-    columns: list[tuple[str, str, list[float]]] = [
-        ("Rate", "calls per s,\n1 024 in flight", [row.ops_per_s for row in rows]),
-        ("Partitioned", "% answered\nin the minority", [row.in_minority_percent for row in rows]),
-        ("Staleness", "ms, p99\nof stale reads", [row.stale_p99_ms for row in rows]),
-    ]
-    shown = [one for one in columns if not all(map(math.isnan, one[2]))]
-    widths = [2.2, *(1.2 for _ in shown)]
-    made, axes = style.figure(
-        *(1, 1 + len(shown), 1.4 + 0.42 * len(rows)), sharey=True, width_ratios=widths
-    )
-    places = list(range(len(rows)))[::-1]
-    for place, row in zip(places, rows, strict=True):
-        look = style.look(0 if "read" in row.name else 1)
-        axes[0].plot([row.p50_ms, row.p99_ms], [place] * 2, color=look.colour, lw=2, alpha=0.5)
-        axes[0].plot(row.p50_ms, place, look.mark, color=look.colour, ms=9)
-        axes[0].plot(row.p99_ms, place, "|", color=look.colour, ms=11, mew=2)
-    axes[0].set_yticks(places, [row.name for row in rows])
-    axes[0].set_title("Latency, one client")
-    style.scaled(axes[0].xaxis, "ms: mark p50, bar to p99\n(log)")
-    for one, (title, label, values) in zip(axes[1:], shown, strict=True):
-        _column(one, places, rows, values, title == "Rate")
-        one.set_title(title)
-        one.set_xlabel(label)
-    return made
-
-
-def _column(
-    axes: Any, places: list[int], rows: list[data.Guarantee], values: list[float], log: bool
-) -> None:
-    """Draw labelled bars, with a dash for a missing value."""
-    known = [value for value in values if value == value]
-    for place, row, value in zip(places, rows, values, strict=True):
-        look = style.look(0 if "read" in row.name else 1)
-        hatch = "" if "read" in row.name else "//"
-        if value == value:
-            axes.barh(
-                place, value, 0.55, color=look.colour, alpha=0.8, hatch=hatch, edgecolor="white"
-            )
-        text = "-" if value != value else style.plain(float(f"{value:.3g}"))
-        at = value if value == value else (min(known) if log else 0)
-        axes.annotate(text, (at, place), (3, 0), textcoords="offset points", va="center", size=9)
-    if log:
-        style.scaled(axes.xaxis, "")
-        axes.set_xlim(min(known) / 3, max(known) * 12)
-    else:
-        axes.set_xlim(0, max([*known, 1]) * 1.5)
 
 
 def percentiles(found: Found) -> Figure | None:

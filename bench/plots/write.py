@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from matplotlib.figure import Figure
 
-from quorate.bench.plots import more_pictures, pictures, style
+from quorate.bench.plots import more_pictures, pictures, style, tradeoff
 from quorate.bench.plots.page import Shown, page
 from quorate.bench.report.blocks import Block, Heading, Prose, as_markdown
 from quorate.bench.report.document import report
@@ -30,7 +30,7 @@ class Picture(NamedTuple):
 
 
 PICTURES = (
-    Picture("tradeoff", "What each guarantee costs", pictures.tradeoff, "levels"),
+    Picture("tradeoff", "What each guarantee costs", tradeoff.picture, "levels"),
     Picture("latencies", "Latency of each case", pictures.spans, "levels, agents_calls"),
     Picture("percentiles", "Latency by percentile", pictures.percentiles, "writes, reads, clients"),
     Picture(
@@ -74,10 +74,7 @@ def write(results: dict[str, dict[str, Any]], folder: Path) -> list[str]:
                 missing.append(f"{picture.title} (needs {picture.needs})")
                 continue
             stem = f"{name}-{picture.name}"
-            svg = style.as_svg(made, stem)
-            _put_bytes(folder / f"{stem}.png", style.as_png(made))
-            put_in_place(folder / f"{stem}.svg", svg)
-            drawn.append((picture.title, svg))
+            drawn.append((picture.title, save(made, folder, stem)))
             opening.append(Prose([f"![{picture.title}]({stem}.svg)"]))
             messages += [f"{folder / stem}.png, .svg: {picture.title}"]
         put_in_place(folder / f"{name}.md", as_markdown([*opening, *blocks]) + "\n")
@@ -85,6 +82,14 @@ def write(results: dict[str, dict[str, Any]], folder: Path) -> list[str]:
         shown.append(Shown(name, result, blocks, drawn))
     put_in_place(folder / PAGE, page(shown))
     return [*messages, f"{folder / PAGE}"]
+
+
+def save(made: Figure, folder: Path, stem: str) -> str:
+    """Write a figure as PNG and as SVG, and return the SVG. Raises `NotWritten`."""
+    svg = style.as_svg(made, stem)
+    _put_bytes(folder / f"{stem}.png", style.as_png(made))
+    put_in_place(folder / f"{stem}.svg", svg)
+    return svg
 
 
 def _put_bytes(path: Path, content: bytes) -> None:

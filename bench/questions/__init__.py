@@ -34,6 +34,7 @@ from quorate.bench.questions import (
     waiting,
 )
 from quorate.bench.questions.base import Ask, Context
+from quorate.bench.systems import RaftGroup, Redis, System
 
 QUESTIONS: dict[str, Ask] = {
     "headline": headline.ask,
@@ -80,9 +81,22 @@ def about_agents(question: str) -> bool:
     return question in TOGETHER["agents"]
 
 
+def measures(question: str, kind: type[System]) -> bool:
+    """Return whether the benchmark runs on this key-value system."""
+    if kind is RaftGroup:
+        return not about_agents(question)
+    if kind.only_for:
+        return question in kind.only_for
+    if question == "headline":
+        return kind.name in headline.PEERS
+    if question == "topics":
+        return kind is Redis
+    return question in ("writes", "clients") or (question in ("reads", "idle") and not kind.variant)
+
+
 def op_of(question: str) -> str:
     """Return the operation that an agent system must support to run the benchmark."""
     return "steps" if question == "agents_runs" else "ask"
 
 
-__all__ = ["QUESTIONS", "TOGETHER", "Ask", "Context", "about_agents", "op_of"]
+__all__ = ["QUESTIONS", "TOGETHER", "Ask", "Context", "about_agents", "measures", "op_of"]

@@ -2,8 +2,7 @@
 
 Toxiproxy adds a one-way delay, so a round trip takes twice as long. A delay of 0 shows the overhead
 of the proxies. A single client runs on the leader or a follower, and many clients are spread over
-all three hosts. Without Toxiproxy, the benchmark prints installation instructions and does not
-fail.
+all three hosts. Without Toxiproxy, the runner skips this benchmark.
 """
 
 from __future__ import annotations
@@ -15,8 +14,6 @@ from quorate.bench.questions.base import Context
 from quorate.bench.questions.levels import MANY
 from quorate.bench.questions.probes import BY_NAME, closed, probe_group
 from quorate.bench.report.figures import median
-from quorate.bench.systems.base import Missing
-from quorate.bench.systems.delays import DelayedLinks
 from quorate.bench.systems.probe_group import ProbeGroup
 
 
@@ -48,12 +45,6 @@ Behind = dict[tuple[int, Case], list[float]]
 
 async def ask(context: Context) -> None:
     """Every case at every delay, `repetitions` times."""
-    try:
-        DelayedLinks.check()
-    except Missing as missing:
-        context.found["delays"] = {"missing": str(missing), "rows": []}
-        context.say(f"delays are not measured: {missing}")
-        return
     loads: Loads = {}
     behind: Behind = {}
     for _ in range(context.plan.repetitions):

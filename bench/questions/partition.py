@@ -7,12 +7,14 @@ follower are isolated in turn, and the hosts converge between partitions.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import asynccontextmanager
 from typing import Any
 
 from quorate.bench.load.trials import Trial, together
 from quorate.bench.questions.base import Context
 from quorate.bench.questions.probes import at_all, probe_group
+from quorate.bench.systems.probe_group import ProbeGroup
 
 CALLS_PER_S = 20.0
 """Of each kind, on each host."""
@@ -28,27 +30,12 @@ async def ask(context: Context) -> None:
     plan = context.plan
     trials: Trials = {}
     async with probe_group(context, relayed=True) as group:
-        assert group.links is not None
         for n in range(plan.cuts):
-            leader = await group.leader()
-            others = [host for host in group.hosts if host != leader]
-            cut, alone = ("leader", leader) if n % 2 == 0 else ("follower", others[0])
-            await group.links.partition({alone})
-            answers = await at_all(
-                group,
-                "trials",
-                window_s=plan.cut_s + WITHIN_S,
-                seconds=plan.cut_s,
-                per_s=CALLS_PER_S,
-                within_s=WITHIN_S,
-                bound_ms=BOUND_MS,
-            )
-            await group.links.heal()
-            for host, answer in zip(group.hosts, answers, strict=True):
-                side = "minority" if host == alone else "majority"
-                for call, row in answer.items():
-                    trials.setdefault((cut, side, call), []).append(Trial.from_json(row))
-            await group.wait_ready()
+            cut, minority = await next_minority(group, n)
+            async with partitioned(group, minority):
+                found = await call_every_level(group, minority, plan.cut_s, CALLS_PER_S, BOUND_MS)
+            for side, call, one in found:
+                trials.setdefault((cut, side, call), []).append(one)
             await group.even()
             context.found["partition"] = {
                 "cuts": n + 1,
@@ -59,6 +46,48 @@ async def ask(context: Context) -> None:
                 "rows": rows(trials),
             }
             context.say(f"partition {n + 1}: isolated the {cut} and healed")
+
+
+async def next_minority(group: ProbeGroup, n: int) -> tuple[str, list[str]]:
+    """Choose the largest minority for the n-th partition. Every other one includes the leader.
+
+    Returns:
+        "leader" or "follower", and the hosts.
+    """
+    leader = await group.leader()
+    others = [host for host in group.hosts if host != leader]
+    cut, hosts = ("leader", [leader, *others]) if n % 2 == 0 else ("follower", others)
+    return cut, hosts[: (len(group.hosts) - 1) // 2]
+
+
+@asynccontextmanager
+async def partitioned(group: ProbeGroup, minority: list[str]) -> AsyncGenerator[None]:
+    """Separate `minority` from the other hosts. Afterwards, heal and wait until all serve."""
+    assert group.links is not None
+    await group.links.partition(minority)
+    yield
+    await group.links.heal()
+    await group.wait_ready()
+
+
+async def call_every_level(
+    group: ProbeGroup, minority: list[str], seconds: float, per_s: float, bound_ms: int
+) -> list[tuple[str, str, Trial]]:
+    """Have every host make every kind of call. Return (side, call, result) for each of them."""
+    answers = await at_all(
+        group,
+        "trials",
+        window_s=seconds + WITHIN_S,
+        seconds=seconds,
+        per_s=per_s,
+        within_s=WITHIN_S,
+        bound_ms=bound_ms,
+    )
+    return [
+        ("minority" if host in minority else "majority", call, Trial.from_json(row))
+        for host, answer in zip(group.hosts, answers, strict=True)
+        for call, row in answer.items()
+    ]
 
 
 def rows(trials: Mapping[tuple[str, str, str], list[Trial]]) -> list[dict[str, Any]]:

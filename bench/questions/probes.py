@@ -43,15 +43,15 @@ BY_NAME = {call.name: call for call in CALLS}
 
 @asynccontextmanager
 async def probe_group(
-    context: Context, *, relayed: bool = False, delayed: bool = False
+    context: Context, *, keys: int = KEYS, value_bytes: int = VALUE_BYTES, **options: Any
 ) -> AsyncGenerator[ProbeGroup]:
-    """Run a `ProbeGroup` whose stores are open and hold `KEYS` keys."""
+    """Run a `ProbeGroup` with these options. Its stores are open, and every host has every key."""
     async with context.fresh_folder("probes") as folder:
         context.sync_us.append(disk(folder, SYNC_PROBE_S)["fdatasync_4k_p50_us"])
-        group = ProbeGroup(relayed=relayed, delayed=delayed)
+        group = ProbeGroup(**options)
         try:
             await group.start(folder)
-            await group.open(KEYS, VALUE_BYTES)
+            await group.open(keys, value_bytes, replicas=len(group.hosts))
             yield group
         finally:
             await group.stop()

@@ -8,6 +8,9 @@ histograms.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
 from quorate.bench.load.ages import Ages, Read, Written, ages
@@ -20,6 +23,9 @@ from quorate.bench.systems.processes import LOAD_GRACE_S
 READS_PER_S = 500.0
 """On each of the two reading hosts."""
 BOUND_MS = 100
+READ_WITHIN_S = 20.0
+WRITE_MAX_S = 7200.0
+"""The deadline of a writer, which is longer than any measurement."""
 
 
 class Case(NamedTuple):
@@ -69,39 +75,64 @@ async def ask(context: Context) -> None:
 
 
 async def _one(context: Context, group: ProbeGroup, case: Case, key: str) -> Seen:
-    key = f"{key}/{case.written}"
-    timeout_s = context.plan.seconds + 2 * LOAD_GRACE_S
+    key, plan = f"{key}/{case.written}", context.plan
     writer, *readers = group.hosts
-    child = group.children[writer]
-    fields = {"key": key, "level": case.written, "per_s": context.plan.versions_per_s}
-    writing = asyncio.create_task(child.call("write_versions", timeout_s=timeout_s, **fields))
-    try:
-        await asyncio.sleep(0)  # let this command be sent before the next one
-        await child.call("versions_begun")
-        answers = await group.all(
-            "read_versions",
-            readers,
-            timeout_s=timeout_s,
-            key=key,
-            level=case.read,
-            crdt=case.written == "crdt",
-            per_s=READS_PER_S,
-            seconds=context.plan.seconds,
-            bound_ms=BOUND_MS,
+    async with writing(group, writer, key, case.written, plan.versions_per_s) as written:
+        reads, refused = await reading(
+            group, readers, key, case, per_s=READS_PER_S, seconds=plan.seconds, bound_ms=BOUND_MS
         )
-        await child.call("stop_versions")
-        rows = await writing
-    finally:
-        writing.cancel()
-        await asyncio.gather(writing, return_exceptions=True)
-    written = [Written(*row) for row in rows["rows"]]
-    refused: dict[str, int] = {}
-    for answer in answers:
-        for kind, count in answer["errors"].items():
-            refused[kind] = refused.get(kind, 0) + count
-    reads = [Read(*row) for answer in answers for row in answer["rows"]]
     took_s = (written[-1].acknowledged_ns - written[0].called_ns) / 1e9
     return Seen(ages(written, reads), refused, len(written) / took_s)
+
+
+@asynccontextmanager
+async def writing(
+    group: ProbeGroup, host: str, key: str, level: str, per_s: float, *, padded: bool = False
+) -> AsyncGenerator[list[Written]]:
+    """Have `host` write versions of a new key, from before the block starts until it ends.
+
+    The list that this yields is filled when the block ends. With `padded`, each version includes a
+    value of the size that the stores were opened with.
+    """
+    fields = {"key": key, "level": level, "per_s": per_s, "padded": padded}
+    task = asyncio.create_task(group.call(host, "write_versions", timeout_s=WRITE_MAX_S, **fields))
+    written: list[Written] = []
+    try:
+        await group.call(host, "versions_begun", key=key)
+        yield written
+        await group.call(host, "stop_versions", key=key)
+        written.extend(Written(*row) for row in (await task)["rows"])
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+
+async def reading(
+    group: ProbeGroup,
+    hosts: Sequence[str],
+    key: str,
+    case: Case,
+    *,
+    per_s: float,
+    seconds: float,
+    bound_ms: int,
+    within_s: float = READ_WITHIN_S,
+) -> tuple[list[Read], dict[str, int]]:
+    """Have each host read the key. Return the reads that succeeded, and the errors by name."""
+    answers = await group.all(
+        "read_versions",
+        hosts,
+        timeout_s=seconds + within_s + LOAD_GRACE_S,
+        key=key,
+        level=case.read,
+        crdt=case.written == "crdt",
+        per_s=per_s,
+        seconds=seconds,
+        bound_ms=bound_ms,
+        within_s=within_s,
+    )
+    refused = sum((Counter[str](answer["errors"]) for answer in answers), Counter[str]())
+    return [Read(*row) for answer in answers for row in answer["rows"]], dict(refused)
 
 
 def row(case: Case, seen: list[Seen]) -> dict[str, Any]:

@@ -54,7 +54,8 @@ def _machine(result: dict[str, Any]) -> list[str]:
             "disk during the run, before each start: fdatasync p50 "
             f"{min(result['sync_us']):.0f} to {max(result['sync_us']):.0f} us"
         )
-    lines.append(f"load generator alone: {overhead} (closed loop)")
+    if overhead:
+        lines.append(f"load generator alone: {overhead} (closed loop)")
     if was_busy(machine):
         lines.append("NOISY: the machine was not idle when the run began.")
     return lines

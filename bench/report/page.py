@@ -51,15 +51,8 @@ AGENT_CASES = (
     ("agents_state", "strong turns, 1 024 callers", "ops_per_s"),
 )
 """(benchmark, case, the metric to show)."""
-STORE_CASES = (
-    "local reads",
-    "session reads",
-    "linearizable reads",
-    "eventual writes",
-    "session writes",
-    "CRDT increments",
-    "strong writes",
-)
+STORE_CASES = ("local reads", "eventual writes", "CRDT increments")
+"""The cases that py-lmdb also runs. `docs/consistency.md` compares the levels with each other."""
 HEADLINE_TARGETS = {
     "one client's write on the leader, p50, vs. etcd": (
         "single-client write on the leader, p50, relative to etcd"
@@ -81,7 +74,6 @@ HEADLINE_TARGETS = {
     "idle host, CPU": "CPU use of an idle host",
 }
 """Maps the name of a target to its label in `bench/README.md`."""
-CLIENTS = ("eventual write", "session write", "CRDT increment", "strong write", "session read")
 
 
 def _time(us: float) -> str:
@@ -183,10 +175,7 @@ def _stores(found: Results, _: Systems) -> list[Block]:
         ("py-lmdb", peer),
         left=(0, 4),
     )
-    single = ", ".join(
-        f"{name} {_time(find(rows, case=f'one client, {name}')['p50_us'])}" for name in CLIENTS
-    )
-    return [table, bullets(f"Single client, p50: {single}.", *_store_notes(found))]
+    return [table, bullets(*_store_notes(found))]
 
 
 def _store_notes(found: Results) -> list[str]:

@@ -15,7 +15,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from quorate.bench import results_file
+from quorate.bench import plots, results_file
+from quorate.bench.report import tradeoffs
 from quorate.bench.report.blocks import Block, Prose, Table, as_markdown
 from quorate.bench.report.columns import number
 from quorate.bench.report.document import was_busy
@@ -32,6 +33,7 @@ from quorate.bench.report.page import bullets, placed, version_of
 
 ROOT = Path(__file__).resolve().parents[2]
 LINE_CHARACTERS = 100
+TRADEOFFS_PICTURE = "docs/images/tradeoffs.svg"
 INSTALLS = {"default": "Default install", "native": "With the native extension"}
 README_ROWS = (
     ("Strong `kv.put`", "default", "kv.put", 1024),
@@ -154,6 +156,25 @@ def _scaling(runs: Runs) -> list[Block]:
     return [*scaling_tables(runs["scaling"]["results"]["scaling"]), *_source(runs, "scaling")]
 
 
+def _tradeoffs(runs: Runs) -> list[Block]:
+    found = runs["tradeoffs"]["results"]["tradeoffs"]
+    intro = (
+        f"The setup is {tradeoffs.setup(found)}. The load is {found['repetitions']} repetitions of "
+        f"{found['seconds']:g} s, with {found['in_flight']:,} calls in flight for the throughput. "
+        f"During a partition, a call has {found['deadline_s']:g} s to succeed. "
+    )
+    return [tradeoffs.table(found), *_source(runs, "tradeoffs", intro)]
+
+
+def _draw_tradeoffs(runs: Runs) -> None:
+    from quorate.bench.plots import style, tradeoff
+
+    figure = style.drawn(tradeoff.picture, runs["tradeoffs"]["results"])
+    assert figure is not None
+    (ROOT / TRADEOFFS_PICTURE).write_text(style.as_svg(figure, "tradeoffs"), encoding="utf-8")
+    print(TRADEOFFS_PICTURE)
+
+
 class Part(NamedTuple):
     """A generated part of a page. `needs` names the result file without which it is skipped."""
 
@@ -170,12 +191,14 @@ PARTS = (
     Part("docs/benchmarks.md", "COSTS", "default", _costs),
     Part("docs/benchmarks.md", "FAILOVER", "failover", _failover),
     Part("docs/scaling.md", "SCALING", "scaling", _scaling),
+    Part("docs/consistency.md", "TRADEOFFS", "tradeoffs", _tradeoffs),
 )
 BENCHMARKS = {
     "default": ("headline", "waiting"),
     "native": ("headline",),
     "failover": ("failover", "agents_failover"),
     "scaling": ("scaling",),
+    "tradeoffs": ("tradeoffs",),
 }
 """The benchmarks that each result file must contain."""
 
@@ -215,15 +238,20 @@ def pages(root: Path, runs: Runs) -> dict[Path, str]:
 
 
 def main() -> int:
-    """Update the pages. The exit code is 2 if a result file cannot be used."""
+    """Update the pages. The exit code is 2 without matplotlib or with an unusable result file."""
+    if not plots.available():
+        print(plots.HOW_TO_INSTALL, file=sys.stderr)
+        return 2
     try:
-        texts = pages(ROOT, read_runs(ROOT / "bench" / "results"))
+        runs = read_runs(ROOT / "bench" / "results")
     except results_file.WrongResult as error:
         print(error, file=sys.stderr)
         return 2
-    for path, text in texts.items():
+    for path, text in pages(ROOT, runs).items():
         path.write_text(text, encoding="utf-8")
         print(path.relative_to(ROOT))
+    if "tradeoffs" in runs:
+        _draw_tradeoffs(runs)
     return 0
 
 

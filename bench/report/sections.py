@@ -9,6 +9,7 @@ from typing import Any
 from quorate.bench.questions.agents_delivery import OPS
 from quorate.bench.questions.agents_runs import MANY, ONE, WRITE
 from quorate.bench.questions.topics import IN_FLIGHT
+from quorate.bench.report import tradeoffs
 from quorate.bench.report.blocks import Block, Column, Heading, Lines, Row, Table
 from quorate.bench.report.columns import (
     CPU,
@@ -69,6 +70,7 @@ def sections(found: Results, systems: Systems) -> list[Block]:
         *section("reads", "Linearizable reads", lambda rows: _loads(rows, systems)),
         *section("idle", "Idle host, the worst of three", _idle),
         sentences(failover=_failover, transfer=_transfer, restart=_restart, catch_up=_catch_up),
+        *section("tradeoffs", "What each level costs", lambda one: iter(tradeoffs.blocks(one))),
         *section("levels", "Levels of consistency", _levels),
         sentences(lag=_lag, repair=_repair, heal=_heal),
         *section("delays", "Delays between the hosts", _delays),

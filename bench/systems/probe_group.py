@@ -1,4 +1,4 @@
-"""Three quorate hosts whose links can be delayed or partitioned, for timing individual calls.
+"""quorate hosts whose links can be delayed or partitioned, for timing individual calls.
 
 The hosts use their defaults, except that `dial` routes them through proxies.
 """
@@ -13,14 +13,19 @@ from quorate.bench.systems.store_group import StoreGroup
 
 
 class ProbeGroup(StoreGroup):
-    """With `relayed`, links can be partitioned. With `delayed`, they can be slowed down."""
+    """With `relayed`, links can be partitioned. With `delayed`, their delay can be changed."""
 
     command_set: ClassVar[str] = "probes:ProbeCommands"
 
     def __init__(
-        self, hosts: tuple[str, ...] = HOSTS, *, relayed: bool = False, delayed: bool = False
+        self,
+        hosts: tuple[str, ...] = HOSTS,
+        *,
+        relayed: bool = False,
+        relay_delay_s: float = 0.0,
+        delayed: bool = False,
     ) -> None:
-        super().__init__(hosts, relayed=relayed)
+        super().__init__(hosts, relayed=relayed, relay_delay_s=relay_delay_s)
         self.delays: DelayedLinks | None = None
         self._delayed = delayed
 

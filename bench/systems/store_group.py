@@ -20,19 +20,22 @@ COVER_WITHIN_S = 60.0
 
 
 class StoreGroup(RaftGroup):
-    """Hosts with stores. With `relayed`, their links can be partitioned."""
+    """Hosts with stores. With `relayed`, their links can be partitioned and delayed."""
 
     command_set: ClassVar[str] = "stores:StoreCommands"
 
-    def __init__(self, hosts: tuple[str, ...] = HOSTS, *, relayed: bool = False) -> None:
+    def __init__(
+        self, hosts: tuple[str, ...] = HOSTS, *, relayed: bool = False, relay_delay_s: float = 0.0
+    ) -> None:
         super().__init__(hosts)
         self.links: RelayLinks | None = None
         self._relayed = relayed
+        self._relay_delay_s = relay_delay_s
 
     async def _start(self) -> None:
         if self._relayed:
             self.peers = self._free_addresses()
-            self.links = RelayLinks(self.peers)
+            self.links = RelayLinks(self.peers, delay_s=self._relay_delay_s)
             await self.links.open()
         await super()._start()
 
@@ -46,10 +49,10 @@ class StoreGroup(RaftGroup):
 
     # --- commands ---------------------------------------------------------------------------------
 
-    async def open(self, keys: int, value_bytes: int) -> None:
+    async def open(self, keys: int, value_bytes: int, replicas: int | None = None) -> None:
         """Define the stores, have each host write its share of keys, and wait for convergence."""
         parts = len(self.hosts)
-        fields = {"keys": keys, "value_bytes": value_bytes, "parts": parts}
+        fields = {"keys": keys, "value_bytes": value_bytes, "parts": parts, "replicas": replicas}
         for part, host in enumerate(self.hosts):
             await self.call(host, "open", part=part, **fields)
         await self.even()

@@ -76,9 +76,18 @@ class Recording(NamedTuple):
     used_s: float
 
 
+def _py_spy() -> str:
+    """Return the path of py-spy, or exit with a line that says how to install it."""
+    found = shutil.which("py-spy") or shutil.which("py-spy", path=Path(sys.executable).parent)
+    if found is None:
+        sys.exit("profiling needs py-spy: pip install py-spy")
+    return found
+
+
 @asynccontextmanager
 async def running(group: RaftGroup) -> AsyncGenerator[None]:
     """Start the hosts of `group` in a temporary folder, and remove both afterwards."""
+    _py_spy()
     folder = Path(tempfile.mkdtemp(prefix="quorate-profile-", dir=data_home()))
     try:
         await group.start(folder)
@@ -116,12 +125,11 @@ async def sample(
 
 
 async def _record(pid: int, seconds: float) -> Recording:
-    spy = shutil.which("py-spy") or str(Path(sys.executable).parent / "py-spy")
     with tempfile.TemporaryDirectory(prefix="quorate-samples-") as folder:
         out = Path(folder) / "samples"
         before_s = cpu_s(pid)
         process = await asyncio.create_subprocess_exec(
-            spy,
+            _py_spy(),
             "record",
             *("--pid", str(pid), "--format", "raw", "--rate", str(RATE_PER_S)),
             *("--duration", str(int(seconds)), "--output", str(out), "--nonblocking"),

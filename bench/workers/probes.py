@@ -9,14 +9,17 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar
 
 import quorate
 from quorate.bench.load.paced import paced, paced_in_a_row
 from quorate.bench.load.trials import trial
-from quorate.bench.workers.stores import CALL_TIMEOUT_S, StoreCommands
+from quorate.bench.workers.stores import CALL_TIMEOUT_S, OPEN_TIMEOUT_S, StoreCommands
 from quorate.chaos.process.worker import Command
+
+RETRY_AFTER_S = 0.1
 
 Calls = Callable[[int], Awaitable[object]]
 
@@ -41,10 +44,12 @@ class ProbeCommands(StoreCommands):
 
     commands: ClassVar[tuple[str, ...]] = (
         *("pace", "trials", "write_versions", "versions_begun"),
-        *("stop_versions", "read_versions", "counted"),
+        *("stop_versions", "read_versions", "counted", "fill_strong"),
     )
 
-    _writing_versions: _Writing
+    def __init__(self, host: quorate.Host) -> None:
+        super().__init__(host)
+        self._writers: defaultdict[str, _Writing] = defaultdict(_Writing)
 
     def _calls(self, op: str, level: str) -> Calls:
         """Return a function that makes the n-th call, as in the closed loop."""
@@ -65,6 +70,17 @@ class ProbeCommands(StoreCommands):
             seconds=command["seconds"],
         )
         return done.to_json()
+
+    async def fill_strong(self, command: Command) -> dict[str, Any]:
+        """Write this host's share of the strong keys, so that linearizable reads find a value."""
+        put, value = self.store.put, self.value
+        await asyncio.gather(
+            *(
+                put(f"strong/{key}", value, consistency="strong", timeout=OPEN_TIMEOUT_S)
+                for key in self.own
+            )
+        )
+        return {}
 
     # --- network partition ------------------------------------------------------------------------
 
@@ -109,11 +125,16 @@ class ProbeCommands(StoreCommands):
     async def write_versions(self, command: Command) -> dict[str, Any]:
         """Write versions 1, 2, 3, … of one key sequentially, at `per_s`, until `stop_versions`.
 
-        Return the [called, acknowledged] times of each write.
+        A strong write that finds no majority is repeated. Return the [called, acknowledged] times
+        of each write.
         """
         key, level, store = command["key"], command["level"], self.store
         counter = self.counters.pn_counter(key)
-        self._writing_versions = state = _Writing()
+        state = self._writers[key]
+        padding = self.value if command.get("padded") else b""
+        options: dict[str, Any] = {"consistency": level, "timeout": CALL_TIMEOUT_S}
+        if level == "session":
+            options["session"] = self.host.session()
         rows: list[list[int]] = []
         first = time.monotonic_ns()
         try:
@@ -123,8 +144,13 @@ class ProbeCommands(StoreCommands):
                 if level == "crdt":
                     await counter.increment(timeout=CALL_TIMEOUT_S)
                 else:
-                    value = [version, called]
-                    await store.put(key, value, consistency=level, timeout=CALL_TIMEOUT_S)
+                    try:
+                        await store.put(key, [version, called, padding], **options)
+                    except quorate.Unavailable:
+                        if level != "strong":
+                            raise
+                        await asyncio.sleep(RETRY_AFTER_S)
+                        continue
                 rows.append([called, time.monotonic_ns()])
                 state.begun.set()
         finally:
@@ -133,12 +159,12 @@ class ProbeCommands(StoreCommands):
 
     async def versions_begun(self, command: Command) -> dict[str, Any]:
         """Wait until the first version is acknowledged or the writer has stopped."""
-        await self._writing_versions.begun.wait()
+        await self._writers[command["key"]].begun.wait()
         return {}
 
     async def stop_versions(self, command: Command) -> dict[str, Any]:
         """Stop writing after the current version."""
-        self._writing_versions.stopped = True
+        self._writers[command["key"]].stopped = True
         return {}
 
     async def read_versions(self, command: Command) -> dict[str, Any]:
@@ -149,8 +175,8 @@ class ProbeCommands(StoreCommands):
         read = self._version_reading(command)
         rows: list[list[int]] = []
         errors: dict[str, int] = {}
-        first, n, called = time.monotonic_ns(), 0, 0
-        while called < first + command["seconds"] * 1e9:
+        first, n = time.monotonic_ns(), 0
+        while n == 0 or time.monotonic_ns() < first + command["seconds"] * 1e9:
             await _until(first + round(n / command["per_s"] * 1e9))
             n += 1
             called = time.monotonic_ns()
@@ -164,7 +190,7 @@ class ProbeCommands(StoreCommands):
 
     def _version_reading(self, command: Command) -> Callable[[], Awaitable[int]]:
         key, level, store = command["key"], command["level"], self.store
-        options: dict[str, Any] = {"level": level, "timeout": CALL_TIMEOUT_S}
+        options: dict[str, Any] = {"level": level, "timeout": command["within_s"]}
         if level == "bounded":
             options["level"] = quorate.bounded(ms=command["bound_ms"])
         if level == "session":

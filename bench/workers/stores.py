@@ -15,6 +15,7 @@ from array import array
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar
 
+import quorate
 from quorate.bench.load.bursts import bursts, cost_ns
 from quorate.bench.load.closed_loop import Load, closed_loop
 from quorate.bench.load.histogram import Histogram
@@ -60,8 +61,9 @@ class StoreCommands(HostCommands):
 
         Each host shuffles the full key list differently for loads that use all keys.
         """
-        host = self.host
-        self.store, self.counters = host.store(STORE), host.store(COUNTERS)
+        host, replicas = self.host, command.get("replicas")
+        self.store = host.store(STORE, replicas=replicas)
+        self.counters = host.store(COUNTERS, replicas=replicas)
         self.probes = host.store(PROBES)
         self.keys = [key_of(n) for n in range(command["keys"])]
         self.value = os.urandom(command["value_bytes"])
@@ -76,12 +78,15 @@ class StoreCommands(HostCommands):
             )
         return {}
 
-    def _reading(self, level: str) -> Call:
+    def _reading(self, level: str, bound_ms: int = 0) -> Call:
         store, session = self.store, self._session
         if level == "default":
             return store.get
         if level == "session":
             return lambda key: store.get(key, level="session", session=session)
+        if level == "bounded":
+            bound = quorate.bounded(ms=bound_ms)
+            return lambda key: store.get(key, level=bound, timeout=CALL_TIMEOUT_S)
         if level == "local":
             return lambda key: store.get(key, level="local")
         return lambda key: store.get(key, level="linearizable", timeout=CALL_TIMEOUT_S)
@@ -113,15 +118,17 @@ class StoreCommands(HostCommands):
 
     async def store_load(self, command: Command) -> dict[str, Any]:
         """Run `op` ("get" or "put") at `level`, in a closed loop or, for in-memory reads, in
-        bursts.
+        bursts. With `strong_keys`, reads use the keys that strong writes use.
         """
         await self.open_session()
         window = {"warmup_s": command["warmup_s"], "seconds": command["seconds"]}
         level: str = command["level"]
-        if command["op"] == "get" and command["in_flight"] == 0:
-            return (await bursts(self._reading(level), self.keys, **window)).to_json()
         if command["op"] == "get":
-            read, keys = self._reading(level), self.keys
+            read, keys = self._reading(level, command.get("bound_ms", 0)), self.keys
+            if command.get("strong_keys"):
+                keys = [f"strong/{key}" for key in keys]
+            if command["in_flight"] == 0:
+                return (await bursts(read, keys, **window)).to_json()
             count = len(keys)
             load = await closed_loop(
                 lambda n: read(keys[n % count]), in_flight=command["in_flight"], **window

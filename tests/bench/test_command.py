@@ -16,7 +16,7 @@ import quorate
 from quorate.bench import estimate, results_file
 from quorate.bench.__main__ import main
 from quorate.bench.plan import FULL, QUICK
-from quorate.bench.questions import QUESTIONS
+from quorate.bench.questions import QUESTIONS, Context
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_list
 from tests.bench.test_report import result
 
@@ -32,7 +32,7 @@ def test_the_main_command_hands_over() -> None:
         timeout=600,
     )
     assert done.returncode == 0, done.stderr
-    for word in ("run", "compare", "report", "peers"):
+    for word in ("run", "tradeoffs", "compare", "report", "peers"):
         assert word in done.stdout
 
 
@@ -117,3 +117,46 @@ def test_quick_and_full_exclude_each_other(capsys: pytest.CaptureFixture[str]) -
         main(["run", "--quick", "--full"])
     assert raised.value.code == 2
     assert "not allowed with" in capsys.readouterr().err
+
+
+def test_a_report_without_matplotlib_says_what_to_install(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setitem(sys.modules, "matplotlib", None)
+    results_file.write(tmp_path / "result.json", result())
+    assert main(["report", str(tmp_path / "result.json"), "--out", str(tmp_path / "out")]) == 1
+    (line,) = capsys.readouterr().err.splitlines()
+    assert 'pip install "quorate-cluster[plots]"' in line
+
+
+@pytest.mark.parametrize(
+    ("only", "missing"),
+    [
+        (["levels"], []),
+        (["topics"], ["redis"]),
+        (["idle"], ["etcd", "redis"]),
+        (["levels", "delays"], ["delays"]),
+    ],
+)
+def test_a_run_names_only_what_it_needs_and_does_so_before_it_measures(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    only: list[str],
+    missing: list[str],
+) -> None:
+    async def ask(context: Context) -> None:
+        context.say("measuring")
+
+    monkeypatch.setitem(QUESTIONS, only[0], ask)
+    monkeypatch.delenv("TOXIPROXY_SERVER", raising=False)
+    for variable in ("PATH", "QUORATE_CACHE", "XDG_CACHE_HOME"):
+        monkeypatch.setenv(variable, str(tmp_path))
+    options = [word for name in only for word in ("--only", name)]
+    assert main(["run", "--quick", "--seconds", "0.01", "--data", str(tmp_path), *options]) == 0
+    out, errors = capsys.readouterr()
+    _, *lines, last = errors.splitlines()
+    assert ([line.split()[0] for line in lines], last) == (missing, "measuring")
+    assert all("install" in line for line in lines)
+    assert ("etcd" in out + errors) == ("etcd" in missing)
+    assert "verdict" not in out

@@ -36,6 +36,7 @@ def results() -> dict[str, Any]:
             "kills": [{"system": "quorate", "kills": 4, "agents": 4000, "back_ms": {"p99": 2340}}]
         },
         "scaling": [{"operation": "ask", "hosts": 3, "leader_cpu_us": 12.0}],
+        **results_file.read(ROOT / "bench/results/tradeoffs.json")["results"],
     }
 
 

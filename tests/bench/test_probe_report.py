@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import random
 from pathlib import Path
 
 import pytest
@@ -15,11 +14,12 @@ from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.trials import Trial
 from quorate.bench.plan import QUICK
 from quorate.bench.questions import delays, disk_and_network, paced, partition, staleness
-from quorate.bench.questions.base import Context
 from quorate.bench.questions.disk_and_network import Bytes
 from quorate.bench.questions.levels import CASES
 from quorate.bench.questions.probes import CALLS
+from quorate.bench.runner import run
 from quorate.bench.systems.base import Missing
+from quorate.bench.systems.delays import DelayedLinks
 from quorate.bench.workers import usage
 from tests.bench.test_report import lines_of
 
@@ -62,12 +62,15 @@ def test_without_a_toxiproxy_the_run_goes_on_and_says_how_to_get_it(
 ) -> None:
     monkeypatch.setenv("TOXIPROXY_SERVER", str(tmp_path / "none"))
     with pytest.raises(Missing, match="install-toxiproxy"):
-        delays.DelayedLinks.check()
+        DelayedLinks.check()
     said: list[str] = []
-    context = Context(QUICK, [], [], tmp_path, said.append, random.Random(1))
-    asyncio.run(delays.ask(context))
+    plan = QUICK.changed(seconds=0.01, repetitions=None)
+    result = asyncio.run(
+        run(plan=plan, questions=["delays"], systems=[], data=tmp_path, command="", say=said.append)
+    )
+    assert result["failed"] == {}
     assert "install-toxiproxy" in said[0]
-    assert any("install-toxiproxy" in line for line in lines_of(context.found))
+    assert any("install-toxiproxy" in line for line in lines_of(result["results"]))
 
 
 def test_a_cut_tells_the_shares_and_the_errors_of_each_side() -> None:

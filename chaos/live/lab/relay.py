@@ -2,24 +2,31 @@
 
 A blocked link fails silently. Sent data waits, as it does in TCP. Connections stay open, and new
 ones are accepted but not forwarded. Traffic resumes where it stopped once the link heals. Relays
-never inspect or change bytes. A host needs only its `dial` setting to use them.
+never inspect or change bytes, but can delay them. A host needs only its `dial` setting to use
+them.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing, suppress
 
 from quorate.chaos.live.lab.links import Carried, Condition, Links, Pair
 
 READ_BYTES = 64 * 1024
+DELAYED_CHUNKS_MAX = 1024
+"""The chunks that can be in transit in one direction of a delayed connection."""
 
 
 class Relay:
-    """Listens on loopback and forwards connections to `target` ("address:port")."""
+    """Listens on loopback and forwards connections to `target` ("address:port").
 
-    def __init__(self, target: str) -> None:
+    Data arrives `delay_s` seconds after it was sent, in both directions.
+    """
+
+    def __init__(self, target: str, delay_s: float = 0.0) -> None:
+        self._delay_s = delay_s
         self._host, _, port = target.rpartition(":")
         self._port = int(port)
         self._open = asyncio.Event()
@@ -76,21 +83,54 @@ class Relay:
 
     async def _carry(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
         with suppress(OSError, RuntimeError):  # uvloop raises the latter for a closed connection
-            while data := await source.read(READ_BYTES):
-                await self._open.wait()
-                self.bytes_carried += len(data)
-                sink.write(data)
-                await sink.drain()
+            chunks = _delayed(source, self._delay_s) if self._delay_s else _chunks(source)
+            async with aclosing(chunks):
+                async for data in chunks:
+                    await self._open.wait()
+                    self.bytes_carried += len(data)
+                    sink.write(data)
+                    await sink.drain()
             await self._open.wait()
             sink.write_eof()
 
 
-class RelayLinks(Links):
-    """One relay per link. A link is either open or stalled."""
+async def _chunks(source: asyncio.StreamReader) -> AsyncGenerator[bytes]:
+    while data := await source.read(READ_BYTES):
+        yield data
 
-    def __init__(self, addresses: Mapping[str, str], carried: Carried | None = None) -> None:
+
+async def _delayed(source: asyncio.StreamReader, delay_s: float) -> AsyncGenerator[bytes]:
+    """Yield each chunk `delay_s` after its arrival. Reading goes on, so delays do not add up."""
+    loop = asyncio.get_running_loop()
+    in_transit: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(DELAYED_CHUNKS_MAX)
+
+    async def read() -> None:
+        with suppress(OSError):
+            while data := await source.read(READ_BYTES):
+                await in_transit.put((loop.time() + delay_s, data))
+        await in_transit.put((0.0, b""))
+
+    reading = asyncio.create_task(read())
+    try:
+        while True:
+            due, data = await in_transit.get()
+            if not data:
+                return
+            if due > loop.time():
+                await asyncio.sleep(due - loop.time())
+            yield data
+    finally:
+        reading.cancel()
+
+
+class RelayLinks(Links):
+    """One relay per link. A link is either open or stalled, and always has the delay `delay_s`."""
+
+    def __init__(
+        self, addresses: Mapping[str, str], carried: Carried | None = None, delay_s: float = 0.0
+    ) -> None:
         super().__init__(addresses, carried)
-        self.relays = {pair: Relay(addresses[pair[1]]) for pair in self.pairs}
+        self.relays = {pair: Relay(addresses[pair[1]], delay_s) for pair in self.pairs}
 
     @property
     def dialled(self) -> Mapping[Pair, str]:

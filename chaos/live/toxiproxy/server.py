@@ -8,6 +8,7 @@ is why each test has its own server. The kernel kills the server if this process
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 from contextlib import suppress
 from pathlib import Path
@@ -15,7 +16,7 @@ from types import TracebackType
 from typing import Self
 
 from quorate.chaos.live.toxiproxy.api import Proxy, ToxiproxyApi, ToxiproxyError, ToxiproxyHung
-from quorate.chaos.live.toxiproxy.find import OLDEST, too_old
+from quorate.chaos.live.toxiproxy.find import BINARY, NAMED, OLDEST, find_server, too_old
 from quorate.chaos.live.toxiproxy.install import require_server
 from quorate.chaos.process.child import die_with_parent
 from quorate.core.wire.ports import free_ports
@@ -24,6 +25,10 @@ START_S = 60.0
 END_S = 2.0
 ASK_AGAIN_S = 0.02
 STARTS_MAX = 3
+BUILDING = (
+    f"{BINARY} is not installed, so it is being built once, which can take a few minutes; "
+    f"`quorate chaos install-toxiproxy` does that in advance, and {NAMED} names an existing one"
+)
 UNKNOWN_OPTION = 2
 """The exit code of a Go program that gets an unknown option."""
 
@@ -64,6 +69,8 @@ class ToxiproxyServer:
         if self.alive:
             return
         if self._binary is None:
+            if find_server() is None:
+                logging.getLogger("quorate.chaos").warning(BUILDING)
             self._binary = await require_server()
         for attempt in range(STARTS_MAX):
             try:

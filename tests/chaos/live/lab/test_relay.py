@@ -21,9 +21,9 @@ async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
     writer.close()
 
 
-async def scenario(scene: Callable[[Relay], Awaitable[None]]) -> None:
+async def scenario(scene: Callable[[Relay], Awaitable[None]], delay_s: float = 0.0) -> None:
     server = await asyncio.start_server(echo, "127.0.0.1", 0)
-    relay = Relay(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+    relay = Relay(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", delay_s)
     await relay.start()
     try:
         async with asyncio.timeout(300):
@@ -55,6 +55,23 @@ def test_what_is_said_in_a_cut_waits_for_the_heal() -> None:
         writer.close()
 
     asyncio.run(scenario(scene))
+
+
+def test_a_delay_applies_in_both_directions_and_keeps_the_order_and_the_end() -> None:
+    async def scene(relay: Relay) -> None:
+        reader, writer = await dial(relay)
+        loop, sent = asyncio.get_running_loop(), bytes(range(200))
+        began = loop.time()
+        for byte in sent:
+            writer.write(bytes([byte]))
+            await asyncio.sleep(0)
+        writer.write_eof()
+        first = await reader.readexactly(1)
+        assert loop.time() - began > 0.099
+        assert first + await reader.read() == sent
+        writer.close()
+
+    asyncio.run(scenario(scene, delay_s=0.05))
 
 
 def test_who_dials_into_a_cut_is_accepted_and_hears_nothing_until_the_heal() -> None:
