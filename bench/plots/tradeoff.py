@@ -45,12 +45,20 @@ class Cells(NamedTuple):
     colour: Callable[[float], str]
 
 
+def _availability_colour(percent: float) -> str:
+    return GOOD if percent >= 98 else FAIR if percent >= 25 else BAD
+
+
+def _staleness_colour(ms: float) -> str:
+    return GOOD if ms == 0 else FAIR if ms < NOTICEABLE_MS else BAD
+
+
 CELLS = (
     Cells(
         "Up in a partition",
         {"majority\nside": "in_majority_percent", "minority\nside": "in_minority_percent"},
         text.share,
-        lambda percent: GOOD if percent >= 99 else FAIR if percent >= 50 else BAD,
+        _availability_colour,
     ),
     Cells(
         "Staleness",
@@ -60,7 +68,7 @@ CELLS = (
             "minority\nside (max)": "stale_minority_ms",
         },
         text.duration,
-        lambda ms: GOOD if ms == 0 else FAIR if ms < NOTICEABLE_MS else BAD,
+        _staleness_colour,
     ),
 )
 
