@@ -170,6 +170,28 @@ async def overview(call: Call, request: Empty) -> Object:
     return {**found, "role": call.role}
 
 
+class History(Struct):
+    start: Annotated[float, Meta(description="The Unix time at which the first interval begins")]
+    step_s: float
+    seconds: Annotated[list[float], Meta(description="How much of each interval is covered")]
+    counts: Annotated[dict[str, list[float]], Meta(description="The growth in each interval")]
+    missing: Annotated[list[str], Meta(description="The hosts that did not answer")]
+
+
+@Operation(
+    "cluster.history",
+    "GET /v1/history",
+    missing=dict.fromkeys(
+        ("python", "command"), "This is the dashboard's data, and its fields are not stable."
+    ),
+    response=History,
+)
+async def history(call: Call, request: Empty) -> dict[str, Any]:
+    """Get the activity of all hosts in the last 15 minutes, for the dashboard's charts."""
+    members = [member.id for member in call.host.members.list()]
+    return await call.host.runtime.history.of_cluster(members, call.timeout)
+
+
 @Operation(
     "cluster.statistics",
     "GET /v1/statistics",

@@ -29,7 +29,7 @@ from quorate.hosts.api.fields import (
 )
 from quorate.hosts.api.operation import EVENTS, Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pages import Page, budget, cursor, first_of
-from quorate.hosts.cli import agent_tables, tables
+from quorate.hosts.cli import agent_tables, run_timeline, tables
 from quorate.hosts.cli.terminal import word
 
 if TYPE_CHECKING:
@@ -45,6 +45,7 @@ CLIENT_CALLS = (
     ClientCall("run.answer"),
 )
 
+TIMELINE_ENTRIES_MAX: Final = 200
 TIMES: Final = ("started", "changed", "next")
 LAST_S: Final = 253_402_300_799
 """The latest time that `datetime` can represent."""
@@ -260,6 +261,65 @@ async def start(call: Call, request: StartRun) -> Id:
 async def get(call: Call, request: OneRun) -> dict[str, Any]:
     """Get a run's status and result."""
     return await described(await find(call, request))
+
+
+class ReadTimeline(OneRun):
+    offset: Annotated[int | None, "Skip this many entries; by default, return the last"] = None
+    limit: Annotated[int, "The most entries to return, up to 200"] = TIMELINE_ENTRIES_MAX
+
+
+class FailedAttempt(Struct):
+    attempt: int
+    started: Time
+    ended: Time
+    error: str
+
+
+class TimelineEntry(Struct):
+    kind: Literal["step", "undo", "receive", "sleep", "timer", "cancel"]
+    name: str
+    status: Literal["done", "failed", "running", "backoff", "waiting", "interrupted"]
+    started: Time | None
+    last_started: Annotated[Time | None, Meta(description="The last attempt of a retried step")]
+    ended: Time | None
+    until: Annotated[Time | None, Meta(description="The end of a wait or of a backoff")]
+    attempts: int | None
+    failed_attempts: list[FailedAttempt]
+    value: Value
+    value_cut: bool
+    error: str | None
+    error_type: str | None
+    traceback: str | None
+
+
+class Timeline(Run, kw_only=True):
+    args: list[Value] | None
+    kwargs: Object | None
+    args_cut: bool
+    answer_cut: bool
+    error_type: str | None
+    traceback: str | None
+    generation: int
+    host: Annotated[str | None, Meta(description="The host that reported the work in progress")]
+    now: Time
+    total: int
+    offset: int
+    entries: list[TimelineEntry]
+
+
+@Operation(
+    "runs.timeline",
+    f"GET {RUN}/timeline",
+    python="Run.timeline",
+    command=Command(
+        "run timeline", "id --offset --limit", show=lambda body, _: run_timeline.show(body)
+    ),
+    response=Timeline,
+)
+async def timeline(call: Call, request: ReadTimeline) -> dict[str, Any]:
+    """Get a run's arguments, its steps with their attempts and durations, and its traceback."""
+    run = call.host.runs.get(request.id)
+    return await run.timeline(offset=request.offset, limit=request.limit, timeout=call.timeout)
 
 
 class FollowRun(OneRun):

@@ -25,6 +25,7 @@ from quorate.hosts.agents.runs.runs import (
     _taken,  # pyright: ignore[reportPrivateUsage]  # the same
 )
 from quorate.hosts.agents.runs.schedules import Schedule
+from quorate.hosts.agents.runs.timeline import PAGE_ENTRIES_MAX, check_page
 from quorate.hosts.api.table import WIRE_PREFIX
 from quorate.hosts.client.following import Following, wait_for
 from quorate.hosts.client.refusing import RequestedPages, refuses_the_rest
@@ -71,6 +72,18 @@ class RemoteRun(Run[R]):
     def not_undone(self) -> list[str]:
         """Return the steps whose undo has failed. `cancel()` retries these."""
         return self.describe().get("not_undone", [])
+
+    async def timeline(
+        self,
+        *,
+        offset: int | None = None,
+        limit: int = PAGE_ENTRIES_MAX,
+        timeout: float | None = None,
+    ) -> dict[str, Any]:
+        check_page(offset, limit)
+        fields = {"id": self.id, "limit": limit} | ({} if offset is None else {"offset": offset})
+        seconds = self._way.seconds(timeout)
+        return await self._way.link.read(WIRE_PREFIX + "runs.timeline", seconds, None, fields)
 
     async def _ask_again(self) -> None:
         link, before = self._way.link, self.heard

@@ -5,6 +5,7 @@ During a rolling upgrade, `old_writes.py` provides the same methods.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
@@ -47,6 +48,8 @@ class Writes:
 
     def __init__(self, group: Group) -> None:
         self._group = group
+        self.reported: Counter[str] = Counter()
+        """How many reports this host has had accepted, by verb."""
 
     async def _propose(self, left_s: float, command: Command, size: int = 0) -> Any:
         group = self._group
@@ -77,6 +80,8 @@ class Writes:
         command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take)
         size_bytes = _size_of_command(take.declared if take else None) + sum(map(size_of, reports))
         _, lost, taken = await self._propose(left_s, command, size_bytes)
+        late: set[int] = set(lost)
+        self.reported.update(report[2] for at, report in enumerate(reports) if at not in late)
         return lost, taken
 
     async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> str:

@@ -113,10 +113,10 @@ def test_the_page(tmp_path):
             await page.fill("#token", TOKEN)
             await page.press("#token", "Enter")
             await expect(page.locator("#runs a")).to_have_text([odd, "cocoa", "coffee"])
-            await expect(page.locator("#counts")).to_contain_text("1 done · 1 failed")
+            await expect(page.locator("#counts")).to_contain_text("1 done1 failed")
             await expect(page.locator("#schedules")).to_contain_text("weekly")
             await page.click("#runs a >> nth=0")
-            await expect(page.locator("#steps tr")).to_contain_text(
+            await expect(page.locator("#steps li")).to_contain_text(
                 ["<b>tea</b>", "say a", "say b"]
             )
             await page.click("#cancel")

@@ -14,8 +14,11 @@ from importlib.resources import files
 from aiohttp import web
 
 PARTS = {
-    "style": ("page.css",),
-    "script": ("parts.js", "api.js", "cluster.js", "agents.js", "data.js", "runs.js", "page.js"),
+    "style": ("page.css", "runs.css"),
+    "script": (
+        *("parts.js", "api.js", "cluster.js", "charts.js", "agents.js", "data.js"),
+        *("runs.js", "timeline.js", "page.js"),
+    ),
 }
 POLICY = (
     "default-src 'none'; connect-src 'self'; img-src data:; frame-ancestors 'none'; "

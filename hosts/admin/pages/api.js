@@ -2,7 +2,7 @@
 // other and is polled less often. Every admin action needs confirmation.
 
 const PAUSE_MS = 2000, PAUSE_MAX_MS = 10000, READ_S = 4, ORDER_S = 60, GRACE_S = 4;
-const answers = new Map();  // path -> { value, error, at, due, asking, wanted, once, follow }
+const answers = new Map();  // path -> { value, error, at, due, asking, wanted, once }
 const UTF8 = new TextEncoder();
 let locked = false, outcome = null;
 
@@ -44,7 +44,7 @@ function live(where, show) {
 
 function forgetUnwanted() {
   for (const [where, entry] of answers) {
-    if (!entry.wanted && answers.delete(where)) entry.stream?.abort();
+    if (!entry.wanted) answers.delete(where);
     entry.wanted = false;
   }
 }
@@ -56,14 +56,13 @@ function askWhatIsDue() {
     if (entry.asking || began < entry.due) return;
     Object.assign(entry, { asking: true, due: Infinity });
     try {
-      if (entry.follow) await entry.follow();
-      else entry.value = parse(await (await ask(where, READ_S)).text());
+      entry.value = parse(await (await ask(where, READ_S)).text());
       Object.assign(entry, { error: null, at: Date.now() / 1000 });
     } catch (error) {
       entry.error = error;
     }
     const now = performance.now(), slow = where == "overview" ? 0 : 10 * (now - began);
-    if (entry.follow ? entry.error : !entry.once)
+    if (!entry.once)
       entry.due = Math.min(entry.due, now + Math.min(Math.max(PAUSE_MS, slow), PAUSE_MAX_MS));
     entry.asking = false;
     draw();
@@ -83,7 +82,7 @@ function order(label, { id, question, where, method = "POST", body = {}, done })
       tell("critical", `${label} ${open ? "may or may not have been done; check before you retry"
         : "failed"}: ${error.message}`);
     }
-    for (const entry of answers.values()) if (!entry.follow) entry.due = 0;
+    for (const entry of answers.values()) entry.due = 0;
   }
   const disabled = known("overview").value.role == "read";
   return h(method == "DELETE" ? "button.wrong" : "button",

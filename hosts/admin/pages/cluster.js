@@ -6,6 +6,7 @@ const pageOf = ({ admin }) => (admin.startsWith("https://") ? "" : "http://") + 
 function clusterView(all) {
   return [
     h("div.hosts", all.hosts.map(host => hostCard(all, host))),
+    chartsCard(),
     pair(linksCard(all), groupCard(all)),
     card("Latest events", eventList(all.events, 6), h("p", link("All events", { view: "events" }))),
   ];
@@ -141,8 +142,19 @@ function eventList(events, most) {
     else lines.push({ ...event, hosts: [event.host] });
   }
   return !lines.length ? note("None.") : h("ul.events", lines.slice(0, most).map(one =>
-    h("li", time(one.at), h("b", one.hosts.sort().join(", ")),
-      h("p", one.level != "info" && [badge(one.level), " "], one.text))));
+    h("li", { id: `event ${one.host} ${one.at} ${one.kind}` }, time(one.at),
+      h("b", one.hosts.sort().join(", ")), eventText(one))));
+}
+
+/** Fold the frames that the watchdog lists in parentheses, and everything after the first line. */
+function eventText({ level, text }) {
+  const [listed, frames] = text.match(/ \(([^\s()]+:\d+ in [^\s()]+(?: < [^()]*)?)(?:\)|$)/) ?? [];
+  const [first, ...rest] = (listed ? text.replace(listed, "") : text).trimEnd().split("\n");
+  const stack = frames?.split(" < ") ?? [];
+  return h("div", h("p", level != "info" && [badge(level), " "], first),
+    listed && trace(`Stack trace: ${stack[0]}`, stack.join("\n")),
+    rest.length > 0 && trace(/^ *File "/m.test(text) ? "Stack trace" : count(rest.length, "more line"),
+      rest.join("\n")));
 }
 
 function eventsView(all, { text = "", host, level }) {

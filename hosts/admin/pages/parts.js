@@ -3,7 +3,8 @@
 "use strict";
 
 const $ = id => document.getElementById(id);
-const HANDLERS = ["onclick", "oninput", "onsubmit"];
+const HANDLERS = ["onclick", "oninput", "onsubmit", "onkeydown", "onblur", "onpointermove",
+  "onpointerleave"];
 
 /** h("a.faint", { href }, ...children); the attributes are optional. */
 function h(name, ...children) {
@@ -22,17 +23,27 @@ function setAttribute(node, name, value) {
   else node.setAttribute(name, value);
 }
 
+/** A child with an ID keeps its node, and so its state, when siblings come and go before it. */
 function patch(shown, wanted) {
   const children = [...wanted.childNodes];
+  const idsOf = nodes => new Set([...nodes].map(node => node.id).filter(Boolean));
+  const had = idsOf(shown.childNodes), coming = idsOf(children);
   children.forEach((next, at) => {
-    const old = shown.childNodes[at];
+    let old = shown.childNodes[at];
+    for (; old && had.has(next.id) && old.id != next.id; old = shown.childNodes[at]) {
+      had.delete(old.id);
+      old.remove();
+    }
+    coming.delete(next.id);
     if (!old) return shown.append(next);
+    if (old.id != next.id && coming.has(old.id)) return old.before(next);
+    had.delete(old.id);
     if (old.nodeName != next.nodeName || old.id != next.id) return old.replaceWith(next);
     if (old instanceof Text) return old.data == next.data || (old.data = next.data);
     for (const name of old.getAttributeNames())
       if (name != "open" && !next.hasAttribute(name)) old.removeAttribute(name);
     for (const { name, value } of next.attributes)
-      if (old.getAttribute(name) !== value) setAttribute(old, name, value);
+      if (name != "open" && old.getAttribute(name) !== value) setAttribute(old, name, value);
     for (const name of HANDLERS) old[name] = next[name];
     const { value } = next;
     patch(old, next);
@@ -140,12 +151,12 @@ const gauge = (part, text = percent(part)) =>
   h("span.gauge." + (part < 0.9 ? "active" : "warning"), text,
     h("i", { style: `--part: ${Math.round(100 * part)}%` }));
 
-/** On a phone each row of a table with many columns becomes a paragraph. */
+/** On a phone each row of a table with many columns becomes a paragraph. A row may have an `id`. */
 function table(heads, rows, empty, id) {
   if (!rows.length) return h("p.faint", { id }, empty);
   return h("div.scrolls", h(heads.length > 4 ? "table.wide" : "table",
     h("thead", h("tr", heads.map(head => h("th", { scope: "col" }, head)))),
-    h("tbody", { id }, rows.map(cells => h("tr",
+    h("tbody", { id }, rows.map(cells => h("tr", { id: cells.id },
       cells.map((cell, at) => h("td", { "data-head": heads[at] }, shown(cell))))))));
 }
 

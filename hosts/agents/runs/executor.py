@@ -20,6 +20,7 @@ from quorate.core.errors import LimitExceeded, Timeout
 from quorate.hosts.agents.runs.doing import Job, StepWork
 from quorate.hosts.agents.runs.references import reference
 from quorate.hosts.agents.runs.rows import BEGUN, StepRow, kind_of
+from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.waiting import Wait, Waits
 from quorate.hosts.model.envelope import error_parts
 from quorate.hosts.model.functions import failed
@@ -160,6 +161,11 @@ class LiveExecutor:
         """Return the tasks that execute steps or write rows."""
         return [task for task in (*self._jobs.values(), *self._writes) if task and not task.done()]
 
+    def active(self) -> Active:
+        """Return the steps and waits that have not ended."""
+        steps = {job.name: job.attempt_ms for job in self._jobs}
+        return Active(steps, self._waits.active(), self._journal.now_ms())
+
     def _reserve(self, request: Request, state: _State, wait: Wait | None) -> _Slot:
         self._slots.append(_Slot(request, self._journal.next_number(), state, wait))
         return self._slots[-1]
@@ -270,7 +276,7 @@ class LiveExecutor:
             row = wait.request.origin._replace(
                 number=journal.next_number(), at_ms=journal.now_ms(), until_ms=wait.until_ms
             )
-            self._write(wait, row)
+            self._write(wait, row.timed(wait.began_ms, 0, None))
 
     def _write(self, wait: Wait, row: StepRow | None, then: Callable[[], object] = tuple) -> None:
         """Write or erase the row of a wait, after its earlier writes."""
@@ -317,7 +323,8 @@ class LiveExecutor:
         if wait.is_ephemeral:
             slot.state = _State.COMMITTED
             return
-        slot.state, slot.row = _State.WRITING, self._row(slot, value, error)._replace(mail=key)
+        slot.state = _State.WRITING
+        slot.row = self._row(slot, value, error)._replace(mail=key, began_ms=wait.began_ms)
         self._write(wait, slot.row, partial(setattr, slot, "state", _State.COMMITTED))
 
     def _take_back(self, slot: _Slot, wait: Wait, row: StepRow) -> None:

@@ -37,6 +37,7 @@ from quorate.hosts.agents.runs.rows import (
     waking,
 )
 from quorate.hosts.agents.runs.running import Running
+from quorate.hosts.agents.runs.timeline import ACTIVE
 from quorate.hosts.model.envelope import encode_call, error_parts
 from quorate.hosts.model.stored import check_id, check_size
 from quorate.hosts.model.turn import current_turn
@@ -84,6 +85,14 @@ class RunsHere(Deliveries):
         self._ties = count()
         self._backoffs: dict[str, tuple[float, Timer]] = {}
         """Runs that could not continue -> (the last backoff, the timer of the next attempt)."""
+        self.ended: dict[str, int] = dict.fromkeys(OVER, 0)
+        """How many runs have ended on this host, by status."""
+        self._group.requests.handle(ACTIVE, self._on_asked)
+
+    def _on_asked(self, peer: str, args: list[Any], reply: Callable[[object], None]) -> None:
+        running = self._live.get(str(args[0])) if args else None
+        active = None if running is None else running.active()
+        reply(None if active is None else list(active))
 
     # --- starting ---------------------------------------------------------------------------------
 
@@ -182,6 +191,8 @@ class RunsHere(Deliveries):
         """Remove a run from memory, and return whether it was there."""
         if self._live.get(running.id) is not running:
             return False
+        if running.ended_as:
+            self.ended[running.ended_as] += 1
         del self._live[running.id], self._of[running.activation][running.id]
         if not self._of[running.activation]:
             del self._of[running.activation]

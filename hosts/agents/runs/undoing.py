@@ -66,6 +66,7 @@ async def undo_steps(
             call = _call(activation, journal.steps[name], asked.get(name))
             with working(activation, "", journal.run.carried):
                 job = Job(UNDO + name, call, answer_reader(call.fn), partial(_row, journal, name))
+                work.undoing = job
                 kept = await work.do(job)
         if kept is not None and kept.error is not None:
             failed[name] = kept.error[1]

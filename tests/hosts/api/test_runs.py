@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 import quorate
 from quorate import Host
+from tests.hosts.agents.runs.orders import Orders
 from tests.hosts.cli.test_ask import Capture, Shell, in_shell
+from tests.hosts.client.world import PATIENT
 
 
 class Gate(quorate.Agent):
@@ -29,5 +33,24 @@ def test_the_command_starts_runs_with_a_key(capsys: Capture) -> None:
         for id_ in ("second", "first"):
             assert await shell.run("run", "send", id_, "go") == 0
         await host.runs.get("second")
+
+    in_shell(capsys, steps)
+
+
+def test_the_timeline_from_the_command_and_a_client(capsys: Capture) -> None:
+    async def steps(shell: Shell, host: Host) -> None:
+        agent = await host.agents.start(Orders, "orders")
+        run = await host.runs.start(agent.place(b"tea", failures=1, delay=0.01, mode="fail"))
+        with pytest.raises(KeyError):
+            await run
+        assert await shell.run("run", "timeline", run.id) == 0
+        for text in ("failures=1", "step charge", "attempt 1", "undo reserve", "in ship"):
+            assert text in shell.out
+        assert await shell.run("run", "timeline", run.id, "--offset", "0", "--limit", "1") == 0
+        assert "1 of 5 entries" in shell.out and "step reserve" in shell.out
+        assert await shell.run("run", "timeline", "unknown") == 1
+        async with quorate.connect(host.admin_address, **PATIENT) as client:
+            found = await client.runs.get(run.id).timeline(offset=1, limit=1)
+            assert found["args"] == [b"tea"] and found["entries"][0]["name"] == "charge"
 
     in_shell(capsys, steps)

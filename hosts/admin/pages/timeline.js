@@ -1,0 +1,129 @@
+// One run: its call, its outcome, and the timeline of its steps, waits and undos.
+
+const TIMELINE_ROWS = 100;
+const ENTRY_TONES = { done: "ok", failed: "critical", running: "active", waiting: "plain",
+  backoff: "warning", interrupted: "plain" };
+const LIBRARY_FRAME = /^[ |]*File ".*[\\/](quorate[\\/](hosts|core|consistency)|asyncio)[\\/]/;
+const ended = run => ["done", "failed", "cancelled"].includes(run.status);
+const lasting = seconds => seconds < 0.001 ? "<\u00a01\u00a0ms" : span(seconds);
+const cutValue = (value, isCut) => isCut ? [h("code", value), remark("(truncated)")] : json(value);
+
+/** A folded stack trace. The frames of quorate and asyncio are folded again inside it. */
+function trace(summary, text, open = false) {
+  const parts = [];
+  for (const frame of text.trimEnd().split(/^(?=[ |]*File "|\S| *[|+][ -]\S)/m))
+    if (!LIBRARY_FRAME.test(frame)) parts.push(frame);
+    else if (Array.isArray(parts.at(-1))) parts.at(-1).push(frame);
+    else parts.push([frame]);
+  return h("details.fold", { open }, h("summary", summary), h("pre.trace", { tabindex: 0 },
+    parts.map(part => !Array.isArray(part) ? part
+      : h("details.library", h("summary", count(part.length, "library frame")), part))));
+}
+
+function runPanel(place) {
+  const where = path`runs/${place.run}/timeline`;
+  return h("section", { id: "one" },
+    row(h("h2", place.run), h("span.end", link("Close", { ...place, run: "", offset: "" }))),
+    // The ID keeps one run's unfolded traces from carrying over to another.
+    h("div.stack", { id: "run " + place.run },
+      steady("run", where && where + query({ limit: TIMELINE_ROWS, offset: place.offset }), oneRun,
+        last => last.id == place.run)));
+}
+
+function oneRun(run) {
+  const again = ["failed", "cancelled"].includes(run.status);
+  const retry = { where: path`runs/${run.id}/retry`, done: () => `The run ${run.id} is being retried.` };
+  const retryFrom = ({ kind, name, ended }) => again && kind == "step" && ended && row(order(
+    "Retry from here", { ...retry, body: { step: name }, question: `Rerun ${name} and all later steps?` }));
+  const took = (ended(run) ? run.changed : run.now) - run.started;
+  return [
+    h("p", { id: "about" }, badge(run.status), " ", run.suspended
+      ?? (run.error != null ? [run.status != "cancelled" && h("b", run.error_type + ": "), run.error]
+        : run.status == "done" ? cutValue(run.answer, run.answer_cut) : "")),
+    h("div", facts({
+      Call: [agentLink(run.agent), " · ", run.method, run.host && remark("on host " + run.host)],
+      Arguments: h("div", { id: "arguments" }, argumentsOf(run)),
+      Started: [time(run.started), remark(`${ended(run) ? "took" : "open for"} ${lasting(took)}`)],
+      Key: run.key && [run.key, run.queued && remark("waits for a slot")],
+      Continued: run.generation > 0 && [count(run.generation, "time"), remark("earlier steps are deleted")],
+    }),
+    run.suspended && note("The run resumes by itself when code that can replay it is deployed."),
+    !ended(run) && !run.host && note("The agent's host did not report, so a running step is not shown.")),
+    run.traceback && h("div", { id: "traceback" }, trace("Traceback", run.traceback, true)),
+    timeline(run, retryFrom),
+    row(
+      again && run.not_undone?.length > 0 && order("Retry the undo", {
+        id: "undo", where: path`runs/${run.id}/cancel`,
+        question: `Retry the undo of ${run.not_undone.join(", ")}?`,
+        done: () => `The failed undos of the run ${run.id} are being retried.`,
+      }),
+      again ? order("Retry",
+        { ...retry, id: "retry", question: "Retry the steps that failed or were undone?" })
+        : run.status != "done" && order("Cancel", {
+          id: "cancel", where: path`runs/${run.id}/cancel`,
+          question: `Cancel the run ${run.id} and undo its steps?`,
+          done: () => `The run ${run.id} is being cancelled.`,
+        })),
+  ];
+}
+
+function argumentsOf({ args, kwargs, args_cut }) {
+  if (!args) return h("span.faint", "not available");
+  const all = [...args.map(value => ["", value]), ...Object.entries(kwargs)];
+  return !all.length ? h("span.faint", "none") : [all.map(([name, value]) =>
+    h("div", name && h("code.faint", name + "="), args_cut ? h("code", value) : json(value))),
+  args_cut && h("small", "Long arguments are truncated.")];
+}
+
+const endOf = (run, entry) => entry.ended
+  ?? (entry.status == "interrupted" ? entry.failed_attempts.at(-1)?.ended : run.now);
+
+function timeline(run, retryFrom) {
+  const { entries, offset, total } = run;
+  if (!total) return h("p.faint", { id: "steps" }, ended(run) ? "It had no steps." : "No step yet.");
+  const times = entries.flatMap(one => [one.started, endOf(run, one)]).filter(Boolean);
+  if (!offset && !run.generation || !times.length) times.push(run.started);
+  const first = Math.min(...times), length = Math.max(0.001, Math.max(...times) - first);
+  const share = seconds => (100 * Math.max(0, seconds) / length).toFixed(2) + "%";
+  const bar = (classes, from, to) => h("i." + classes,
+    { style: `left: min(${share(from - first)}, 100% - 3px); width: ${share(to - from)}` });
+  const turn = (id, label, to) => h("button", { id, onclick: () => narrow({ offset: to }) }, label);
+  return h("div", { id: "timeline" }, h("h3", "Timeline",
+    total > entries.length && remark(`${offset + 1} to ${offset + entries.length} of ${shown(total)}`)),
+  h("ul.timeline", { "aria-hidden": true }, h("li.scale", h("span"), h("span"),
+    row(h("small", time(first)), h("small.end", "+" + span(length))), h("span"))),
+  h("ol.timeline", { id: "steps" }, entries.map(one => entryRow(run, one, bar, retryFrom))),
+  row(offset > 0 && turn("earlier", "Earlier steps", String(Math.max(0, offset - TIMELINE_ROWS))),
+    offset + entries.length < total && turn("later", "Later steps",
+      offset + 2 * TIMELINE_ROWS < total ? String(offset + TIMELINE_ROWS) : "")));
+}
+
+function entryRow(run, entry, bar, retryFrom) {
+  const { kind, name, status, started, attempts, failed_attempts: failed } = entry;
+  const tone = ENTRY_TONES[status], end = endOf(run, entry), isWork = kind == "step" || kind == "undo";
+  const what = { step: "", undo: "undo ", receive: "wait for ", timer: "sleep or timeout",
+    cancel: "cancellation" }[kind] ?? kind;
+  const bars = !started ? end && bar(tone, end, end) : end && [
+    bar(isWork && !failed.length ? tone : tone + ".idle", started, end),
+    failed.map(one => bar("critical", one.started, one.ended)),
+    failed.length > 0 && entry.last_started && bar(tone, entry.last_started, end)];
+  const left = entry.until && span(Math.max(0, entry.until - run.now));
+  const hasValue = status == "done" && entry.value != null;
+  return h("li", { id: isWork && `${kind} ${name}` },
+    h("span", what && h("span.faint", what), h("b", name), attempts > 1 && remark(
+      status == "running" ? `attempt ${attempts}` : count(attempts, "attempt"))),
+    h("span", h("span.badge." + tone, status == "backoff" ? "backing off" : status)),
+    h("div.track", { title: started && "Started at " + new Date(1000 * started).toLocaleTimeString() }, bars),
+    h("span", started && end ? lasting(end - started) : NONE),
+    h("div.more",
+      hasValue && h("div", cutValue(entry.value, entry.value_cut)),
+      entry.error != null && h("p.wrong", `${entry.error_type}: ${entry.error}`),
+      status == "backoff" && h("p", `Attempt ${attempts + 1} in ${left}. `,
+        failed.length > 0 && h("span.wrong", failed.at(-1).error)),
+      status == "waiting" && left && h("p.faint", `${kind == "receive" ? "Times out" : "Ends"} in ${left}.`)),
+    h("div.more", failed.length > 0 && h("details.fold", h("summary", "Failed attempts"),
+      table(["Attempt", "Started", "Took", "Error"], failed.map(one =>
+        [one.attempt, time(one.started), lasting(one.ended - one.started), one.error])))),
+    h("div.more", entry.traceback && entry.traceback != run.traceback && trace("Traceback", entry.traceback)),
+    h("div.more.again", retryFrom(entry)));
+}

@@ -1,0 +1,152 @@
+"""Runs, charts and events on the dashboard. With QUORATE_SHOTS=FOLDER, it saves screenshots."""
+
+import asyncio
+import os
+from contextlib import suppress
+
+from tests.browser import chromium, window
+from tests.hosts.agents.runs.orders import CALLS, Orders
+from tests.live.page_world import AGAIN, ODD, TOKENS, shop
+from tests.live.test_page import PHONE, Reader
+
+STACK = (
+    "agent 'till:1', pay blocked the event loop for 1.20 s (till.py:7 in Till.pay < a.py:1 in f)"
+)
+TRACEBACK = 'the export failed\nTraceback (most recent call last):\n  File "<b>x.py", line 1, in f'
+
+
+async def start_orders(cluster):
+    a = cluster.hosts["a"]
+    CALLS.clear()
+    for host in cluster.hosts.values():
+        host.agents.register(Orders)
+        await host.agents.ready(120)
+    eu = await a.agents.start(Orders, "orders:eu", hints={"host": "b"}, retry=AGAIN)
+    us = await a.agents.start(Orders, "orders:us", hints={"host": "c"}, retry=AGAIN)
+    calls = {
+        "large": us.place("tea " * 9000, mode="large"),
+        ODD: eu.place({"sku": "<b>tea</b>", "count": 2}, failures=2, mode="fail"),
+        "approval": eu.place("jam", approve=86_400),
+        "backoff": us.place("rice", failures=99, delay=3600),
+        "shipping": us.place("salt", failures=1, mode="hang"),
+    }
+    runs = [await a.runs.start(call, request_id=id_, retry=AGAIN) for id_, call in calls.items()]
+    for run in runs[:2]:
+        with suppress(KeyError):
+            await run
+
+
+async def refreshed(page, path):
+    """Wait until an answer that was requested after now has been drawn."""
+    for _ in range(2):
+        await page.wait_for_event("requestfinished", lambda request: path in request.url)
+
+
+async def the_list(reader, cluster, expect):
+    page, ids = reader.page, reader.page.locator("#runs a")
+    await reader.presses("nav a", "Runs")
+    await expect(ids).to_have_count(5)
+    await reader.sees("#counts", "1 done1 failed")
+    await reader.looks("runs")
+    await reader.presses("#counts button", "failed")
+    await expect(ids).to_have_text([ODD])
+    await page.keyboard.press("Enter")  # the button still has the focus
+    await page.focus("#agent")
+    await page.keyboard.type("orders:eu")
+    await expect(ids).to_have_count(2)
+    assert await page.evaluate("document.activeElement.value") == "orders:eu"
+    await page.select_option("#period", "between…")
+    await page.fill("#to", "2001-01-01T00:00")
+    await page.reload()
+    await reader.sees("#runs", "No run matches")
+    await reader.sees("#counts", "0 failed")
+    await reader.looks("runs-filtered")
+    await page.select_option("#period", "last hour")
+    await page.fill("#agent", "")
+    await expect(ids).to_have_count(5)
+
+
+async def single_runs(reader, cluster, expect):
+    page = reader.page
+    await reader.presses("#runs a", ODD)
+    await reader.sees("#arguments", '"sku":"<b>tea</b>"')
+    await reader.sees("#traceback pre", "in ship")
+    await expect(page.locator("#steps > li")).to_contain_text(
+        ["reserve", "3 attempts", "sleep", "KeyError: '<img src=x>'", "undo reserve"]
+    )
+    await expect(page.locator("#retry")).to_be_disabled()
+    await reader.presses("#steps summary", "Failed attempts")
+    await reader.looks("run-failed")
+    await reader.presses("#traceback .fold > summary", "Traceback")
+    await refreshed(page, "/timeline")
+    await expect(page.locator("#one details[open] summary")).to_have_text(["Failed attempts"])
+    assert await page.evaluate("document.activeElement.textContent") == "Traceback"
+    for id_, text in (
+        ("approval", "Times out in"),
+        ("backoff", "Attempt 2 in"),
+        ("shipping", "shiprunning"),
+        ("large", "(truncated)"),
+    ):
+        await reader.presses("#runs a", id_)
+        await reader.sees("#steps", text)
+        await reader.looks(f"run-{id_}")
+    assert not await page.locator("#view img").count()
+
+
+async def long_lists(reader, cluster, expect):
+    page, a = reader.page, cluster.hosts["a"]
+    agent = a.agents.get(Orders, "orders:eu")
+    await (await a.runs.start(agent.many(105), request_id="export", retry=AGAIN))
+    await reader.presses("#runs a", "export")
+    await reader.sees("#timeline h3", "6 to 105 of 105")
+    await reader.presses("#earlier", "")
+    await reader.sees("#steps li:first-child", "page 0")
+    await reader.presses("#one a", "Close")
+    for number in range(50):
+        await a.runs.start(agent.many(0), request_id=f"small-{number}", retry=AGAIN)
+    await reader.sees("#counts", "52 done")
+    await expect(page.locator("#runs a", has_text="small-")).to_have_count(50)
+    await reader.presses("button", "Next page")
+    await expect(page.locator("#runs a")).to_have_count(6)
+
+
+async def charts_and_events(reader, cluster, expect):
+    page, log = reader.page, cluster.hosts["a"].runtime.host_log
+    log.tell("test.stack", STACK)
+    log.tell("test.traceback", TRACEBACK, "warning")
+    await reader.presses("nav a", "Cluster")
+    await reader.sees("#charts figure:has(b:text-is('Runs'))", "peak")
+    await reader.looks("charts")
+    await page.locator(".plot").first.press("Home")
+    await reader.sees("#charts figure", "\N{EN DASH} strong")
+    await reader.presses("nav a", "Events")
+    await page.fill("#text", "export")
+    await expect(page.locator(".events pre")).to_be_hidden()
+    await reader.presses(".events summary", "Stack trace")
+    log.tell("test.later", "the export is repeated")
+    await reader.sees(".events li:first-child", "is repeated")
+    await expect(page.locator(".events pre")).to_be_visible()
+    assert await page.evaluate("document.activeElement.tagName") == "SUMMARY"
+    await page.fill("#text", "")
+    await expect(page.locator(".events pre", has_text="a.py:1 in f")).to_be_hidden()
+    await reader.sees(".events summary", "till.py:7 in Till.pay")
+    await reader.looks("events-folded")
+
+
+def test_runs_charts_and_events(tmp_path):
+    from playwright.async_api import expect
+
+    program = chromium()
+
+    async def scenario():
+        async with window(program) as tabs, shop(tmp_path) as cluster:
+            await start_orders(cluster)
+            reader = Reader(await tabs.new_page())
+            await reader.page.set_viewport_size(PHONE)
+            await reader.page.goto(f"http://{cluster.hosts['a'].admin_address}/")
+            await reader.signs_in(TOKENS["read"])
+            slow = [long_lists] if os.environ.get("QUORATE_SOAK") == "1" else []
+            for scene in (the_list, single_runs, *slow, charts_and_events):
+                await scene(reader, cluster, expect)
+
+    asyncio.run(scenario())
