@@ -63,6 +63,7 @@ nav:
       - web.md
       - consistency.md
       - testing.md
+      - experiments.md
       - deploying.md
       - operate.md
       - backup.md

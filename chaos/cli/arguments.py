@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+from functools import partial
 from typing import Any
 
 from quorate.chaos.live.running.options import EXIT_CODES, RunOptions
@@ -17,6 +18,18 @@ Subparsers = Any
 """The result of `add_subparsers`, whose class is private in argparse."""
 
 
+class _Given(argparse.Action):
+    """Stores a value, or appends it to a list, and adds the option to `given`."""
+
+    def __call__(
+        self, parser: Any, namespace: argparse.Namespace, values: Any, option_string: Any = None
+    ) -> None:
+        if isinstance(self.default, list):
+            values = [*getattr(namespace, self.dest), values]
+        setattr(namespace, self.dest, values)
+        namespace.given = (*namespace.given, self.option_strings[0])
+
+
 def build() -> argparse.ArgumentParser:
     """Build the parser of `quorate chaos`."""
     parser = argparse.ArgumentParser(
@@ -27,6 +40,8 @@ def build() -> argparse.ArgumentParser:
     )
     commands = parser.add_subparsers(dest="command", metavar="COMMAND", required=True)
     _run(commands)
+    example = _add(commands, "example", "list the example experiments, or copy one here")
+    example.add_argument("name", nargs="?", help="the example to copy into the current folder")
     _suite(commands)
     _virtual(commands)
     _programs(commands)
@@ -57,9 +72,12 @@ def _folder(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(commands: Subparsers) -> None:
-    run = _add(commands, "run", "run one workload under faults and print the verdict")
-    run.add_argument("--workload", default="register", help="a name, or module:Class (register)")
-    run.add_argument("--nemesis", default="none", help="faults to inject (none)")
+    run = _add(commands, "run", "run an experiment file, or one workload under faults")
+    run.add_argument("file", nargs="?", help="an experiment; see `quorate chaos example`")
+    run.add_argument("--virtual", action="store_true", help="run the file in virtual time")
+    add = partial(run.add_argument, action=_Given)
+    add("--workload", default="register", help="a name, or module:Class (register)")
+    add("--nemesis", default="none", help="faults to inject (none)")
     _common(run)
     run.add_argument("--plant", help="name of a known bug to inject into the hosts")
     run.add_argument("--json", action="store_true", help="print the result as JSON")
@@ -127,14 +145,14 @@ def _programs(commands: Subparsers) -> None:
 
 
 def _common(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--hosts", type=int, default=3, help="number of hosts (3)")
-    parser.add_argument("--seconds", type=float, default=20.0, help="duration of the faults (20)")
-    parser.add_argument("--seed", type=int, default=1, help="seed for operations and faults (1)")
-    parser.add_argument("--rate", type=float, help="operations per second for each client")
-    parser.add_argument("--clients", type=int, help="clients per host")
-    parser.add_argument(
-        "--set", action="append", default=[], metavar="NAME=VALUE", help="a setting for all hosts"
-    )
+    parser.set_defaults(given=())
+    add = partial(parser.add_argument, action=_Given)
+    add("--hosts", type=int, default=3, help="number of hosts (3)")
+    add("--seconds", type=float, default=20.0, help="duration of the faults (20)")
+    add("--seed", type=int, default=1, help="seed for operations and faults (1, or the file's)")
+    add("--rate", type=float, help="operations per second for each client")
+    add("--clients", type=int, help="clients per host")
+    add("--set", default=[], metavar="NAME=VALUE", help="a setting for all hosts")
     parser.add_argument("--no-report", action="store_true", help="do not write the HTML report")
     _folder(parser)
 

@@ -34,6 +34,14 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run `quorate chaos` with `argv` and return its exit code."""
     args = arguments.build().parse_args(argv)
     try:
+        if args.command == "run" and (args.file is not None or args.virtual):
+            from quorate.chaos.cli.experiment import run_file
+
+            return run_file(args, say)
+        if args.command == "example":
+            from quorate.chaos.cli.experiment import example
+
+            return example(args.name)
         if args.command == "virtual":
             from quorate.chaos.cli.virtual import virtual
 

@@ -30,7 +30,7 @@ KEYS: Final = {
     "call": ("args", "kwargs", "keys"),
 }
 """The keys that each kind of operation takes besides `SHARED_KEYS`."""
-USUAL_STORE: Final = {"linearizable": "strong", "bounded": "strong", "session": "session"}
+USUAL_STORE: Final = {"linearizable": "strong", "session": "session"}
 
 
 def read_mix(
@@ -158,10 +158,10 @@ def _with_store(read: Operation, mix: Sequence[Operation]) -> Operation:
     """Choose the store of a read, and give it the keys that are written there."""
     writes = {one.store: one for one in mix if one.kind == "write"}
     store = read.store or USUAL_STORE.get(read.level, "eventual")
-    if not read.store and read.level in ("session", "local") and store not in writes:
+    if not read.store and read.level != "linearizable" and store not in writes:
         store = next(iter(writes), store)
-    if read.level in ("linearizable", "bounded") and store != "strong":
-        raise UsageError(f'a {read.level} read needs store = "strong"')
+    if read.level == "linearizable" and store != "strong":
+        raise UsageError('a linearizable read needs store = "strong"')
     if store not in writes:
         raise UsageError(f'this read would find nothing: add an operation with write = "{store}"')
     return replace(read, store=store, keys=writes[store].keys)

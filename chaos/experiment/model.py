@@ -28,7 +28,7 @@ ExpectationKind = Literal[
     "no-lost-writes", "resumes", "never-stops", "linearizable", "converges", "latency"
 ]
 
-WRITE_LEVELS: Final = ("strong", "session", "eventual")
+WRITE_LEVELS: Final = ("strong", "session", "eventual", "crdt")
 READ_LEVELS: Final = ("linearizable", "bounded", "session", "local")
 ROLES: Final = ("leader", "follower", "followers", "others", "all")
 """Targets that are resolved when an action starts.

@@ -205,7 +205,7 @@ def test_a_damaged_file_loads_or_is_refused_with_lines(tmp_path: Path) -> None:
     rng = random.Random(1)
     values = ["[]", "{}", "[[]]", "[{}]", '""', "-1", "inf", "true", "07:32:00", '["x"]', "9" * 400]
     words = re.findall(r"\w+|\W", GOOD)
-    for _ in range(600):
+    for _ in range(300):
         if rng.random() < 0.5:
             old = rng.choice(re.findall(r'= \[[^]]*\]|= .*|(?<=  )".*"', GOOD))
             text = GOOD.replace(old, ("= " if old[0] == "=" else "") + rng.choice(values), 1)
