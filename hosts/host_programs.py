@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import sys
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
+from types import FrameType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from quorate.core.errors import Stopped, Unavailable, UsageError
@@ -91,7 +93,8 @@ class HostPrograms:
             else:
                 task = before(loop, work, **options)
             host = _owner.get()
-            if host is not None and is_users_coroutine(work):
+            caller = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
+            if host is not None and _is_called_by_user(caller):
                 self._keep(host, task)
             return task
 
@@ -141,7 +144,8 @@ class HostPrograms:
 
 def _is_ending(host: Host, error: BaseException) -> bool:
     """Return whether `error` only says that the host is stopping or has failed."""
-    return host.state != "running" or (isinstance(error, Stopped) and host._stopping is not None)
+    is_stopping = host._stopping is not None  # pyright: ignore[reportPrivateUsage]
+    return host.state != "running" or (is_stopping and isinstance(error, Stopped))
 
 
 async def _until_ready(host: Host) -> None:
@@ -157,7 +161,8 @@ def is_library(module: str) -> bool:
     return module.partition(".")[0] in ("quorate", "asyncio", "contextlib")
 
 
-def is_users_coroutine(work: Any) -> bool:
-    """Return whether `work` is an unfinished call of a function of the user."""
-    frame = getattr(work, "cr_frame", None)
+def _is_called_by_user(frame: FrameType | None) -> bool:
+    """Return whether the nearest caller outside asyncio is the user's code, and not a host's."""
+    while frame is not None and frame.f_globals.get("__name__", "").startswith("asyncio."):
+        frame = frame.f_back
     return frame is not None and not is_library(frame.f_globals.get("__name__", ""))

@@ -362,6 +362,15 @@ class VirtualCluster(Cluster):
                 await start()
 
         host.start = start_in_process
+        if self._programs is not None:
+            kill = host.kill
+
+            async def kill_with_program() -> None:
+                processes.kill(process)
+                self._on_ended(host)
+                await kill()
+
+            host.kill = kill_with_program
         return host
 
     def end_process(self, host: Host) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import inspect
 import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
@@ -25,7 +26,7 @@ from quorate.core.group.own_loop import OwnLoop
 from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
 from quorate.hosts.agents.runs.replay.strands import StrandTask
 from quorate.hosts.host import Host
-from quorate.hosts.host_programs import is_library, is_users_coroutine
+from quorate.hosts.host_programs import is_library
 from quorate.hosts.queues.queue import Queue
 from quorate.hosts.topics.topic import TopicWatch
 
@@ -35,7 +36,9 @@ HOLD_S = 0.002
 SEARCH_LEVELS_MAX = 4
 """How many attributes may lie between an object of a host and that host's `OwnLoop`."""
 _PRODUCT = ("quorate.core.", "quorate.hosts.", "quorate.consistency.")
-_WORKERS = (Queue.work.__code__, TopicWatch.work.__code__)
+_mark_cancelled: Callable[[Task], bool] = vars(asyncio.Future)["cancel"]
+"""Unlike `Task.cancel`, this does not resume the task."""
+_WORKERS = tuple(vars(kind)["work"].__code__ for kind in (Queue, TopicWatch))
 
 
 class HostProcess(Process):
@@ -73,6 +76,8 @@ class Processes:
         self._visitors: dict[object, HostProcess] = {}
         self._spawned: WeakSet[Any] = WeakSet()
         """The tasks that the test has created, as opposed to the task of the test itself."""
+        self._users: WeakSet[Task] = WeakSet()
+        """The tasks that user code on a host has created."""
         self._buried: dict[Task, None] = {}
         """Kept until the end, because collecting a coroutine runs its `finally` blocks."""
 
@@ -97,12 +102,14 @@ class Processes:
 
     def on_task(self, task: Task) -> None:
         """Assign a new task to its process."""
-        process, is_worker, by_user = self._creator(sys._getframe(1))
+        process, is_worker, by_user = self._creator(inspect.currentframe())
         caller = asyncio.current_task(task.get_loop())
         if process and is_worker and caller in self._spawned and caller not in self._owners:
             self.give(caller, process)  # a task of the test that runs `work()` is a worker
         if process := process or self.current:
             self.give(task, process)
+            if by_user:
+                self._users.add(task)
         elif by_user and caller is not None:
             self._spawned.add(task)
 
@@ -120,7 +127,8 @@ class Processes:
         """Return the process in which a callback must run."""
         target: Any = getattr(callback, "__self__", None)
         if isinstance(target, asyncio.Task):
-            return self._visitors.get(target) or self._owners.get(target)
+            task = cast("object", target)
+            return self._visitors.get(task) or self._owners.get(task)
         return self.current or self._home(target)
 
     @contextmanager
@@ -155,18 +163,19 @@ class Processes:
         Returns:
             The host that they belong to, whether one is a worker's, and whether the user called.
         """
-        process, is_worker = None, False
+        process, is_worker, by_user = None, False, True
         while frame is not None and is_library(module := frame.f_globals.get("__name__", "")):
             if module == "asyncio.events":
                 return process, is_worker, False
             is_worker |= frame.f_code in _WORKERS
             if process is None and module.startswith(_PRODUCT):
+                by_user = False
                 names = frame.f_locals
                 process = self._home(names.get("self"))
                 if sys.version_info < (3, 13):
                     names.clear()  # a snapshot, which would keep the variables alive
             frame = frame.f_back
-        return process, is_worker, True
+        return process, is_worker, by_user
 
     def _home(self, part: object) -> HostProcess | None:
         """Return the process of the host that `part` is a part of."""
@@ -183,7 +192,8 @@ class Processes:
         for name in path:
             part = getattr(part, name, None)
         for host, process in self._hosts.items():
-            if host._runtime is not None and host._runtime.own_loop is part:
+            runtime = host._runtime  # pyright: ignore[reportPrivateUsage]
+            if runtime is not None and runtime.own_loop is part:
                 return process
         return None
 
@@ -229,9 +239,10 @@ class Processes:
         process = self._owners.get(task)
         if process is None:
             return
-        if not task.done() and process.killed_at is not None and _in_user_code(task):
+        is_doomed = process.killed_at is not None and not task.done()
+        if is_doomed and (task in self._users or _in_user_code(task)):
             self._buried[task] = None
-            asyncio.Future.cancel(task)  # unlike `Task.cancel`, this does not resume it
+            _mark_cancelled(task)
         if task.done():
             self._forget(task)
 
@@ -250,7 +261,7 @@ class Processes:
         """Cancel what a stopped host's program has left running, as `asyncio.run` does."""
         for task in list(process.tasks):
             is_running = task is asyncio.current_task(task.get_loop())
-            if not is_running and not task.cancelling() and is_users_coroutine(task.get_coro()):
+            if not is_running and not task.cancelling() and task in self._users:
                 task.cancel()
 
     def close(self) -> None:

@@ -88,6 +88,16 @@ async def test_no_user_code_runs_after_a_kill(quorate_cluster, place):
     assert await killed_in(place, quorate_cluster) == ["child began", "job began"]
 
 
+@pytest.mark.quorate(virtual=True)
+async def test_killing_the_host_object_ends_its_tasks_too(quorate_cluster):
+    quorate_cluster.spawn("a", slow())
+    await asyncio.sleep(1)
+    await quorate_cluster.hosts["a"].kill()
+    await quorate_cluster.cluster.restart("a")
+    await asyncio.sleep(3)
+    assert effects == ["job began"]
+
+
 @pytest.mark.quorate(hosts=3, virtual=True)
 async def test_injected_bug_a_kill_only_cancels(quorate_cluster, monkeypatch):
     monkeypatch.setattr(Processes, "kill", lambda *_: None)
@@ -140,6 +150,7 @@ async def ticking(host):
 
     effects.append(f"{host.id} started")
     host.ticker = asyncio.create_task(tick())
+    host.worker = asyncio.create_task(host.queue("idle").work(slow))
 
 
 async def until(holds):
@@ -155,6 +166,8 @@ async def restarts_with_its_program(running):
         old = running.hosts["a"]
         await end("a")
         await until(old.ticker.done)
+        await asyncio.gather(old.worker, return_exceptions=True)
+        assert old.worker.cancelled() or end == running.cluster.stop_host
         host = await running.cluster.restart("a")
         assert len(host.agents.kinds()) == 2
     host.agents.register(NewOther)  # a deploy
