@@ -132,7 +132,7 @@ SHELLS: dict[str, str] = {
     "core/codec.py": "names uuid.UUID among the values it carries",
     "core/retry.py": "waits between the tries of a caller, and rolls dice for a program's own",
     "chaos/virtual/seeds.py": "runs seeds on all cores and times them",
-    "chaos/virtual/testing.py": "seeds the global dice, which programs under test may roll",
+    "chaos/virtual/ambient.py": "redirects the clocks and the randomness of programs under test",
     "chaos/virtual/agents/actors.py": "agents of users, who may sleep in their turns",
     "chaos/virtual/control/__main__.py": "the command: begins anew with fixed hashes",
     "chaos/virtual/control/run.py": "seeds the global dice, which the unpatched engine rolls",

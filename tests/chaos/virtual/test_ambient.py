@@ -12,7 +12,7 @@ from datetime import UTC, date, datetime
 from time import monotonic, time_ns
 from uuid import UUID, uuid4
 
-import msgspec
+import msgspec  # tidy-ok: stands for a user who encodes with it
 import pydantic
 import pytest
 
