@@ -23,18 +23,19 @@ from quorate.bench.questions.levels import MANY
 from quorate.bench.questions.probes import KEYS, probe_group
 from quorate.bench.questions.staleness import Case, reading, writing
 from quorate.bench.systems.probe_group import ProbeGroup
+from quorate.bench.systems.store_group import COVER_WITHIN_S
 
 PARTITIONS = 2
 """The leader is in the minority of the first partition, and in the majority of the second."""
 PARTITION_MIN_S, PARTITION_MAX_S = 2.0, 15.0
 DATA_BYTES_MAX = 16_000_000
 """The most that the keys of one level hold, and the most that is in flight."""
-PACED_BYTES_PER_S_MAX = 1_000_000
+PACED_BYTES_PER_S_MAX = 10_000_000
 """The most that one caller with a fixed rate writes. Large values lower its rate."""
 WRITES_PER_S, READS_PER_S = 100.0, 173.0
 """The rates at which staleness is measured. They share no factor, so reads meet every phase."""
 PARTITION_RATE_RATIO = 0.1
-"""The share of those rates during a partition, when all levels run at the same time."""
+"""The share of these rates and limits during a partition, when all levels run together."""
 SIDES = ("majority", "minority")
 
 
@@ -94,9 +95,9 @@ class Settings:
     def in_flight(self) -> int:
         return min(MANY, self.keys)
 
-    def rate(self, per_s: float) -> float:
-        """Return `per_s`, or less if the values are too large for that rate."""
-        return min(per_s, PACED_BYTES_PER_S_MAX / self.value_bytes)
+    def rate(self, per_s: float, share: float = 1.0) -> float:
+        """Return `per_s`, or less if the values would exceed `share` of the byte limit."""
+        return min(per_s, share * PACED_BYTES_PER_S_MAX / self.value_bytes)
 
     def duration_s(self) -> float:
         """Estimate the length of the whole run."""
@@ -116,6 +117,7 @@ async def ask(settings: Settings, context: Context) -> None:
     ) as group:
         await group.all("fill_strong")
         run = _Run(settings, group)
+        await run.settle()
         for n in range(settings.repetitions):
             context.say(f"latency and throughput, {n + 1} of {settings.repetitions}")
             for level in LEVELS:
@@ -166,9 +168,15 @@ class _Run:
         ):
             work["in_flight"] = 0 if level.from_memory else in_flight
             loads[level].append(await group.load_levels(work, hosts))
-        if level.op == "put":  # the next level must not pay for this one's backlog
-            await group.even()
-            await group.all("flush")
+        if level.op == "put":
+            await self.settle()
+
+    async def settle(self) -> None:
+        """Wait until every host has all writes, so that the next load does not pay for them."""
+        for host in self._group.hosts:
+            await self._group.wait_caught_up(host, COVER_WITHIN_S)
+        await self._group.even()
+        await self._group.all("flush")
 
     async def staleness(self, case: Case) -> None:
         """Write on one host, and read on all others."""
@@ -194,7 +202,7 @@ class _Run:
                     group,
                     minority,
                     seconds,
-                    settings.rate(partition.CALLS_PER_S),
+                    settings.rate(partition.CALLS_PER_S, PARTITION_RATE_RATIO),
                     settings.bound_ms,
                 ),
                 asyncio.gather(
@@ -218,7 +226,7 @@ class _Run:
         self, n: int, hosts: tuple[str, ...]
     ) -> AsyncGenerator[dict[str, list[Written]]]:
         """Have each host write one key per write level. Yield the writes by key."""
-        per_s = self._settings.rate(PARTITION_RATE_RATIO * WRITES_PER_S)
+        per_s = PARTITION_RATE_RATIO * self._settings.rate(WRITES_PER_S)
         written: dict[str, list[Written]] = {}
         async with AsyncExitStack() as stack:
             for host in hosts:
