@@ -1,8 +1,8 @@
 """Pytest fixtures that test a workload on real host processes under injected faults.
 
 The code under test is a `Workload`, which runs inside the hosts. The test starts the load, injects
-faults and checks the history. All processes stop when the test ends. Pytest loads this plugin as
-`quorate-chaos`.
+faults and checks the history. When the test ends, all processes stop and a report is written.
+Pytest loads this plugin as `quorate-chaos`.
 
 The keywords of `@pytest.mark.chaos` are the fields of `RunOptions`. In a marked test, `cluster`,
 `nemesis` and `history` are short for `chaos_cluster`, `chaos_nemesis` and `chaos_history`.
@@ -11,7 +11,9 @@ The keywords of `@pytest.mark.chaos` are the fields of `RunOptions`. In a marked
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterator
+import math
+import shlex
+from collections.abc import Collection, Coroutine, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +26,11 @@ if TYPE_CHECKING:
     from quorate.consistency.check.verdict import Verdict
 
 END_S = 60.0
+LEADER_S = 30.0
+RESULT = "quorate_chaos_result"
+"""The user property that carries a test's summary, also from a worker of pytest-xdist."""
+FAILURE = pytest.StashKey[str]()
+"""Why a test failed. Empty if it passed, and absent if it did not finish."""
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -39,8 +46,39 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+    """Note how a test ended, for its report.
+
+    Args:
+        item: The test.
+        call: The outcome of its setup, call or teardown.
+    """
+    if call.when == "call" and call.excinfo is None:
+        item.stash[FAILURE] = ""
+    elif call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
+        first_line = str(call.excinfo.value).partition("\n")[0]
+        item.stash[FAILURE] = f"{call.excinfo.typename}: {first_line}".removesuffix(": ")
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Print the outages, the verdict and the path of the report of each chaos test.
+
+    Args:
+        terminalreporter: Pytest's terminal writer.
+    """
+    for reports in list(terminalreporter.stats.values()):
+        for report in reports:
+            text = dict(getattr(report, "user_properties", ())).get(RESULT)
+            if text and report.when == "teardown":
+                terminalreporter.write_sep("-", f"quorate chaos: {report.nodeid}")
+                terminalreporter.write_line(text)
+
+
 class ChaosCluster:
     """Controls the hosts and the load of a chaos test. Provided by the `chaos_cluster` fixture.
+
+    Faults that the test injects, through these methods or through `lab`, appear in its report.
 
     Args:
         loop: The event loop on which scenarios run.
@@ -109,6 +147,125 @@ class ChaosCluster:
         """
         await self._run.rest(seconds)
 
+    async def leader(self) -> str:
+        """Find the current leader.
+
+        Returns:
+            The ID of the host that leads in the highest term.
+
+        Raises:
+            LabError: There was no leader for 30 seconds.
+        """
+        return await self.lab.leader(LEADER_S)
+
+    async def partition(self, *groups: str | Collection[str]) -> None:
+        """Drop all traffic between groups of hosts, until `heal`.
+
+        Args:
+            *groups: Each is a host ID or a collection of IDs. The hosts that are not named form one
+                more group, so `partition("b")` isolates b.
+
+        Raises:
+            UsageError: A host is unknown or in two groups, or all hosts are in one group.
+        """
+        from quorate.chaos.live.lab.links import Condition
+        from quorate.core.errors import UsageError
+
+        sides = [[group] if isinstance(group, str) else list(group) for group in groups]
+        side_of = {host: place for place, side in enumerate(sides) for host in side}
+        self._check(*side_of)
+        pairs = [(a, b) for a, b in self.lab.links.pairs if side_of.get(a) != side_of.get(b)]
+        if not pairs or len(side_of) != sum(map(len, sides)):
+            raise UsageError(
+                f"invalid partition {sides}: form two or more disjoint groups of hosts"
+            )
+        await self.lab.links.apply(dict.fromkeys(pairs, Condition("black_hole")))
+
+    async def cut(self, sender: str, receiver: str) -> None:
+        """Drop the traffic from one host to another, in that direction only, until `heal`.
+
+        Args:
+            sender: The host whose messages are dropped.
+            receiver: The host that no longer receives them.
+
+        Raises:
+            UsageError: There is no such link.
+        """
+        from quorate.chaos.live.lab.links import Condition
+
+        await self.lab.links.apply({(sender, receiver): Condition("black_hole")})
+
+    async def latency(self, one: str, other: str, *, ms: int) -> None:
+        """Delay the traffic between two hosts in both directions, until `heal`.
+
+        Args:
+            one: The ID of a host.
+            other: The ID of another host.
+            ms: The delay in each direction, in milliseconds.
+
+        Raises:
+            UsageError: There is no such link, or `ms` is below 1.
+        """
+        from quorate.chaos.live.lab.links import Condition
+        from quorate.core.errors import UsageError
+
+        if not ms >= 1:
+            raise UsageError(f"ms must be at least 1, not {ms}; use heal() to remove a delay")
+        slow = Condition("slow", latency_ms=int(ms))
+        await self.lab.links.apply({(one, other): slow, (other, one): slow})
+
+    async def heal(self) -> None:
+        """Restore all links and resume paused hosts. Hosts that are down stay down."""
+        for host in sorted(self.lab.paused):
+            self.lab.resume(host)
+        await self.lab.links.heal()
+
+    async def kill(self, host: str) -> None:
+        """Kill a host with SIGKILL. It stays down until `start` or `unload`.
+
+        Args:
+            host: The ID of the host.
+        """
+        self._check(host)
+        await self.lab.kill(host)
+
+    async def stop(self, host: str) -> None:
+        """Stop a host gracefully with SIGTERM. It stays down until `start` or `unload`.
+
+        Args:
+            host: The ID of the host.
+        """
+        self._check(host)
+        await self.lab.terminate(host)
+
+    async def start(self, host: str) -> None:
+        """Start a host that is down, with its data and its clients, and wait until it listens.
+
+        Args:
+            host: The ID of the host.
+
+        Raises:
+            LabError: The host did not start.
+        """
+        self._check(host)
+        await self.lab.start_host(host)
+
+    async def pause(self, host: str) -> None:
+        """Freeze a host with SIGSTOP, until `heal`.
+
+        Args:
+            host: The ID of the host.
+        """
+        self._check(host)
+        self.lab.pause(host)
+
+    def _check(self, *hosts: str) -> None:
+        from quorate.core.errors import UsageError
+
+        for host in hosts:
+            if host not in self.hosts:
+                raise UsageError(f"there is no host {host!r}: use one of {', '.join(self.hosts)}")
+
     async def unload(self) -> None:
         """Heal all faults, stop the clients, and do the final reads on every host.
 
@@ -133,7 +290,7 @@ class ChaosNemesis:
     @property
     def faults(self) -> list[dict[str, Any]]:
         """The fault events so far. Each fault has one event for its start and one for its end."""
-        return self._run.faults
+        return [event for event in self._run.faults if "id" not in event]  # not the test's own
 
     async def run(self, seconds: float | None = None) -> None:
         """Inject faults repeatedly, then heal them all.
@@ -176,6 +333,31 @@ class ChaosHistory:
 
         return ask(self._run.workload.check, self.so_far())
 
+    def outage(self, level: str, kind: str = "write", *, host: str | None = None) -> float:
+        """Measure the longest outage of a consistency level so far.
+
+        Args:
+            level: The `level` that the workload gave to `client.op`, such as `"strong"`.
+            kind: `"write"` or `"read"`.
+            host: The host that was called. Defaults to the cluster, which serves while any host
+                does.
+
+        Returns:
+            The length in seconds: 0 if there was no outage, and infinity if one has not ended.
+
+        Raises:
+            AssertionError: No such call was recorded.
+        """
+        from quorate.chaos.report.outages import outages
+
+        services = outages(self.so_far(), self._run.faults)
+        for one in services:
+            if (one.level, one.kind, one.host) == (level, kind, host):
+                return one.longest_s if all(gap.recovered for gap in one.outages) else math.inf
+        recorded = ", ".join(dict.fromkeys(one.name for one in services)) or "no calls"
+        where = f" on host {host!r}" if host else ""
+        raise AssertionError(f"no {level} {kind}s were recorded{where}; the history has {recorded}")
+
     def must_hold(self) -> None:
         """Assert that every checker's verdict is `held`.
 
@@ -189,14 +371,15 @@ class ChaosHistory:
 
 @pytest.fixture
 def _chaos_run(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Any]:
+    from quorate.chaos.live.running.manual import ManualRun
     from quorate.chaos.live.running.options import RunOptions
-    from quorate.chaos.live.running.runner import Run
 
-    marker = request.node.get_closest_marker("chaos")
+    test: Any = request.node
+    marker = test.get_closest_marker("chaos")
     wanted: dict[str, Any] = {"folder": tmp_path / "runs"}
     wanted |= dict(marker.kwargs) if marker is not None else {}
     loop = asyncio.new_event_loop()
-    run = Run(RunOptions(**wanted))
+    run = ManualRun(RunOptions(**wanted), test.name, shlex.join(["pytest", test.nodeid]))
     opened = run.opened()
     try:
         loop.run_until_complete(opened.__aenter__())
@@ -205,8 +388,12 @@ def _chaos_run(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Any]:
         finally:
             ending = asyncio.wait_for(opened.__aexit__(None, None, None), END_S)
             loop.run_until_complete(ending)
+        result = loop.run_until_complete(run.finish(test.stash.get(FAILURE, None)))
+        if result.report is not None:
+            test.user_properties.append((RESULT, "\n".join(result.ending())))
     finally:
-        run.folder.close()
+        if not run.folder.closed:
+            run.folder.close()
         loop.run_until_complete(loop.shutdown_asyncgens())
         loop.close()
 

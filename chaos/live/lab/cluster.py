@@ -89,6 +89,8 @@ class LabCluster:
         self._starting = {host: asyncio.Lock() for host in self.hosts}
         self._links: Links | None = None
         self.addresses: dict[str, str] = {}
+        self.on_change: Callable[[str, str], object] = lambda _host, _change: None
+        """Called with a host and `kill`, `stop`, `pause`, `resume` or `start`."""
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -266,6 +268,7 @@ class LabCluster:
         except ChildFailed as error:
             await process.kill()
             raise LabError(f"host {host!r} did not start: {error}\n{_tail(log)}") from error
+        self.on_change(host, "start")
 
     def _take(self, host: str, event: dict[str, Any]) -> None:
         if event.get("k") == "status":
@@ -278,6 +281,7 @@ class LabCluster:
         if process is not None:
             self.paused.discard(host)
             self._ending.add(host)
+            self.on_change(host, "kill")
             await process.kill()
 
     async def terminate(self, host: str) -> int:
@@ -287,6 +291,7 @@ class LabCluster:
             return 0
         self.paused.discard(host)
         self._ending.add(host)
+        self.on_change(host, "stop")
         return await process.terminate()
 
     async def restart(self, host: str) -> None:
@@ -306,12 +311,14 @@ class LabCluster:
         if process is not None:
             process.pause()
             self.paused.add(host)
+            self.on_change(host, "pause")
 
     def resume(self, host: str) -> None:
         """Resume the host with SIGCONT."""
         process = self._process(host)
         if process is not None:
             process.resume()
+            self.on_change(host, "resume")
         self.paused.discard(host)
 
     def _process(self, host: str) -> Child | None:

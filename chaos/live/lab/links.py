@@ -118,6 +118,8 @@ class Links:
         self._state: dict[Pair, Condition] = dict.fromkeys(self.pairs, OPEN)
         self._changing = asyncio.Lock()
         self._changes: set[asyncio.Future[None]] = set()
+        self.on_change: Callable[[Mapping[Pair, Condition]], object] = lambda _: None
+        """Called with the new conditions once they are in effect."""
 
     @property
     def dialled(self) -> Mapping[Pair, str]:
@@ -168,6 +170,7 @@ class Links:
 
             wanted = {pair: new for pair, new in changes.items() if self._state[pair] != new}
             await asyncio.gather(*(one(pair, new) for pair, new in wanted.items()))
+            self.on_change(wanted)
 
     async def partition(self, side: Collection[str]) -> None:
         """Stall all links between the hosts in `side` and the others, in both directions."""

@@ -6,13 +6,12 @@ import platform
 from contextlib import suppress
 from dataclasses import replace
 from importlib.metadata import PackageNotFoundError, version
-from pathlib import Path
 from typing import Any
 
 from quorate.chaos.live.running.folder import RunFolder
 from quorate.chaos.live.running.options import RunOptions, RunResult
 from quorate.chaos.report.outages import measure
-from quorate.chaos.report.page import REPORT, save_page, write_report
+from quorate.chaos.report.page import REPORT, save_page
 from quorate.chaos.report.recorded import read_folder
 from quorate.core.version import VERSION
 
@@ -67,8 +66,3 @@ def conclude(
     if options.report:
         save_page(record, folder.path)
     return result
-
-
-def write_page(folder: Path) -> None:
-    """Write the HTML report."""
-    write_report(folder)
