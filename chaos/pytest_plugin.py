@@ -69,7 +69,8 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     """
     for reports in list(terminalreporter.stats.values()):
         for report in reports:
-            text = dict(getattr(report, "user_properties", ())).get(RESULT)
+            properties: list[tuple[str, object]] = getattr(report, "user_properties", [])
+            text = dict(properties).get(RESULT)
             if text and report.when == "teardown":
                 terminalreporter.write_sep("-", f"quorate chaos: {report.nodeid}")
                 terminalreporter.write_line(text)

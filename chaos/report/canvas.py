@@ -80,7 +80,7 @@ class Canvas:
             edge = f"edge {looks(fault)}"
             parts.append(tag("line", x1=x1, x2=x1, y1=top, y2=bottom, class_=edge))
             label = str(fault.number)
-            room = int((nexts[place] - x1 - 6) / 6.2)
+            room = int((nexts[place] - x1 - 9) / 6.2)
             if names and room > len(label) + 3:
                 label = clip(f"{label} {fault.label}", room)
             if x1 >= free:

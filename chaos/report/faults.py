@@ -164,7 +164,8 @@ def state_of(running: Sequence[Fault]) -> tuple[dict[Pair, Harm], dict[str, Cond
                 links[pair] = fault.harm
         condition = fault.condition
         for host in fault.hosts if condition else ():
-            hosts[host] = max(hosts.get(host, "degraded"), condition or "degraded", key=worst.index)
+            known = worst.index(hosts.get(host, "degraded"))
+            hosts[host] = worst[max(known, worst.index(condition or "degraded"))]
     return links, hosts
 
 

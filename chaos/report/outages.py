@@ -24,7 +24,7 @@ Period = tuple[float, float]
 
 OUTAGE_MIN_S = 0.25
 """A shorter wait counts as latency, not as an outage."""
-LISTED_MAX = 100
+LISTED_OUTAGES_MAX = 100
 """The number of outages of one level and host that `run.json` lists."""
 READS = ("read", "get", "look", "scan", "list")
 """An operation whose name starts with one of these words is a read. All others are writes."""
@@ -85,9 +85,11 @@ class Service:
         return sum(outage.seconds for outage in self.outages)
 
     def text(self) -> str:
-        """Return the longest outage in words, or `none`."""
+        """Return the longest outage as `680 ms`, as `2 s (down)`, or as `none`."""
         longest = self.longest
-        return "none" if longest is None else longest.text()
+        if longest is None:
+            return "none"
+        return longest.text() + (" (down)" if longest.down else "")
 
     def as_dict(self) -> dict[str, Any]:
         """Return plain values for `run.json`."""
@@ -106,7 +108,7 @@ class Service:
                     "recovered": outage.recovered,
                     "down": outage.down,
                 }
-                for outage in self.outages[:LISTED_MAX]
+                for outage in self.outages[:LISTED_OUTAGES_MAX]
             ],
         }
 

@@ -52,10 +52,12 @@ def outage_section(record: Recorded, services: Sequence[Service], cells: Grid) -
 
 
 def pace_section(record: Recorded, cells: Grid) -> Markup:
-    pace = figures.pace(_load(record), cells)
+    load = _load(record)
+    pace = figures.pace(load, cells)
     total = pace.total_per_s()
     calm = [f for f in total[: cells.of(_first_fault(record))] if f] or total
-    lowest = min(range(cells.count), key=lambda bucket: total[bucket])
+    last = cells.of(load[-1].start) if load else 0
+    lowest = min(range(1, last) or range(cells.count), key=lambda bucket: total[bucket])
     said = (
         f"Median {units.short(statistics.median(calm))} acknowledged calls per second before the "
         f"first fault; lowest {units.short(total[lowest])} at "
@@ -221,11 +223,11 @@ def network_section(record: Recorded, cells: Grid) -> Markup:
     if not pairs and not strips.faulty_hosts(record.faults):
         return film
     lines = [
-        f"{fault.number} {fault.label} from {units.moment(fault.begin)} to "
+        f"Fault {fault.number}: {fault.label}, from {units.moment(fault.begin)} to "
         f"{units.moment(fault.lasts_until(record.end_s))}"
         for fault in record.faults[:12]
     ]
-    words_ = f"{units.listed(lines, 12)}. a → b is the link that carries messages from a to b."
+    words_ = ". ".join([*lines, "The row a → b shows the link from a to b."])
     if len(pairs) > strips.LINKS_MAX:
         words_ += f" Drawn: {strips.LINKS_MAX} of {len(pairs)} links."
     chart = figure(

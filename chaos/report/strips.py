@@ -10,7 +10,7 @@ from quorate.chaos.report.faults import Fault, Pair, looks_worse, state_of
 from quorate.chaos.report.figures import Cell, Row
 from quorate.chaos.report.grid import Grid
 from quorate.chaos.report.markup import Markup, clip, join, tag
-from quorate.chaos.report.outages import LISTED_MAX, Service
+from quorate.chaos.report.outages import LISTED_OUTAGES_MAX, Service
 
 ROWS_MAX = 40
 ROW = 20
@@ -121,7 +121,7 @@ def _outage_strip(canvas: Canvas, service: Service, y: float) -> Markup:
     """Draw a line for the time of service, and a bar with its length for each outage."""
     parts = [tag("rect", x=canvas.left, y=y + 7, width=canvas.plot, height=3, class_="works")]
     longest = service.longest
-    for outage in service.outages[:LISTED_MAX]:
+    for outage in service.outages[:LISTED_OUTAGES_MAX]:
         x = canvas.x(outage.start)
         wide = max(1.5, canvas.x(outage.end) - x)
         style = "down" if outage.down else "cut"

@@ -87,7 +87,7 @@ def reasons_of(record: Recorded) -> list[str]:
     """Return the recorded reasons for the verdict."""
     run = record.run
     found = [
-        f"Expected: {one.get('text')}. Found: {one.get('reason')}"
+        f"Expected: {one.get('text')}. Found: {one.get('reason')}."
         for one in expectations_of(run)
         if one.get("verdict") == "broken"
     ]
@@ -141,7 +141,8 @@ def banner(record: Recorded) -> Markup:
     if more > 0 and word != "held":
         strings.append(tag("p", f"And {units.many(more, 'more reason', 'more reasons')} below."))
     said = tag("p", tag("b", _conclusion(record.run)))
-    strings += [tag("p", clip(text, 600)) for text in strings_of(record.run.get("description"))[:1]]
+    for text in strings_of(record.run.get("description"))[:1]:
+        strings.append(tag("p", f"Scenario: {clip(text, 600)}", class_="soft"))
     return tag(
         "section",
         sign(word),
@@ -182,7 +183,7 @@ def outage_tiles(services: Sequence[Service]) -> Markup:
         worst = max(hosts, key=lambda other: other.longest_s, default=one)
         note = "none on any host"
         if worst.outages:
-            note = f"{worst.text()} on host {worst.host}" if worst.host else ""
+            note = f"host {worst.host}: {worst.text()}" if worst.host else ""
         shown.append((one.name, one.text(), note))
     title = tag("h2", "Longest outage of the cluster")
     return tag("section", title, _tiles(shown), id="headline") if shown else join([])
@@ -287,7 +288,7 @@ def fault_table(recoveries: Sequence[recovery.Recovery], services: Sequence[Serv
     heads += ("first success", "all hosts", "80 % throughput")
     styles = ("n", "", "long", "n", "n", "n", "", "n", "n", "n")
     note = (
-        "The outage is the cluster's longest that overlaps the fault. "
+        "The longest outage is that of the cluster, at any level, during the fault. "
         "The last three columns are times from the end of the fault: until a new call of any "
         "level succeeded on any host, until one succeeded on every host that worked before, and "
         "until throughput over half a second reached 80 % of its level before the first fault. "

@@ -75,7 +75,7 @@ class FaultLog:
             self._on_links.append((self._begin(name, text, pairs=pairs, kind=kind), condition))
 
     def _begin(self, name: str, text: str, **targets: Any) -> Event:
-        event = {"k": "fault", "id": next(self._ids), "name": name, "text": text}
+        event: Event = {"k": "fault", "id": next(self._ids), "name": name, "text": text}
         event = {**event, "hosts": [], "pairs": [], **targets}
         self._on_fault({**event, "phase": "begin", "t": self._now()})
         return event
@@ -144,7 +144,7 @@ class ManualRun(Run):
     ) -> verdicts.Summary:
         """Leave the load and the faults to the test, but never report a failed test as held."""
         doubts = self._doubts if history.operations else ["no operation was recorded"]
-        found = verdicts.summary(evaluated, per_s=per_s, per_s_min=0.0, doubts=doubts)
+        found = verdicts.summary(evaluated, per_s=None, doubts=doubts)
         if self._failed:
             return replace(found, word="broken", notes=[self._failed, *found.notes])
         return found

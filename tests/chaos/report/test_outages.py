@@ -78,7 +78,7 @@ def test_idle_time_is_an_outage_only_while_the_host_is_down(fault):
     ]
     found = outages(calls, events)
     assert periods(found) == {("reads", None): [(1.5, 3.01)], ("reads", "a"): [(1.5, 3.01)]}
-    assert found[1].outages[0].down
+    assert found[1].text() == "1.5 s (down)"
 
 
 def test_a_slow_first_call_is_an_outage_only_if_a_fault_has_begun():
