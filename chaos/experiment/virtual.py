@@ -23,6 +23,7 @@ from quorate.chaos.live.running.verdicts import Summary
 from quorate.chaos.mutants.catalogue import live_mutant, virtual_mutants
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.virtual import run as simulator
+from quorate.chaos.virtual.ambient import Ambient
 from quorate.chaos.virtual.heap import collected_once
 from quorate.chaos.virtual.loop import LifeLoop, where
 from quorate.chaos.virtual.machine import Machine
@@ -60,6 +61,8 @@ class _Subject(WorkloadSubject):
         super().__init__(world, options, run.workload)
         self._run = run
         self._stopping: set[str] = set()
+        hardware = Hardware(world.queue, skew_s=0, rate=1)
+        self._outside = Process(world.queue, hardware, clock_offset_s=0)
         peers = {host: f"{host}:1" for host in run.experiment.hosts}
         for host, settings in run.experiment.hosts.items():
             world.machines[host] = world.add_machine(host, peers=peers)
@@ -70,13 +73,19 @@ class _Subject(WorkloadSubject):
     def settings(self) -> dict[str, object]:
         return {}
 
+    def process(self) -> Process:
+        """Return the process whose code is running."""
+        loop = asyncio.events._get_running_loop()
+        lives = (one.life for one in self.world.machines.values() if one.life and one.loop is loop)
+        return next(lives, self._outside)
+
     def begin(self) -> None:
         """Start the load, and execute the timeline in a process that no fault affects."""
         super().begin()
         world, experiment = self.world, self._run.experiment
         if world.findings:
             return
-        life = Process(world.queue, Hardware(world.queue, skew_s=0, rate=1), clock_offset_s=0)
+        life = self._outside
         loop = LifeLoop(life, lambda text: world.on_trouble("the timeline", text))
         timeline = self._run.begin(self)
         task = loop.create_task(timeline.run(experiment.timeline, experiment.duration_s))
@@ -224,7 +233,8 @@ class _VirtualRun(ExperimentRun):
             assert isinstance(subject, _Subject)
             subject.nemesis = simulation.nemesis
             try:
-                report = simulation.run()
+                with Ambient(self.options.seed, subject.process).applied():
+                    report = simulation.run()
                 self._findings = tuple(report.findings) if report.verdict == "broken" else ()
             except KeyboardInterrupt as error:
                 self.failure = error

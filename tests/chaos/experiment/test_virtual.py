@@ -22,9 +22,13 @@ FAST = {"heartbeat_s": 0.1, "election_min_s": 0.4, "election_max_s": 0.6}
 SEEDS = range(1, 21 if os.environ.get("QUORATE_SOAK") == "1" else 2)
 KEPT = Expectation("no-lost-writes", "no acknowledged write is lost")
 COUNTER = """
+import random, time, uuid
 import quorate
 
 class Counter(quorate.Agent):
+    async def draw(self) -> str:
+        return f"{random.random()} {time.time()} {uuid.uuid4()}"
+
     async def where(self) -> str:
         return self.host_id
 """
@@ -145,6 +149,20 @@ def test_restarted_hosts_run_the_users_agents(
     assert [fault.hosts for fault in record.faults] == [(host,) for host in NAMES[:3]]
     after_s = record.faults[-1].lasts_until(5)
     assert any(call.start > after_s and call.outcome == "ok" for call in record.calls)
+
+
+def test_agents_that_use_time_and_randomness_repeat_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    (tmp_path / "drawing_counter.py").write_text(COUNTER)
+    calls = (Operation("call", "draw", ("east",), agent="drawing_counter:Counter", method="draw"),)
+    made = experiment(tmp_path, 1, 0.5, operations=calls, expectations=())
+    results = [run(made), run(made)]
+    first, again = ((one.folder / "history.jsonl").read_text() for one in results)
+    assert first == again
+    assert results[0].operations > 0
+    assert results[0].notes == ["nothing was checked: add an expectation about the calls"]
 
 
 def test_ctrl_c_keeps_the_partial_results(tmp_path: Path) -> None:
