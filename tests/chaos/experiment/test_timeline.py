@@ -49,11 +49,11 @@ class Stage:
     stop = kill
 
     async def start(self, host: str) -> None:
-        await asyncio.sleep(START_S)
+        await asyncio.sleep(START_S)  # tidy-ok: virtual time
         self.down.remove(host)
 
     async def ready(self, host: str, within_s: float) -> None:
-        await asyncio.sleep(START_S)
+        await asyncio.sleep(START_S)  # tidy-ok: virtual time
 
     def pause(self, host: str) -> None:
         self.paused.add(host)
@@ -77,11 +77,11 @@ class Played:
         timeline = Timeline(self.stage, HOSTS, self.events.append)
         task = asyncio.ensure_future(timeline.run(actions, 10))
         for _ in range(10):
-            await asyncio.sleep(0.25)
+            await asyncio.sleep(0.25)  # tidy-ok: virtual time
             self.links.append(self.stage.links)
             self.down.append("".join(sorted(self.stage.down)))
             self.paused.append("".join(sorted(self.stage.paused)))
-            await asyncio.sleep(0.75)
+            await asyncio.sleep(0.75)  # tidy-ok: virtual time
         await task
         self.failures = timeline.failures
         self.texts = [event["text"] for event in self.events if event["phase"] == "begin"]
