@@ -146,6 +146,8 @@ class Queue:
         self.failed: int = failed
         self.put_total: int = puts
         self.failures_total: int = failures
+        self.done_total = 0
+        """The jobs that were finished since this object was loaded. It is not stored."""
         self.rows: int = rows
         """The number of jobs in the table, with those that are done."""
         self.last_us: int = last_us

@@ -81,6 +81,15 @@ class JobReads:
             "failures_total": state.failures_total,
         }
 
+    def ready(self, queue: str) -> dict[int, int]:
+        """Return the number of jobs that can be taken now, for each stage that has any."""
+        stages = self._table.queue(queue).stages
+        return {number: stage.available for number, stage in stages.items() if stage.available}
+
+    def done_total(self, queue: str) -> int:
+        """Return a count of finished jobs, for rates. It differs between hosts, and can restart."""
+        return self._table.queue(queue).done_total
+
     def queues(self, after: str, limit: int) -> list[str]:
         """Return up to `limit` names of the queues in use, continuing after the name `after`."""
         table = self._table

@@ -259,6 +259,7 @@ class JobTable:
             self.index.add(records.TAKEN + queue.place + encoded_id)
             return
         if status == "done":
+            queue.done_total += 1
             self.changed[queue.name].append(id_)
             self._finished.setdefault((queue.name, row.due_ms), []).append(id_)
             return

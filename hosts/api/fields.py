@@ -53,6 +53,8 @@ Value = Annotated[Any, Meta(description=_TAGGED)]
 Object = dict[str, Any]
 Limit = Annotated[Positive, "Maximum number of results", CAPPED]
 After = Annotated[str, "The `after` value of the previous page"]
+_UNANSWERED = "Hosts whose part is missing, because they are unreachable or run an earlier release"
+Unanswered = Annotated[list[str], Meta(description=_UNANSWERED)]
 
 
 class Empty(Struct):

@@ -2,15 +2,89 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from msgspec import Struct
 
 from quorate.hosts.api.call import Call
+from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, Limit
 from quorate.hosts.api.operation import Command, Operation
+from quorate.hosts.api.pages import Page, first_of
 from quorate.hosts.api.repeating import unless_finished
+from quorate.hosts.cli import tables
 
 SECTION = "Keys, names and locks"
+
+
+class ListGuards(Struct):
+    after: After = ""
+    limit: Limit = LIST_ITEMS_MAX
+
+
+def _list_command(kind: str) -> Command:
+    def show(body: Any, args: object) -> str:
+        return tables.things(body[f"{kind}s"], f"no {kind}s") + tables.more(body["after"])
+
+    return Command(f"{kind} list", show=show)
+
+
+class RateLimit(Struct):
+    name: str
+    state: Literal["available", "used_up", "unknown"]
+    amount: float | None
+    per: float
+    reserved: Annotated[float, "The amount that processes have used or set aside in this window"]
+    waiting: Annotated[int, "The number of processes that wait for their turn"]
+
+
+class RateLimits(Page):
+    limits: list[RateLimit]
+
+
+@Operation(
+    "limits.list",
+    "GET /v1/limits",
+    command=_list_command("limit"),
+    missing={"python": "This is a diagnostic. `request` lists them."},
+    response=RateLimits,
+    waits=False,
+)
+async def list_limits(call: Call, request: ListGuards) -> dict[str, Any]:
+    """List rate limits with their options and their current use."""
+    from quorate.core.group.guards import listing
+
+    found = listing.limits(call.host.machine, request.after, call.host.group.time.now_ms())
+    return first_of("limits", found, request.limit)
+
+
+class CircuitBreaker(Struct):
+    name: str
+    state: Literal["closed", "open", "half_open", "unknown"]
+    failures: Annotated[int, "The number of consecutive failures that open it"]
+    rest: float
+    consecutive_failures: int
+    probe_in_s: float | None
+    last_error: str | None
+
+
+class CircuitBreakers(Page):
+    breakers: list[CircuitBreaker]
+
+
+@Operation(
+    "breakers.list",
+    "GET /v1/breakers",
+    command=_list_command("breaker"),
+    missing={"python": "`request` lists them. `Breaker.state` inspects a breaker by its name."},
+    response=CircuitBreakers,
+    waits=False,
+)
+async def list_breakers(call: Call, request: ListGuards) -> dict[str, Any]:
+    """List circuit breakers with their options and their state."""
+    from quorate.core.group.guards import listing
+
+    found = listing.breakers(call.host.machine, request.after, call.host.group.time.now_ms())
+    return first_of("breakers", found, request.limit)
 
 
 class OneGuard(Struct):

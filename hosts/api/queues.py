@@ -21,10 +21,11 @@ from quorate.hosts.api.fields import (
     Empty,
     Limit,
     Seconds,
+    Unanswered,
     Value,
 )
 from quorate.hosts.api.operation import Argument, ClientCall, Command, Operation
-from quorate.hosts.api.pages import Page, cursor
+from quorate.hosts.api.pages import Page, cursor, first_of
 from quorate.hosts.api.repeating import unless_finished
 from quorate.hosts.cli import agent_tables, tables
 from quorate.hosts.cli.terminal import word
@@ -40,6 +41,7 @@ CLIENT_HANDLERS = "jobs"
 CLIENT_CALLS = (
     ClientCall("jobs.take", role="operate"),
     ClientCall("jobs.turn", role="operate"),
+    ClientCall("jobs.announce", role="operate"),
     ClientCall("jobs.exchange", writes=True),
     ClientCall("jobs.settle", writes=True),
     # A host with this call supports all verbs.
@@ -156,6 +158,93 @@ async def list_queues(call: Call, request: Empty) -> dict[str, Any]:
     """List queues with their depth, oldest job's age and failures."""
     queues = await call.host.runtime.agents.parts.jobs.figures()
     return {"queues": [{"name": name, **figures} for name, figures in queues.items()]}
+
+
+class QueueOptions(Struct):
+    retry: Annotated[int, "The number of attempts for each job"]
+    retry_delay: float
+    retry_delay_max: float
+    retry_on: Annotated[list[str], "The errors that are retried; empty for all"]
+    ttl: float
+    jobs_max: int
+    key_limit: int
+    stage_retries: Annotated[list[int], "The number of attempts in each stage of a pipeline"]
+
+
+class QueueWorker(Struct):
+    host: str
+    via: Literal["host", "client", "http"]
+    name: str
+    kind: Annotated[Literal["work", "take", "poll"], "`work()`, `take()` or `take(wait=False)`"]
+    stage: int
+    concurrency: int | None
+    running: int | None
+    idle_s: Annotated[float, "Seconds since a `take` or `poll` worker last asked for a job"]
+
+
+class UnservedStage(Struct):
+    stage: int
+    ready: int
+
+
+class QueueActivity(Queue):
+    ready: Annotated[int, "The jobs that a worker could take now"]
+    running: int
+    done_total: Annotated[int, "For rates only: this host counts in memory, and can restart at 0"]
+    unserved: Annotated[list[UnservedStage], "The stages that have ready jobs and no worker"]
+    options: QueueOptions
+    worker_count: int
+    concurrency: int
+
+
+class QueueDetails(QueueActivity):
+    workers: list[QueueWorker]
+    unanswered: Unanswered
+
+
+def _show_queue(body: Any, args: object) -> str:
+    figures = ("name", "depth", "ready", "running", "oldest_s", "failed", "put_total")
+    head = agent_tables.pairs({name: body[name] for name in figures} | body["options"])
+    workers = tables.things(body["workers"], "no workers")
+    return f"{head}\n\n{workers}{tables.unanswered(body['unanswered'])}"
+
+
+@Operation(
+    "queues.show",
+    f"GET {QUEUE}",
+    command=Command("queue show", show=_show_queue),
+    missing={"python": "This is a diagnostic. `Queue.describe` returns the main figures."},
+    response=QueueDetails,
+)
+async def show_queue(call: Call, request: OneQueue) -> dict[str, Any]:
+    """Get a queue's figures, its options and its workers on all hosts."""
+    return await call.host.survey.queues.one(call.host.queue(request.name).name, call.timeout / 2)
+
+
+class ListActivity(Struct):
+    after: After = ""
+    limit: Limit = LIST_ITEMS_MAX
+
+
+class QueueActivities(Page):
+    queues: list[QueueActivity]
+    unanswered: Unanswered
+
+
+@Operation(
+    "queues.activity",
+    "GET /v1/queues:activity",
+    missing=dict.fromkeys(
+        ("python", "command"), "This is the dashboard's list. `queue show` describes one queue."
+    ),
+    response=QueueActivities,
+)
+async def activity(call: Call, request: ListActivity) -> dict[str, Any]:
+    """List the queues that have jobs or workers, with their options and worker counts."""
+    queues = call.host.survey.queues
+    found, silent = await queues.page(request.after, request.limit + 1, call.timeout / 2)
+    rows = ({name: one[name] for name in QueueActivity.__struct_fields__} for one in found)
+    return first_of("queues", rows, request.limit) | {"unanswered": silent}
 
 
 class Named(Struct):
@@ -347,6 +436,27 @@ async def retry(call: Call, request: OneJob) -> Id:
     return Id(request.id)
 
 
+class RetriedJobs(Struct):
+    retried: int
+
+
+@Operation(
+    "queues.retry_failed",
+    f"POST {JOBS}:retry",
+    command=Command("queue retry-failed", show="jobs requeued: {retried}"),
+    missing={"python": "Call `Job.retry` on the jobs that `Queue.list` returns."},
+)
+async def retry_failed(call: Call, request: OneQueue) -> RetriedJobs:
+    """Requeue all failed jobs.
+
+    The call is not atomic. After an error, repeat it to requeue the remaining jobs.
+    """
+    from quorate.hosts.queues.queue import retry_failed_for_http
+
+    work = partial(retry_failed_for_http, call.host.queue(request.name))
+    return RetriedJobs(await unless_finished(call, f"queue.retry_failed\0{request.name}", work))
+
+
 @Operation(
     "queues.cancel",
     f"POST {JOB}/cancel",
@@ -396,7 +506,8 @@ async def take(call: Call, request: TakeJob) -> Taken:
     from quorate.hosts.queues.queue import hand_back_for_http, take_for_http
 
     queue = call.host.queue(request.name)
-    with suppress(TimeoutError):
+    roster = call.host.survey.presence.over_http
+    with suppress(TimeoutError), roster.taking(queue.name, 0, wait=request.wait):
         async with asyncio.timeout(call.timeout):
             job = await take_for_http(
                 queue, request.ttl, confirm=request.confirm, wait=request.wait

@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from quorate.core.errors import NotFound, QuorateError
 from quorate.hosts.api.call import Call
-from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, LeaseId, Limit, Value
+from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, LeaseId, Limit, Time, Value
 from quorate.hosts.api.operation import Argument, Command, Operation
 from quorate.hosts.api.pages import Page, first_of
 from quorate.hosts.cli import agent_tables, tables
 
 if TYPE_CHECKING:
     from quorate.core.group import registry
-    from quorate.core.machine.records import ElectionRecord, LockRecord
+    from quorate.core.machine.records import Claimant, ElectionRecord, LockRecord
 
 SECTION = "Keys, names and locks"
+CLAIMANTS_MAX: Final = 20
+"""The number of holders, and of waiters, that are described for one lock or election."""
 
 Prefix = Annotated[str, "Only names that start with this"]
 
@@ -117,13 +119,24 @@ class ListClaims(Struct):
     prefix: Prefix = ""
     after: After = ""
     limit: Limit = LIST_ITEMS_MAX
+    claimants: Annotated[bool, "Also describe the first holders and waiters"] = False
 
 
-class Claim(Struct):
+class ClaimantDetails(Struct):
+    name: str
+    holds: bool
+    since: Annotated[Time | None, "When it asked, by its own clock"]
+    slots: Annotated[int | None, "How many holders it allows; null for a reader"]
+    lease: LeaseId
+    ttl: Annotated[float | None, "The TTL of the lease"]
+
+
+class Claim(Struct, kw_only=True):
     name: str
     owner: Value
     lease: LeaseId
     holders: list[str]
+    claimants: list[ClaimantDetails] | UnsetType = UNSET
 
 
 def _decoded(data: bytes) -> object:
@@ -139,6 +152,36 @@ def _holders(record: LockRecord | ElectionRecord) -> list[str]:
     from quorate.core.group.holders import holding
 
     return [one.name for one in holding(record).values()]
+
+
+def _claimants(
+    call: Call, request: ListClaims, record: LockRecord | ElectionRecord
+) -> dict[str, Any]:
+    """Return the field `claimants`, if it was requested."""
+    from quorate.core.group.holders import holding
+    from quorate.core.machine import owners, records
+
+    if not request.claimants:
+        return {}
+
+    def described(one: Claimant, *, holds: bool) -> dict[str, Any]:
+        slots, since, name = owners.told_by(one.owner)
+        lease = call.host.machine.lease(one.lease)
+        return {
+            "name": name,
+            "holds": holds,
+            "since": since or None,
+            "slots": None if slots == owners.ANY else slots,
+            "lease": str(one.lease),
+            "ttl": None if lease is None else lease.ttl_ms / 1000,
+        }
+
+    behind = record.waiters if isinstance(record, records.LockRecord) else record.candidates
+    line, held = [records.Claimant(record.lease, record.owner, b""), *behind], len(holding(record))
+    return {
+        "claimants": [described(one, holds=True) for one in line[:held][:CLAIMANTS_MAX]]
+        + [described(one, holds=False) for one in line[held:][:CLAIMANTS_MAX]]
+    }
 
 
 class Lock(Claim):
@@ -172,7 +215,8 @@ def _lock(lock: LockRecord) -> dict[str, Any]:
 async def list_locks(call: Call, request: ListClaims) -> dict[str, Any]:
     """List held locks with their fencing tokens."""
     found = call.host.machine.locks(request.prefix, after=request.after, limit=request.limit + 1)
-    return first_of("locks", map(_lock, found), request.limit)
+    rows = (_lock(one) | _claimants(call, request, one) for one in found)
+    return first_of("locks", rows, request.limit)
 
 
 class Election(Claim):
@@ -208,4 +252,5 @@ async def list_elections(call: Call, request: ListClaims) -> dict[str, Any]:
     """List elections and their leaders."""
     machine = call.host.machine
     found = machine.elections(request.prefix, after=request.after, limit=request.limit + 1)
-    return first_of("elections", map(_election, found), request.limit)
+    rows = (_election(one) | _claimants(call, request, one) for one in found)
+    return first_of("elections", rows, request.limit)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 WIRE_PREFIX: Final = "api."
 """A client calls an operation under its name with this prefix."""
 RESOURCES: Final = (
-    *("health", "cluster", "members", "snapshots", "kv", "registry", "leases", "stores"),
+    *("health", "cluster", "clients", "members", "snapshots", "kv", "registry", "leases", "stores"),
     *("partition", "agents", "hosts", "queues", "runs", "topics", "guards", "server", "group"),
 )
 COMMANDS: Final = {
@@ -37,14 +37,15 @@ COMMANDS: Final = {
     "snapshots": ("snapshots", ""),
     "reachability": ("cluster", ""),
     "statistics": ("cluster", ""),
+    "clients": ("clients", ""),
     "store": ("stores", "list, read and write stores, and show their conflicts"),
     "agent": ("agents", "named agents: list, start, call, move, stop"),
     "hosts": ("hosts", "manage the hosts that run agents: list, drain, labels"),
-    "queue": ("queues", "job queues: list, put, take, retry, cancel"),
+    "queue": ("queues", "job queues: list, show, put, take, retry, cancel"),
     "run": ("runs", "runs (durable workflows): list, watch, cancel, retry, check"),
     "topic": ("topics", "topics: publish, watch, set retention, purge, delete"),
-    "limit": ("guards", "rate limits: delete"),
-    "breaker": ("guards", "circuit breakers: delete"),
+    "limit": ("guards", "rate limits: list, delete"),
+    "breaker": ("guards", "circuit breakers: list, delete"),
     "backup": ("snapshots", ""),
     "partition": ("partition", "show network partitions and what was reconciled after them"),
 }

@@ -107,6 +107,11 @@ def more(after: str | None) -> str:
     return f"\n(more results: --after {word(after)})" if after else ""
 
 
+def unanswered(hosts: Sequence[str]) -> str:
+    """Return the footer of a list that lacks the part of some hosts."""
+    return f"\n(incomplete: no answer from {', '.join(map(word, hosts))})" if hosts else ""
+
+
 def reachability(body: Mapping[str, Any]) -> str:
     """Format a row for each ordered pair of hosts. A host that did not answer gets one error
     row.

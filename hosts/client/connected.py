@@ -7,14 +7,12 @@ on leases that the client renews itself.
 from __future__ import annotations
 
 import asyncio
-import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
-from quorate.core import platform
 from quorate.core.errors import ConfigError, QuorateError, UsageError
 from quorate.core.group.claims import Claims
 from quorate.core.group.guards.guards import Guards
@@ -32,7 +30,7 @@ from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.api import table
 from quorate.hosts.client.agents import RemoteAgents
 from quorate.hosts.client.calls import RemoteCalls
-from quorate.hosts.client.dial import Dialler
+from quorate.hosts.client.dial import Dialler, process_name
 from quorate.hosts.client.groups import RemoteGroups
 from quorate.hosts.client.interface import Client
 from quorate.hosts.client.jobs import RemoteJobs
@@ -117,7 +115,7 @@ class _Parts:
         self.registry = Registry(way, self.leases)
         # Each claim has its own lease. After a failover, the old host may submit an acquire after
         # the new host has submitted the release. Only ending the lease then frees the lock.
-        process = f"{platform.machine_name()}:{os.getpid()}"
+        process = process_name()
         self.claims = Claims(way, self.leases, ttl_s, name=process)
         self.guards = Guards(way, self.leases)
         self.owners = OwnerLeases(way, "(a client)", ttl_s)
@@ -127,7 +125,11 @@ class _Parts:
         self.jobs = RemoteJobs(way, suspects)
         self.groups = RemoteGroups(way, self.leases, suspects)
         self.agents = RemoteAgents(way, self.calls, self.owners, self.jobs, self.groups)
-        link.on_connected = lambda: (self.leases.on_leader(), self.owners.on_leader())
+        link.on_connected = lambda: (
+            self.leases.on_leader(),
+            self.owners.on_leader(),
+            self.jobs.on_connected(),
+        )
         link.on_new_group = self._on_new_group
 
     def _on_new_group(self) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import os
 import socket
 import ssl
 from collections import deque
@@ -20,12 +21,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
+from urllib.parse import quote
 
 import aiohttp
 
-from quorate.core import typed
+from quorate.core import platform, typed
 from quorate.core.errors import ConfigError, NotCommitted, QuorateError, UsageError
 from quorate.core.forks import keep_from_children
+from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.hosts.client import frames
 from quorate.hosts.client.refusals import Refusals
@@ -215,6 +218,8 @@ class Dialler:
             )
         self._headers = {} if token is None else {"Authorization": f"Bearer {token.strip()}"}
         self._headers[frames.NOTICES_HEADER] = self._headers[frames.HEARTBEATS_HEADER] = "1"
+        name = quote(process_name(), errors="replace")
+        self._headers[frames.CLIENT_HEADER] = f"{VERSION} {name}"
         try:
             self._tls = True if ca is None else ssl.create_default_context(cafile=ca)
         except OSError as error:
@@ -374,3 +379,8 @@ def _explained(error: Exception) -> Exception:
     if isinstance(error, aiohttp.ClientResponseError):
         return NotCommitted("its reply is not HTTP: use the host's admin port, not its peer port")
     return error
+
+
+def process_name() -> str:
+    """Return the name under which this process appears as a client and as a holder."""
+    return f"{platform.machine_name()}:{os.getpid()}"

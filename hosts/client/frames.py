@@ -43,6 +43,9 @@ HEARTBEAT = 10
 """A notice that the host can serve. It spares an idle client its next pulse."""
 HEARTBEATS_HEADER: Final = "Quorate-Heartbeats"
 """Sent, with `NOTICES_HEADER`, by a client that understands HEARTBEAT."""
+CLIENT_HEADER: Final = "Quorate-Client"
+"""The client's release, a space, and its percent-encoded name. Such a client announces its
+workers."""
 REPLIES: Final = (PIECE, ANSWER, ERROR, DROPPED, HOSTS, LEAVING, HEARTBEAT)
 
 

@@ -14,6 +14,8 @@ from quorate.core.errors import (
     NotCommitted,
     NotFound,
     OutcomeUnknown,
+    Overloaded,
+    QuorateError,
     RemovedFromCluster,
     Stopped,
     StorageFailed,
@@ -38,6 +40,9 @@ OLD_TAKE_S: Final = 0.25
 """How long one request waits for a job on such a host. Results wait for that request."""
 OLD_TAKES_MAX: Final = 32
 """How many jobs are requested from such a host at once."""
+ANNOUNCE_S: Final = 20.0
+"""How often the host is told that `take()` is still in use. See `roster.KEPT_S`."""
+ANNOUNCE_AGAIN_S: Final = 2.0
 
 
 def _too_old(what: str) -> NotCommitted:
@@ -55,11 +60,43 @@ class RemoteJobs:
         self._old: object = False
         """The last connection to a host whose release does not support `exchange`."""
         self.workers = Workers(way, self, suspects)
+        self._announcing: asyncio.Task[None] | None = None
+        self._is_outdated = asyncio.Event()
+        self.workers.roster.on_change = self._on_roster_changed
         for name in ("retry", "cancel"):
             setattr(self, name, partial(link.change, f"jobs.{name}"))
         for name in ("page", "describe"):
             setattr(self, name, partial(link.read, f"jobs.{name}"))
         self.ended = partial(wait_for, link, "jobs.ended")
+
+    def on_connected(self) -> None:
+        if self._announcing is not None:
+            self._on_roster_changed()
+
+    def _on_roster_changed(self) -> None:
+        self._is_outdated.set()
+        if self._announcing is None and not (self._link.closed or self._link.forked):
+            with suppress(UsageError):  # the caller gets this error from its own call
+                self._link.own_loop.check()
+                self._announcing = self._link.spawn(self._announce())
+
+    async def _announce(self) -> None:
+        """Keep the host informed of this client's consumers. Jobs do not depend on it."""
+        roster = self.workers.roster
+        while True:
+            self._is_outdated.clear()
+            consumers = roster.consumers()
+            again_s = ANNOUNCE_S if any(one.kind != "work" for one in consumers) else None
+            try:
+                rows = list(map(tuple, consumers))
+                await self._link.read("jobs.announce", CALL_S, roster.process, rows)
+            except (Unavailable, Overloaded):
+                again_s = ANNOUNCE_AGAIN_S
+            except QuorateError:  # a host of an earlier release, or a token that only reads
+                again_s = None
+            with suppress(TimeoutError):
+                async with asyncio.timeout(again_s):
+                    await self._is_outdated.wait()
 
     async def _change(self, name: str, left_s: float, *args: Any) -> Any:
         """Send a change. A host's failure must not end a worker, which can use another host."""

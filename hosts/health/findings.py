@@ -26,6 +26,8 @@ class Findings:
     """See `Census.take`."""
     stalled: dict[str, Any] | None = None
     """See `StalledWork.find`."""
+    unserved: list[dict[str, Any]] = field(default_factory=list[dict[str, Any]])
+    """See `QueueActivity.unserved`."""
     tried: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])
     """The (asked host, subject host) pairs of the requests made so far."""
 

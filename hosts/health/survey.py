@@ -17,6 +17,8 @@ from quorate.core.errors import NotCommitted, QuorateError, Stopped, UsageError
 from quorate.hosts.health.census import Census
 from quorate.hosts.health.details import Details
 from quorate.hosts.health.findings import Findings, Report
+from quorate.hosts.health.presence import Presence
+from quorate.hosts.health.queues import QueueActivity
 from quorate.hosts.health.report import report_of
 from quorate.hosts.health.stalled import StalledWork
 from quorate.hosts.health.verdict import evaluate
@@ -26,6 +28,8 @@ REPORT: Final = "health.report"
 REACHABILITY: Final = "admin.reachability"
 ROUND_RATIO: Final = 0.4
 """The share of the caller's timeout for each of the two rounds of requests."""
+WORKERS_RATIO: Final = 0.15
+"""The share for asking about workers, which happens only if a queue seems to have none."""
 HAND_ON_S: Final = 10.0
 
 
@@ -39,6 +43,8 @@ class Survey:
         self._census = Census(runtime.group)
         parts = runtime.agents.parts
         self.stalled = StalledWork(runtime.group, parts.hosts, parts.run_index)
+        self.presence = Presence(runtime)
+        self.queues = QueueActivity(runtime.group, parts.jobs, self.presence)
         self._details = Details(runtime)
         self.admin_certificates: Callable[[], object] = lambda: None
         self._requests.handle(REPORT, self._on_asked)
@@ -63,6 +69,9 @@ class Survey:
                 await asyncio.gather(
                     *(self._ask(found, (by, to), details, round_s) for to, by in ways.items() if by)
                 )
+            # Without a leader the state may be stale, and an absent host may have the workers.
+            if own["ready"] and found.leader and not (found.absent or found.older):
+                found.unserved = await self.queues.unserved(timeout_s * WORKERS_RATIO)
         return found
 
     async def _ask(

@@ -7,6 +7,7 @@ no message claims to know which.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import Any, Final, NamedTuple
@@ -22,6 +23,7 @@ ENOUGH_BYTES: Final = 2 << 30
 """This much free space is never reported as low, however large the disk is."""
 CLOCK_APART_S: Final = 5.0
 LASTING_ERRORS_SHOWN: Final = 3
+QUEUES_SHOWN: Final = 3
 
 CRITICAL: Final = ("out_of_service", "no_member", "no_quorum", "no_leader")
 STATES: Final = {
@@ -45,6 +47,7 @@ KINDS: Final = (
     "agents_unplaced",
     "agents_failed",
     "runs_suspended",
+    "queue_unserved",
 )
 NETWORK: Final = (
     "Check firewalls, routes and addresses; `quorate reachability` says why a link fails."
@@ -87,6 +90,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
         problems += _of_stores(found)
         problems += _of_agents(found.agents or {}, (found.stalled or {}).get("without_class", 0))
         problems += _of_stalled_work(found.stalled or {})
+        problems += _of_queues(found.unserved)
     problems.sort(key=lambda one: KINDS.index(one.kind))
     told = [one.to_json() for one in problems]
     hosts: list[dict[str, Any]] = []
@@ -302,6 +306,23 @@ def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[Found]:
             "all."
         )
         yield Found("runs_suspended", [], what, remedy, ", ".join(reasons) + more)
+
+
+def _of_queues(unserved: Sequence[dict[str, Any]]) -> Iterator[Found]:
+    for queue in unserved[:QUEUES_SHOWN]:
+        jobs = _count(sum(one["ready"] for one in queue["unserved"]), "ready job")
+        what = f"queue {queue['name']!r} has {jobs} and no worker"
+        if queue["options"]["stage_retries"]:
+            what += " for stage " + " or ".join(str(one["stage"]) for one in queue["unserved"])
+        remedy = (
+            "Start a process that calls `work()` on this queue, or delete the jobs with "
+            f"`quorate queue purge {shlex.quote(queue['name'])}`."
+        )
+        more = f"the oldest was enqueued {_span(queue['oldest_s'])} ago"
+        yield Found("queue_unserved", [], what, remedy, more)
+    if rest := unserved[QUEUES_SHOWN:]:
+        what = f"ready jobs have no worker in {_count(len(rest), 'more queue')}"
+        yield Found("queue_unserved", [], what, "The dashboard's Queues view marks each one.")
 
 
 def _of_agents(agents: dict[str, Any], without_class: int) -> Iterator[Found]:

@@ -6,11 +6,19 @@ makes it the input of the next.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeVar, Unpack
 
 from quorate.core import tracing, typed
-from quorate.core.errors import OutcomeUnknown, Overloaded, Unavailable, UsageError
+from quorate.core.errors import (
+    NotFound,
+    OutcomeUnknown,
+    Overloaded,
+    Refused,
+    Unavailable,
+    UsageError,
+)
 from quorate.core.group.once import Change
 from quorate.core.machine.job_commands import Cursor
 from quorate.core.pages import Page, Pages
@@ -32,6 +40,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 TAKE_TTL_S: Final = 30.0
 WORK_TTL_S: Final = 10.0
+RETRIES_AT_ONCE: Final = 200
 Work = Callable[[Any], Any]
 
 
@@ -300,11 +309,13 @@ class Queue(Generic[T]):
         ttl_s = _take_ttl_s(ttl)
 
         async def take() -> Job[T]:
-            if not wait and not (await self.describe())["depth"]:
-                raise StopAsyncIteration
-            await self._declare()
-            with self._jobs.workers.declaring(self.name, self._rules):
-                shown = await self._jobs.workers.take_by_hand(self.name, ttl_s, wait=wait)
+            workers = self._jobs.workers
+            with workers.roster.taking(self.name, 0, wait=wait):
+                if not wait and not (await self.describe())["depth"]:
+                    raise StopAsyncIteration
+                await self._declare()
+                with workers.declaring(self.name, self._rules):
+                    shown = await workers.take_by_hand(self.name, ttl_s, wait=wait)
             if shown is None:
                 raise StopAsyncIteration
             return Job[T](self._home, shown).taken_with(shown["token"])
@@ -355,7 +366,9 @@ class Queue(Generic[T]):
         await self._declare()
         limits = Limits(ttl, timeout, grace)
         with self._jobs.workers.declaring(self.name, self._rules):
-            await self._jobs.workers.run(lambda: Worker(self._home, slots, limits))
+            await self._jobs.workers.run(
+                lambda: Worker(self._home, slots, limits), self.name, [at for at, _ in slots]
+            )
 
     async def get(self, id: str, *, timeout: float | None = None) -> Job[T]:
         """Look up a job.
@@ -498,6 +511,33 @@ async def purge_for_http(
         thing = f"queue.purge.start\0{home.name}\0{status}\0{delete}"
         start = await home.way.once.first(thing, request_id, start, timeout)
     return await queue._purge(status, timeout, delete=delete, start=start)  # pyright: ignore[reportPrivateUsage]
+
+
+async def retry_failed_for_http(queue: Queue[T], *, timeout: float) -> int:
+    """Requeue the failed jobs, each at most once, and return their number."""
+
+    async def retry(job: Job[T]) -> bool:
+        try:
+            await job.retry(timeout=timeout)
+        except (NotFound, Refused):  # somebody else has retried or deleted it
+            return False
+        return True
+
+    total, after = 0, ""
+    left = (await queue.describe(timeout=timeout))["failed"]
+    try:
+        while left and after is not None:
+            page = await queue.list(status="failed", after=after, limit=min(left, RETRIES_AT_ONCE))
+            left, after = left - len(page), page.after
+            ends = await asyncio.gather(*map(retry, page), return_exceptions=True)
+            total += ends.count(True)
+            if errors := [end for end in ends if isinstance(end, BaseException)]:
+                raise errors[0]
+    except Unavailable as error:
+        if total:
+            error.outcome = "unknown"
+        raise
+    return total
 
 
 async def hand_back_for_http(queue: Queue[T], job: Job[T]) -> None:

@@ -22,6 +22,7 @@ from quorate.hosts.queues.feed import Feed
 from quorate.hosts.queues.isolation import Isolation, Place
 from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source
 from quorate.hosts.queues.retries import with_retries
+from quorate.hosts.queues.roster import Roster
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
@@ -61,7 +62,7 @@ class Workers:
         self, way: GroupTransport, source: Source, suspects: Suspects | None = None
     ) -> None:
         self._way, self.source = way, source
-        self._process = 0
+        self.roster = Roster(way.clock.monotonic)
         self.isolation = Isolation(suspects or Suspects())
         self._feeds: dict[tuple[str, Take], Feed] = {}
         self._declared: dict[str, list[dict[str, Any]]] = {}
@@ -117,11 +118,11 @@ class Workers:
 
     def terms(self, stage: int, ttl_s: float, confirm: int | None = None) -> Take:
         """Return the terms of a take for this process or, with `confirm`, for another one."""
-        self._process = self._process or self.new_id()
+        own = self.roster.process = self.roster.process or self.new_id()
         ttl_ms, process = int(checks.seconds("ttl", ttl_s, 0.1) * 1000), 0
         if confirm is None:
-            confirm, process = job_commands.CONFIRM_SUSPECTS, self._process
-        waiter = self._process ^ (ttl_ms << 2 | confirm) or 1
+            confirm, process = job_commands.CONFIRM_SUSPECTS, own
+        waiter = own ^ (ttl_ms << 2 | confirm) or 1
         return Take(stage, 1, ttl_ms, 0, process, waiter, confirm)
 
     def feed(self, queue: str, terms: Take) -> Feed:
@@ -325,8 +326,10 @@ class Workers:
 
     # --- running and stopping ---------------------------------------------------------------------
 
-    async def run(self, start: Callable[[], Running]) -> None:
+    async def run(self, start: Callable[[], Running], queue: str, stages: Sequence[int]) -> None:
         """Run a worker until this call is cancelled, and start it again after each `resume`.
+
+        `stages` has the stage of each of the worker's slots.
 
         Raises:
             Stopped: `close` was called.
@@ -338,7 +341,8 @@ class Workers:
             worker = start()
             self._running[worker] = None
             try:
-                await asyncio.wait(worker.tasks, return_when=asyncio.FIRST_COMPLETED)
+                with self.roster.working(queue, stages):
+                    await asyncio.wait(worker.tasks, return_when=asyncio.FIRST_COMPLETED)
                 for task in worker.tasks:
                     if task.done() and not task.cancelled():
                         task.result()

@@ -77,6 +77,8 @@ async def all_is_well(reader, cluster):
     counts = cluster.hosts["a"].statistics
     await reader.orders("#jobs", "Retry", lambda: counts()["agents"]["queues"]["labels"]["depth"])
     await reader.sees("#jobs", "waiting")
+    [job] = await cluster.hosts["a"].queue("labels").list()
+    await job.cancel(retry=AGAIN)  # without a worker, it would become a health problem
 
 
 async def an_agent_is_moved_and_stopped(reader, cluster):

@@ -16,6 +16,7 @@ from quorate.core import typed
 from quorate.core.group.once import Change
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.hosts.client import frames
+from quorate.hosts.health.presence import ConnectedClient
 from quorate.hosts.host import Host
 from quorate.hosts.settings.roles import Role
 
@@ -29,7 +30,9 @@ class Call:
         role: Role,
         request: frames.Request,
         send_piece: Callable[[object], int],
+        client: ConnectedClient,
     ) -> None:
+        self.client = client
         self.host = host
         self.role: Role = role
         self.target: list[str] = []

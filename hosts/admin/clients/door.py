@@ -11,10 +11,12 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, cast
+from urllib.parse import unquote
 
 from aiohttp import WSMsgType, web
 
 from quorate.core.errors import Forbidden, Overloaded, QuorateError, Stopped, UsageError
+from quorate.core.wire.address import join
 from quorate.hosts.admin import events
 from quorate.hosts.admin.clients.handler import CallHandler
 from quorate.hosts.admin.clients.heartbeats import Heartbeats
@@ -23,10 +25,12 @@ from quorate.hosts.admin.trace import TRACE
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
 from quorate.hosts.client import frames
+from quorate.hosts.health.presence import ConnectedClient
 
 SILENT_S: Final = 60.0
 FRAMES_AT_ONCE: Final = 64
 """Yield to the event loop after this many frames."""
+NAME_CHARS_MAX: Final = 300
 
 Redirect = Callable[[float], None]
 CLIENTS: web.AppKey[dict[asyncio.Task[Any], Redirect]] = web.AppKey("clients")
@@ -79,6 +83,8 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
         with suppress(OSError):  # Includes the receive timeout.
             await ws.prepare(request)
             is_open = True
+            _identify(request_handler.client, request)
+            call.host.survey.presence.on_connected(request_handler.client)
             if all(
                 one in request.headers for one in (frames.NOTICES_HEADER, frames.HEARTBEATS_HEADER)
             ):
@@ -88,6 +94,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
         trace.refused(request, str(error))
     finally:
         streams.discard(task)
+        call.host.survey.presence.on_disconnected(request_handler.client)
         del request.app[CLIENTS][task]
         request.app[HEARTBEATS].discard(request_handler)
         for helper in helpers:
@@ -97,6 +104,14 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
         await request_handler.close()
     # If the client left before the handshake, aiohttp cannot close the unopened WebSocket.
     return ws if is_open else web.Response(status=400)
+
+
+def _identify(client: ConnectedClient, request: web.Request) -> None:
+    told = request.headers.get(frames.CLIENT_HEADER, "")[:NAME_CHARS_MAX]
+    client.release, _, name = told.encode(errors="replace").decode().partition(" ")
+    client.name = unquote(name)
+    peer = request.transport and request.transport.get_extra_info("peername")
+    client.address = join(*peer[:2]) if peer else ""
 
 
 async def _send_away(request: web.Request, request_handler: CallHandler, grace_s: float) -> None:

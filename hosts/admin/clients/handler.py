@@ -28,6 +28,7 @@ from quorate.hosts.admin.clients.dispatch import dispatch_table
 from quorate.hosts.admin.clients.group import pulse_answer
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.health.presence import ConnectedClient
 from quorate.hosts.host import Host
 from quorate.hosts.membership.departure import admin_address
 from quorate.hosts.settings.roles import Role, demand
@@ -58,6 +59,7 @@ class CallHandler:
         self._host = host
         self._role: Role = role
         self._on_order = on_order
+        self.client = ConnectedClient(host.group.clock.monotonic, role)
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
         self._unsent: asyncio.Queue[bytes] = asyncio.Queue()
         self._open_bytes = self._unsent_bytes = 0
@@ -133,7 +135,9 @@ class CallHandler:
         ):
             self._send(frames.ERROR, request, Overloaded("too many calls of this client are open"))
             return
-        call = Call(self._host, self._role, request, partial(self._send, frames.PIECE, request))
+        send_piece = partial(self._send, frames.PIECE, request)
+        call = Call(self._host, self._role, request, send_piece, self.client)
+        self.client.calls_total += 1
         task = asyncio.create_task(self._serve(call, request), name=f"client: {request.name}")
         self._open[request.id] = call, task
         self._open_bytes += len(request.body)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import Any
 
 from quorate.core.machine.job_checks import check_rules
@@ -13,6 +14,7 @@ from quorate.hosts.model.stored import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.jobs import PAGE_BYTES, Jobs, checked_report
 from quorate.hosts.queues.reports import How
+from quorate.hosts.queues.roster import CONSUMERS_MAX, Consumer, Kind
 
 SentTake = tuple[int, int, int, int, int, int, int, int, str, int, dict[str, Any] | None]
 
@@ -51,11 +53,25 @@ async def put_many(
 
 async def take(call: Call, queue: str, stage: int, ttl_s: float) -> Any:
     """Serve clients of earlier releases. Others use `turn` and `exchange`."""
-    return await _jobs(call).workers.take_for_other(queue, stage, ttl_s)
+    with call.client.observed.taking(checks.name(queue), checks.stage(stage)):
+        return await _jobs(call).workers.take_for_other(queue, stage, ttl_s)
+
+
+async def announce(
+    call: Call, process: int, consumers: list[tuple[str, int, Kind, int, float]]
+) -> None:
+    """Replace what the host knows about the client's consumers."""
+    checked = [
+        Consumer(checks.name(queue), checks.stage(stage), kind, slots, idle_s)
+        for queue, stage, kind, slots, idle_s in consumers[:CONSUMERS_MAX]
+    ]
+    call.client.announce(process, checked)
 
 
 async def turn(call: Call, queue: str, stage: int, waiter: int) -> int:
-    return await _jobs(call).turn(checks.name(queue), checks.stage(stage), waiter)
+    queue, stage, client = checks.name(queue), checks.stage(stage), call.client
+    with nullcontext() if client.release else client.observed.taking(queue, stage):
+        return await _jobs(call).turn(queue, stage, waiter)
 
 
 async def exchange(
@@ -68,6 +84,9 @@ async def exchange(
         check_rules(asked.declared)
         checks.rules(asked.declared)
     jobs = await _jobs(call).exchange(call.left_s, checks.name(queue), checked, asked)
+    # A client that polls may disconnect before it has announced that.
+    if asked and asked.count and not asked.id and not (asked.waiter and call.client.release):
+        call.client.observed.asked(queue, asked.stage, wait=bool(asked.waiter))
     return [job if budget.take(job) else {"id": job["id"], "token": job["token"]} for job in jobs]
 
 

@@ -14,10 +14,10 @@ from importlib.resources import files
 from aiohttp import web
 
 PARTS = {
-    "style": ("page.css", "runs.css"),
+    "style": ("page.css", "runs.css", "lists.css"),
     "script": (
         *("parts.js", "api.js", "cluster.js", "charts.js", "agents.js", "data.js"),
-        *("runs.js", "timeline.js", "page.js"),
+        *("runs.js", "timeline.js", "coordination.js", "queues.js", "page.js"),
     ),
 }
 POLICY = (

@@ -1,4 +1,4 @@
-// Stores, topics and queues.
+// Stores and topics.
 
 function storesView(all, { store, after }) {
   const counted = (one, field) => shown(one[field]) + (one[field + "_more"] ? "+" : "");
@@ -43,26 +43,4 @@ function topicsView(all, { after }) {
     table(["Topic", "Messages", "Size", "Retention", "Consumer groups", "Handlers"], page.topics.map(cells),
       "No topic has messages.", "topics"),
     pager(page.after)]));
-}
-
-function queuesView(all, { queue, status, after }) {
-  const again = ({ id }) => order("Retry", {
-    where: path`queues/${queue}/jobs/${id}/retry`, question: `Retry the job ${id}?`,
-    done: () => `The job ${id} is requeued.`,
-  });
-  return [
-    card("Queues", live("queues", ({ queues }) =>
-      table(["Queue", "Open jobs", "Oldest", "Failed jobs", "Total enqueued", "Failed attempts"],
-        queues.map(one => [link(one.name, { view: "queues", queue: one.name }), one.depth,
-          one.depth ? span(one.oldest_s) : null,
-          one.failed && link(shown(one.failed), { view: "queues", queue: one.name, status: "failed" }),
-          one.put_total, one.failures_total]), "No queue is in use.", "queues"))),
-    queue && card(`Jobs of ${queue}`,
-      row(filter("Status", "status", ["waiting", "running", "done", "failed"])),
-      live(paged(path`queues/${queue}/jobs`, { status, after }), page => [
-        table(["Job", "Status", "Value", "Last error", ""], page.jobs.map(job => [
-          job.id, badge(job.status), json(job.value), job.errors.at(-1),
-          job.status == "failed" && again(job)]), "None.", "jobs"),
-        pager(page.after)])),
-  ];
 }

@@ -2,7 +2,8 @@
 
 const VIEWS = {
   cluster: clusterView, agents: agentsView, stores: storesView, topics: topicsView,
-  queues: queuesView, runs: runsView, partitions: partitionsView, events: eventsView,
+  queues: queuesView, runs: runsView, locks: locksView, guards: guardsView, clients: clientsView,
+  partitions: partitionsView, events: eventsView,
 };
 const SIGNS = { ok: "✓", warning: "!", critical: "✕", plain: "…" };
 const STALE_S = 15;
