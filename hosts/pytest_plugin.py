@@ -36,6 +36,8 @@ FIXTURE = "quorate_cluster"
 START_TIMEOUT_S = 30.0
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 
+pytest_plugins = ["quorate.chaos.application.plugin"]  # the hooks of tests in virtual time
+
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the `quorate` marker."""
@@ -123,12 +125,19 @@ class RunningCluster:
             raise UsageError(f"host {host_id!r} is not running; running: {', '.join(self.hosts)}")
         return self._programs.spawn(self.hosts[host_id], work)
 
-    def run(self, scenario: Coroutine[Any, Any, Any], timeout: float = 60.0) -> Any:
+    def run(
+        self,
+        scenario: Coroutine[Any, Any, Any],
+        timeout: float = 60.0,
+        *,
+        faults: bool | None = None,
+    ) -> Any:
         """Run a coroutine on the cluster's loop, from a test that is not async.
 
         Args:
             scenario: The coroutine.
             timeout: Seconds to wait.
+            faults: Whether to inject the marker's faults. Only virtual time has any.
 
         Returns:
             The result of the coroutine.

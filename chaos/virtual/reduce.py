@@ -9,11 +9,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TypeVar
 
 from quorate.chaos.virtual.run import Report
 
 TRIES_MAX = 60
 
+T = TypeVar("T")
 Try = Callable[[tuple[int, ...]], Report]
 
 
@@ -34,17 +36,32 @@ def kind_of(finding: str) -> str:
 def reduce(broken: Report, count: int, attempt: Try, tries_max: int = TRIES_MAX) -> Reduced:
     """Remove as many of the `count` faults as possible, in halves first and then smaller parts."""
     wanted = kind_of(broken.findings[0])
-    best = Reduced(tuple(range(count)), broken, 0)
+    best = broken
+
+    def fails(rest: tuple[int, ...]) -> bool:
+        nonlocal best
+        report = attempt(rest)
+        if report.verdict != "broken" or kind_of(report.findings[0]) != wanted:
+            return False
+        best = report
+        return True
+
+    only, tries = fewest(tuple(range(count)), fails, tries_max)
+    return Reduced(only, best, tries)
+
+
+def fewest(
+    faults: tuple[T, ...], fails: Callable[[tuple[T, ...]], bool], tries_max: int
+) -> tuple[tuple[T, ...], int]:
+    """Return a small part of `faults` for which `fails` holds, and the number of parts tried."""
     parts, tries = 2, 0
-    while best.only and tries < tries_max:
-        size = max(1, -(-len(best.only) // parts))
-        for at in range(0, len(best.only), size):
-            rest = best.only[:at] + best.only[at + size :]
+    while faults and tries < tries_max:
+        size = max(1, -(-len(faults) // parts))
+        for at in range(0, len(faults), size):
+            rest = faults[:at] + faults[at + size :]
             tries += 1
-            report = attempt(rest)
-            if report.verdict == "broken" and kind_of(report.findings[0]) == wanted:
-                best = Reduced(rest, report, tries)
-                parts = max(2, parts - 1)
+            if fails(rest):
+                faults, parts = rest, max(2, parts - 1)
                 break
             if tries >= tries_max:
                 break
@@ -52,4 +69,4 @@ def reduce(broken: Report, count: int, attempt: Try, tries_max: int = TRIES_MAX)
             if size == 1:
                 break
             parts *= 2
-    return Reduced(best.only, best.report, tries)
+    return faults, tries

@@ -9,13 +9,13 @@ from collections.abc import Callable, Coroutine, Generator
 from contextlib import contextmanager
 from typing import Any
 
+from quorate.chaos.application.injection import Injection
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.ambient import MISSING, has_time_machine
-from quorate.chaos.virtual.cluster import PER_S, VirtualCluster, VirtualPrograms
+from quorate.chaos.virtual.cluster import PER_S, VirtualCluster, VirtualPrograms, kinds_of
 from quorate.chaos.virtual.guard import Guard
 from quorate.hosts.pytest_plugin import RunningCluster, Test
 
-SCENARIO_LINES = 40
 TEST_S = 3600.0
 """The time limit of an `async def` test, in virtual seconds."""
 
@@ -23,9 +23,9 @@ TEST_S = 3600.0
 class VirtualRun(RunningCluster):
     """A simulated cluster for one test. Each seed always gives the same run.
 
-    Write the test as for a real cluster. Faults start with the first `run`, and end when it returns
-    or when the test calls `calm`. The test fails if an agent has two activations, or a lock or
-    election has too many holders.
+    Write the test as for a real cluster. Faults are injected during every `run`, until the test
+    calls `calm`. The test fails if an agent has two activations, or a lock or election has too many
+    holders. It is invalid if it asks for faults and none meets its code.
 
     Args:
         count: The number of hosts, from 1 to 7.
@@ -60,16 +60,27 @@ class VirtualRun(RunningCluster):
         super().__init__(cluster.loop, cluster)
         self.seed = seed
         self._guard = Guard(cluster.world)
-        self._began = False
+        self._began = self._calmed = False
+        self._runs = 0
+        self.faults = Injection(cluster, kinds_of(trouble), per_s)
+        self.without_faults: list[str] = []
+        """A warning for each `run` that got no fault, unless it passed `faults=False`."""
+        self.adds_note = True
+        """Whether an exception gets the timeline as a note. Pytest's report shows it instead."""
 
-    def run(self, scenario: Coroutine[Any, Any, Any], timeout: float = 60.0) -> Any:
-        """Run a coroutine in virtual time. The first call also injects the faults.
-
-        Any exception gets a note with the seed and the last lines of the transcript.
+    def run(
+        self,
+        scenario: Coroutine[Any, Any, Any],
+        timeout: float = 60.0,
+        *,
+        faults: bool | None = None,
+    ) -> Any:
+        """Run a coroutine in virtual time, under the marker's faults.
 
         Args:
             scenario: The coroutine to run.
             timeout: Virtual seconds to wait for it. Defaults to 60.
+            faults: Whether to inject faults. By default they are injected until `calm` is called.
 
         Returns:
             The coroutine's result.
@@ -78,17 +89,36 @@ class VirtualRun(RunningCluster):
             AssertionError: The simulator detected an invariant violation.
             TimeoutError: The coroutine did not finish in time.
         """
-        nemesis = self.cluster.nemesis
+        if self.loop.is_running():
+            return super().run(scenario, timeout)  # raises `UsageError`
         if not self._began:
             self._began = True
             self._guard.begin()
-            nemesis.begin()
-        with self._told(), changed(self._guard.changes()):
+        self._runs += 1
+        self._calmed &= not faults
+        injection, was_calm = self.faults, self._calmed
+        struck, calls = len(injection.struck), injection.calls
+        with self._told(), changed((*self._guard.changes(), *injection.changes())):
+            if faults is not False and not was_calm:
+                injection.begin()
             try:
-                return super().run(scenario, timeout)
+                result = super().run(scenario, timeout)
             finally:
-                if not nemesis.over:
-                    nemesis.calm()
+                injection.calm()
+        only_calms = self._calmed and not was_calm and injection.calls == calls
+        expected = injection.wanted and faults is not False and not only_calms
+        if expected and len(injection.struck) == struck:
+            self._note_no_faults(was_calm)
+        return result
+
+    def _note_no_faults(self, was_calm: bool) -> None:
+        why = (
+            "calm() had stopped them; faults=True resumes them" if was_calm else "it was too short"
+        )
+        self.without_faults.append(
+            f"no fault was injected in run {self._runs} of this test, because {why}. "
+            "If that is intended, call run(..., faults=False)."
+        )
 
     def end(self) -> None:
         """Stop the cluster. After a violation, discard it without a graceful shutdown."""
@@ -127,20 +157,22 @@ class VirtualRun(RunningCluster):
         Raises:
             TimeoutError: The hosts did not restart in time.
         """
-        self.cluster.nemesis.calm()
+        self._calmed = True
+        self.faults.calm()
         async with asyncio.timeout(timeout):
             await self.cluster.complete()
         await super().calm(timeout)
 
     @contextmanager
     def _told(self) -> Generator[None]:
-        """Add the end of the transcript to any exception."""
+        """Add the timeline to any exception."""
         try:
             with self.cluster.world.isolated():
                 yield
         except BaseException as error:
-            lines = "\n".join(self.cluster.world.transcript.last()[-SCENARIO_LINES:])
-            error.add_note(f"seed {self.seed}, in virtual seconds:\n{lines}")
+            if self.adds_note:
+                lines = self.faults.timeline.render()
+                error.add_note(f"seed {self.seed}, in virtual seconds:\n{lines}")
             raise
 
 

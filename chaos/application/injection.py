@@ -1,0 +1,227 @@
+"""Injects the faults of a test, and determines whether any of them met the application's code.
+
+Every fault has a name and its own random generator, so that a test can be replayed with a subset:
+`r3` strikes at a random time, `a3` is aimed at a call, and `f3` meets the first call of a `run`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Collection, Sequence
+from dataclasses import dataclass
+
+from quorate.chaos.application.aiming import AIMED, EARLY, OPENING, Aimed, Aimer
+from quorate.chaos.application.calls import Call, Role, observing
+from quorate.chaos.application.timeline import Timeline
+from quorate.chaos.patches import Change
+from quorate.chaos.virtual.cluster import FAULTS, KILLS, PLAN_S, VirtualCluster
+from quorate.chaos.virtual.faults import possible
+from quorate.chaos.virtual.nemesis import Trouble, plan
+
+AIMED_SHARE = 0.4
+"""The rate of each kind of aimed fault, as a share of the rate of random faults."""
+EARLY_PROBABILITY = 0.5
+"""The probability that a kind of aimed fault is ready when the test begins."""
+SKIPPED_CALLS_MAX = 4
+"""Before any line is known, a fault skips up to this many calls, so that the seeds differ."""
+IDEMPOTENT_WEIGHT = 0.2
+"""How often a call with a request ID is aimed at, relative to other calls."""
+RECENT_S = 5.0
+"""A later fault is aimed at one of the lines that made a call within this time. Otherwise it would
+mostly meet the call that follows the application's longest wait.
+"""
+
+
+@dataclass(slots=True)
+class _Armed:
+    """A fault that waits for a call."""
+
+    name: str
+    strike: Aimed
+    rng: random.Random
+    roles: tuple[Role, ...] | None = None
+    exposes: tuple[Role, ...] = ()
+    skips: int = 0
+    source: str | None = None
+
+
+class Injection:
+    """The faults of one test.
+
+    Args:
+        cluster: The cluster under test.
+        kinds: The kinds of fault that the test asks for.
+        per_s: The average number of random faults per virtual second.
+
+    Attributes:
+        only: The names of the faults to inject, or None for all.
+        struck: The names of the faults that were injected, in order.
+        met: Whether a fault was injected during or between calls of the application.
+    """
+
+    def __init__(self, cluster: VirtualCluster, kinds: Sequence[str], per_s: float) -> None:
+        self._world, self._nemesis = cluster.world, cluster.nemesis
+        self.wanted = bool(kinds)
+        self.kinds, self._per_s = possible(kinds, len(self._world.machines)), per_s
+        self.timeline = Timeline(lambda: self._world.now)
+        self.only: Collection[str] | None = None
+        self.struck: list[str] = []
+        self.met = False
+        self.calls = 0
+        self._aimer = Aimer(cluster)
+        self._armed: dict[str, _Armed] = {}
+        self._last_calls: dict[tuple[Role, str], tuple[float, Call]] = {}
+        self._runs = 0
+        self._on = self._next_call_meets = self._struck_in_run = False
+
+    def changes(self) -> list[Change]:
+        """Return the patches to apply while the test runs."""
+        transcript = self._world.transcript
+        note = transcript.note
+
+        def noted(*words: object) -> None:
+            note(*words)
+            self.timeline.note(*words)
+
+        return [(transcript, "note", noted), *observing(self), *self._aimer.changes()]
+
+    def begin(self) -> None:
+        """Inject faults until `calm` is called."""
+        self._nemesis.over, self._on = False, True
+        self._runs += 1
+        if self._runs == 1:
+            self._schedule()
+        if self.kinds:
+            self._arm_opening()
+
+    def calm(self) -> None:
+        """Stop injecting faults, and repair the active ones."""
+        self._on = self._struck_in_run = False
+        self._aimer.calm()
+        if not self._nemesis.over:
+            self._nemesis.calm()
+
+    # --- the application's calls ------------------------------------------------------------------
+
+    def on_begin(self, call: Call) -> None:
+        """Record a call, and offer it to the faults that wait for one."""
+        self.calls += 1
+        self.met |= self._next_call_meets or self._struck_in_run
+        self._last_calls[call.role, call.source] = self._world.now, call
+        self.timeline.begin(call)
+        self._offer(call)
+
+    def on_end(self, call: Call) -> None:
+        """Record the end of a call, and offer it to the faults that wait for one."""
+        self.timeline.end(call)
+        self._aimer.on_end(call)
+        self._offer(call)
+
+    def preparation(self) -> Awaitable[object] | None:
+        """Return the move of an agent that is in progress. A short test would outrun it."""
+        moving = self._aimer.moving
+        return None if moving is None or moving.done() else asyncio.shield(moving)
+
+    def _offer(self, call: Call) -> None:
+        for kind, armed in list(self._armed.items()) if self._is_on() else ():
+            if armed.source is not None and call.source != armed.source:
+                continue
+            if call.role in armed.exposes and self._aimer.expose(call, armed.rng):
+                self.struck.append(armed.name)
+            if armed.roles is not None and call.role not in armed.roles:
+                continue
+            if armed.skips:
+                armed.skips -= bool(call.outcome)
+                continue
+            if armed.strike(self._aimer, call, armed.rng):
+                del self._armed[kind]
+                self._count(armed.name, kind)
+                self.met = True
+                return
+
+    # --- the schedule -----------------------------------------------------------------------------
+
+    def _is_on(self) -> bool:
+        return self._on and not self._nemesis.over
+
+    def _is_chosen(self, name: str) -> bool:
+        return self.only is None or name in self.only
+
+    def _count(self, name: str, kind: str) -> None:
+        counts = self._nemesis.counts
+        counts[kind] = counts.get(kind, 0) + 1
+        if name not in self.struck:
+            self.struck.append(name)
+        self._struck_in_run = True
+        self._next_call_meets |= self.calls > 0
+        self.met |= bool(self.timeline.open)
+
+    def _schedule(self) -> None:
+        seed, after = self._world.seed, self._world.queue.after
+        for number, fault in enumerate(plan(seed, self.kinds, self._per_s, PLAN_S)):
+            after(fault.at_s, lambda name=f"r{number}", fault=fault: self._strike(name, fault))
+        kinds = [kind for kind, aim in AIMED.items() if aim.needs in self.kinds]
+        rng = random.Random(f"early {seed}")
+        early = [
+            Trouble(0.0, kind, rng.getrandbits(32))
+            for kind in kinds
+            if kind in EARLY and rng.random() < EARLY_PROBABILITY
+        ]
+        per_s = self._per_s * AIMED_SHARE * max(1, len(kinds))
+        later = plan(f"aimed {seed}", kinds, per_s, PLAN_S)
+        for number, fault in enumerate((*early, *later)):
+            if fault.at_s:
+                after(fault.at_s, lambda name=f"a{number}", fault=fault: self._arm(name, fault))
+            else:
+                self._arm(f"a{number}", fault)
+
+    def _strike(self, name: str, fault: Trouble) -> None:
+        if not self._is_on() or not self._is_chosen(name):
+            return
+        if self._inject(fault.kind, random.Random(fault.dice)):
+            self._count(name, fault.kind)
+
+    def _inject(self, kind: str, rng: random.Random) -> bool:
+        """Inject a fault, and return whether it had a victim."""
+        machines, entries = self._world.machines.values(), self.timeline.entries
+        awake, lines = [machine for machine in machines if machine.awake], len(entries)
+        FAULTS[kind](self._nemesis, rng)
+        if kind in KILLS or kind.startswith("pause"):
+            # The fault's own line may name the host that is spared.
+            del entries[lines:]
+            if hit := "+".join(machine.id for machine in awake if not machine.awake):
+                self.timeline.note("nemesis:", kind.partition("_")[0], hit)
+        return len(entries) > lines
+
+    def _arm(self, name: str, fault: Trouble) -> None:
+        if not self._is_on() or not self._is_chosen(name):
+            return
+        aim, since_s = AIMED[fault.kind], self._world.now - RECENT_S
+        armed = self._armed[fault.kind] = _Armed(name, aim.strike, random.Random(fault.dice))
+        armed.roles, armed.exposes = aim.roles, aim.exposes
+        weights = {
+            source: IDEMPOTENT_WEIGHT if call.has_request_id else 1.0
+            for (role, source), (at_s, call) in self._last_calls.items()
+            if role in aim.roles and at_s >= since_s
+        }
+        if weights:
+            (armed.source,) = armed.rng.choices(list(weights), list(weights.values()))
+        else:
+            armed.skips = armed.rng.randint(0, SKIPPED_CALLS_MAX)
+
+    def _arm_opening(self) -> None:
+        """Make the first call of this `run` meet a fault, however short the `run` is."""
+
+        def any_kind(_: Aimer, call: Call, rng: random.Random) -> bool:
+            if not call.outcome or call.is_in_turn:
+                return False  # a caller is waiting, and would not learn its outcome
+            kinds = rng.sample(self.kinds, len(self.kinds))
+            return any(self._inject(kind, rng) for kind in kinds)
+
+        name = f"f{self._runs}"
+        self._armed.pop("first_call", None)
+        if self._is_chosen(name):
+            strike = next((OPENING[kind] for kind in OPENING if kind in self.kinds), any_kind)
+            rng = random.Random(f"first call {self._runs} {self._world.seed}")
+            self._armed["first_call"] = _Armed(name, strike, rng)

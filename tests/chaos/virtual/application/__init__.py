@@ -1,0 +1,1 @@
+"""Tests of what an application gets in virtual time: aimed faults, reports and replay."""
