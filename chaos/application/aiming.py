@@ -21,6 +21,7 @@ from quorate.chaos.virtual.faults import cut
 from quorate.chaos.virtual.links import VirtualLinks
 from quorate.core.errors import QuorateError
 from quorate.core.wire.limits import Lane
+from quorate.hosts.model.turn import current_turn
 
 STALL_S = 0.5
 """How long replication stalls at most before the kill, if no acknowledgement is observed."""
@@ -123,11 +124,26 @@ class Aimer:
         """Let a request leave its host, and cut the links on which the reply would arrive."""
         if call.outcome or not call.host or self._place_of(call.agent) == call.host:
             return False
-        network = self._world.network
+        network, leader = self._world.network, self._world.leader()
         links = [link for link in network.of(call.host) if link.target == call.host]
-        cut(self._nemesis, rng, links, f"one way to {call.host}", BRIEF_S)
-        for link in links:
-            self._nemesis.later(0.1, 0.15, rng, lambda link=link: network.cut(link, notice_s=0.0))
+
+        def reset() -> None:
+            for link in links:
+                network.cut(link, notice_s=0.0)
+
+        def lose() -> None:
+            cut(self._nemesis, rng, links, f"one way to {call.host}", BRIEF_S)
+            self._nemesis.later(0.1, 0.15, rng, reset)
+
+        def in_turn(ended: Call) -> None:
+            if ended.is_in_turn and ended.agent == call.agent and (turn := current_turn.get()):
+                self._awaited.remove(in_turn)
+                turn.on_closed.append(lambda: self._soon(rng, lose))
+
+        if call.role == "ask" and leader is not None and leader.id == call.host:
+            self._awaited.append(in_turn)  # the turn needs these links for its commit
+        else:
+            lose()
         return True
 
     def stall_replication(self, call: Call, rng: random.Random) -> bool:

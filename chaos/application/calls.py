@@ -136,7 +136,8 @@ class _Observed:
 
 
 def _describe(handle: Any, method: str, args: Any, kwargs: Any, source: str) -> Call:
-    label, agent = handle.__class__.__name__.lower(), ""
+    label, agent, host = handle.__class__.__name__.lower(), "", _host_of(handle)
+    name = getattr(handle, "name", None)
     role: Role = "other"
     if isinstance(handle, (AgentState, quorate.Store)):
         level: Any = attrgetter("_level")(handle)
@@ -147,11 +148,11 @@ def _describe(handle: Any, method: str, args: Any, kwargs: Any, source: str) -> 
     if isinstance(handle, AgentState):
         agent = attrgetter("_holder.name")(handle)
         label = f"{agent}: state"
-    elif isinstance(name := getattr(handle, "name", None), str):
+    elif isinstance(name, str):
         label = f"{label}({name!r})"
     shown = "" if method in BLOCKS else _arguments(args, kwargs)
     text = f"{label}.{BLOCKS.get(method, method)}({shown})"
-    return Call(_host_of(handle), role, text, source, agent, "request_id" in kwargs)
+    return Call(host, role, text, source, agent, "request_id" in kwargs)
 
 
 async def _observe(listener: Listener, call: Call, start: Callable[[], Awaitable[Any]]) -> Any:
@@ -196,7 +197,9 @@ def _messages(listener: Listener) -> list[Change]:
         how = f".options({_arguments((), options)})" if options else ""
         how += "" if role == "ask" else ".tell"
         text = f"{agent}{how}.{method}({_arguments(args, kwargs)})"
-        call = Call(_host_of(calls), role, text, _source(frame), str(agent), "request_id" in options)
+        call = Call(
+            _host_of(calls), role, text, _source(frame), str(agent), "request_id" in options
+        )
         listener.on_begin(call)
         return call
 

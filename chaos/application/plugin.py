@@ -87,7 +87,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
         known[test] = _other_seed_is_met(item, run)
     if not known[test]:
         pytest.fail(f"invalid test: no fault met its code in any seed. {_advice(run)}", False)
-    for text in run.without_faults:
+    for text in run.without_faults if run.faults.met else ():  # otherwise, other seeds test it
         warnings.warn_explicit(text, UserWarning, str(item.path), (item.location[1] or 0) + 1)
 
 

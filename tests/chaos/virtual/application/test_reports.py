@@ -97,7 +97,9 @@ def test_a_failure_shows_the_calls_among_few_faults_and_a_command_that_replays_i
     assert timelines[0] == timelines[1]
 
 
-@pytest.mark.parametrize("how", [(), ("-n", "2")] if os.environ.get("QUORATE_SOAK") else [()])
+@pytest.mark.parametrize(
+    "how", [(), ("-p", "xdist.plugin", "-n", "2")] if os.environ.get("QUORATE_SOAK") else [()]
+)
 def test_a_test_that_no_fault_meets_in_any_seed_is_invalid(tmp_path, how):
     (tmp_path / "test_idle.py").write_text(IDLE)
     said = run_pytest(tmp_path, *how).stdout
