@@ -121,7 +121,7 @@ class Injection:
     def preparation(self) -> Awaitable[object] | None:
         """Return the move of an agent that is in progress. A short test would outrun it."""
         moving = self._aimer.moving
-        return None if moving is None or moving.done() else asyncio.shield(moving)
+        return None if moving is None or moving.done() else asyncio.wait([moving])
 
     def _offer(self, call: Call) -> None:
         for kind, armed in list(self._armed.items()) if self._is_on() else ():

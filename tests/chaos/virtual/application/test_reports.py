@@ -16,7 +16,7 @@ from quorate.chaos.virtual.reduce import fewest
 from tests.chaos.virtual.application.running import PROCESS_S, environment, run_pytest
 
 FORGETFUL = """
-import pytest, quorate
+import contextlib, pytest, quorate
 
 class Cart(quorate.Agent):
     async def add(self, sku):
@@ -28,8 +28,9 @@ class TestCart:
     @pytest.mark.quorate(hosts=3, agents=[Cart], virtual=True, nemesis="kills,cuts", seeds=20)
     async def test_it(self, quorate_cluster):
         cart = await quorate_cluster.hosts["a"].agents.start(Cart, "cart:1")
-        for count in range(1, 9):
-            assert await cart.add("apple") == count
+        with contextlib.suppress(quorate.QuorateError):
+            for count in range(1, 9):
+                assert await cart.add("apple") == count
 """
 IDLE = """
 import asyncio, pytest
@@ -75,7 +76,7 @@ def test_a_failure_shows_the_calls_among_few_faults_and_a_command_that_replays_i
     (tmp_path / "test cart.py").write_text(FORGETFUL)
     said = run_pytest(tmp_path, "test cart.py", "-x", f"--quorate-shrink={PROCESS_S}").stdout
     assert re.search(r"Shrunk from [2-9] to 1 faults", said), said
-    assert re.search(r"\d a?\s+a  cart:1.add\('apple'\) -> \d.*\[test cart.py:15\]", said), said
+    assert re.search(r"\d a?\s+a  cart:1.add\('apple'\) -> \d.*\[test cart.py:16\]", said), said
     assert re.search(r"[bc]  cart:1: state.put\('apple', \d\) -> ok  \[test cart.py:7\]", said)
     assert re.search(r"nemesis: kill [bc] after it acknowledged a write", said)
 
