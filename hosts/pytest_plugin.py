@@ -86,7 +86,10 @@ class RunningCluster:
     def __init__(self, loop: asyncio.AbstractEventLoop, cluster: Cluster) -> None:
         self.loop = loop
         self.cluster = cluster
-        self._programs = cluster._programs = cluster._programs or HostPrograms()
+        self._programs = cluster._programs = self._make_programs()  # pyright: ignore[reportPrivateUsage]
+
+    def _make_programs(self) -> HostPrograms:
+        return HostPrograms()
 
     @property
     def hosts(self) -> dict[str, Host]:

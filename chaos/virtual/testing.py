@@ -54,7 +54,6 @@ class VirtualRun(RunningCluster):
     def __init__(self, count: int, settings: dict[str, Any], *, seed: int) -> None:
         trouble, per_s = settings.pop("nemesis", ()), settings.pop("per_s", PER_S)
         cluster = VirtualCluster(count, settings, seed=seed, trouble=trouble, per_s=per_s)
-        cluster._programs = VirtualPrograms(cluster.loop.processes)
         if not has_time_machine():
             warnings.warn(MISSING, stacklevel=1)
         super().__init__(cluster.loop, cluster)
@@ -67,6 +66,9 @@ class VirtualRun(RunningCluster):
         """A warning for each `run` that got no fault, unless it passed `faults=False`."""
         self.adds_note = True
         """Whether an exception gets the timeline as a note. Pytest's report shows it instead."""
+
+    def _make_programs(self) -> VirtualPrograms:
+        return VirtualPrograms(self.cluster.loop.processes)
 
     def run(
         self,
