@@ -9,7 +9,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import astuple
 
 from quorate.core.errors import NotFound
 from quorate.hosts.api.call import Call
@@ -21,6 +22,7 @@ from quorate.hosts.api.fields import (
     Empty,
     Limit,
     Seconds,
+    Time,
     Unanswered,
     Value,
 )
@@ -102,10 +104,25 @@ class ListJobs(OneQueue):
     status: Annotated[Literal["", Status], "Only jobs with this status"] = ""
     after: After = ""
     limit: Limit = LIST_ITEMS_MAX
+    times: Annotated[bool, "Also say when each job was enqueued, and when its delay ends"] = False
+
+
+class ListedJob(Job):
+    enqueued: Time | UnsetType = UNSET
+    due: Time | UnsetType = UNSET
 
 
 class Jobs(Page):
-    jobs: list[Job]
+    jobs: list[ListedJob]
+
+
+def _listed(call: Call, request: ListJobs, job: handles.Job[Any]) -> ListedJob:
+    listed, group = ListedJob(*astuple(_shown(job))), call.host.group
+    if request.times and (row := group.machine.jobs.row(request.name, job.id)):
+        listed.enqueued = group.time.to_wall_ms(row.at_us // 1000) / 1000
+        if row.status == "waiting" and row.due_ms:
+            listed.due = group.time.to_wall_ms(row.due_ms) / 1000
+    return listed
 
 
 def _show_jobs(body: Any, args: object) -> str:
@@ -129,7 +146,7 @@ async def list_jobs(call: Call, request: ListJobs) -> Jobs:
     """List jobs, sorted by ID."""
     queue = call.host.queue(request.name)
     found = await queue.list(status=request.status, after=request.after, limit=request.limit)
-    return Jobs([_shown(job) for job in found], **cursor(found.after))
+    return Jobs([_listed(call, request, job) for job in found], **cursor(found.after))
 
 
 class Queue(Struct):

@@ -81,6 +81,7 @@ class Run(Struct):
     not_undone: list[str] | UnsetType = UNSET
     key: str | UnsetType | None = UNSET
     queued: Annotated[bool, Meta(description="It waits for a slot of its key")] | UnsetType = UNSET
+    error_type: str | UnsetType | None = UNSET
     answer: Value = UNSET
 
 
@@ -297,7 +298,7 @@ class Timeline(Run, kw_only=True):
     kwargs: Object | None
     args_cut: bool
     answer_cut: bool
-    error_type: str | None
+    delayed_until: Annotated[Time | None, Meta(description="When a delayed run will begin")]
     traceback: str | None
     generation: int
     host: Annotated[str | None, Meta(description="The host that reported the work in progress")]

@@ -19,6 +19,8 @@ def show(run: Mapping[str, Any]) -> str:
     given += [f"{name}={_value(one, run['args_cut'])}" for name, one in named.items()]
     call = f"{run['method']}({'…' if run['args'] is None else ', '.join(given)})"
     parts = [line(f"{run['id']}: {call} on {run['agent']}, {run['status']}")]
+    if begins := run.get("delayed_until"):
+        parts.append(f"delayed: it begins in {max(0.0, begins - run['now']):.1f} s")
     if rows := [row for entry in run["entries"] for row in _rows(run, entry)]:
         parts.append(table(("START", "TOOK", "WHAT", "STATUS", "ATTEMPTS", "RESULT"), rows))
     if len(run["entries"]) < run["total"]:

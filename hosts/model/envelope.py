@@ -68,6 +68,8 @@ BATCH_ENVELOPES_MAX: Final = 512
 BATCH_BYTES_MAX: Final = 512 * 1024
 TEXT_CHARS_MAX: Final = 2000
 TRACEBACK_CHARS_MAX: Final = 20_000
+FRAME_END_CHARS: Final = 500
+"""In a traceback that is too long, a frame and the message after it keep this much of each end."""
 MEMBERS_BYTES_MAX: Final = 128 * 1024
 """The size limit of all members of an exception group together."""
 
@@ -195,13 +197,25 @@ _KNOWN: Final[dict[str, type[QuorateError]]] = {
 }
 
 
+def shortened_trace(trace: str, chars_max: int = TRACEBACK_CHARS_MAX) -> str:
+    """Fit a traceback into `chars_max`. Long messages are cut first, and then the outer frames."""
+    if len(trace) <= chars_max:
+        return trace
+    start, keep = '  File "', FRAME_END_CHARS
+    frames = (
+        one if len(one) <= 3 * keep else f"{one[:keep]} [truncated] {one[-keep:]}"
+        for one in trace.split(start)
+    )
+    return start.join(frames)[-chars_max:]
+
+
 def error_parts(error: BaseException, depth: int = 0) -> list[Any]:
     """Encode an error as [class, text, outcome, details]. `depth` counts the enclosing groups."""
     if isinstance(error, AgentError):
         more: dict[str, Any] = {
             "type": writable(error.type),
             "text": writable(error.text[:TEXT_CHARS_MAX]),
-            "traceback": writable(error.traceback[-TRACEBACK_CHARS_MAX:]),
+            "traceback": writable(shortened_trace(error.traceback)),
             **_details(error, depth),
         }
         return ["AgentError", more["text"], AgentError.outcome, more]

@@ -170,6 +170,7 @@ async def the_hosts_die(reader, cluster):
     await cluster.kill("b")
     await reader.sees("h1", "There is no quorum")
     await reader.sees("#host-b", "down")
+    await reader.sees("#local-copy", "may be outdated")
     await reader.looks("no-quorum")
     await cluster.kill("a")
     await reader.sees("#health a", "Open host b")

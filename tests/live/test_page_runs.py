@@ -12,6 +12,7 @@ from tests.live.test_page import PHONE, Reader
 STACK = (
     "agent 'till:1', pay blocked the event loop for 1.20 s (till.py:7 in Till.pay < a.py:1 in f)"
 )
+FROZEN = "something blocked the event loop for 0.18 s (<frozen os>:None in walk < my app.py:1 in g)"
 TRACEBACK = 'the export failed\nTraceback (most recent call last):\n  File "<b>x.py", line 1, in f'
 
 
@@ -47,6 +48,7 @@ async def the_list(reader, cluster, expect):
     await reader.presses("nav a", "Runs")
     await expect(ids).to_have_count(5)
     await reader.sees("#counts", "1 done1 failed")
+    await reader.sees("#runs", "KeyError: '<img src=x>'")
     await reader.looks("runs")
     await reader.presses("#counts button", "failed")
     await expect(ids).to_have_text([ODD])
@@ -74,6 +76,8 @@ async def single_runs(reader, cluster, expect):
     await expect(page.locator("#steps > li")).to_contain_text(
         ["reserve", "3 attempts", "sleep", "KeyError: '<img src=x>'", "undo reserve"]
     )
+    await reader.sees("#steps > li:first-child .badge", "undone")
+    assert "min(0%" in await page.locator("#steps .track i").first.get_attribute("style")
     await expect(page.locator("#retry")).to_be_disabled()
     await reader.presses("#steps summary", "Failed attempts")
     await reader.looks("run-failed")
@@ -93,6 +97,33 @@ async def single_runs(reader, cluster, expect):
     assert not await page.locator("#view img").count()
 
 
+async def awkward_runs(reader, cluster, expect):
+    page, a = reader.page, cluster.hosts["a"]
+    agent = a.agents.get(Orders, "orders:eu")
+    await a.runs.start(agent.place("a\u202eb"), delay=86_400, request_id="r[1]", retry=AGAIN)
+    await a.runs.start(agent.place("tea", mode="verbose"), request_id="verbose", retry=AGAIN)
+    await reader.presses("nav a", "Runs")
+    await reader.presses("#runs a", "verbose")
+    await reader.sees("#about summary", "More of the message")
+    await reader.looks("run-verbose")
+    await page.fill("#pattern", " r[1] ")
+    await expect(page.locator("#runs a")).to_have_text(["r[1]"])
+    await reader.sees("#counts", "ignore the ID filter")
+    await reader.presses("#runs a", "r[1]")
+    await reader.sees("#one", "begins in")
+    await reader.sees("#arguments", "a\\u202eb")
+    minute = await page.evaluate(
+        "at => new Date(at).toLocaleString('sv').slice(0, 16).replace(' ', 'T')",
+        1000 * a.runs.get("r[1]").describe()["started"],
+    )
+    await page.select_option("#period", "between…")
+    await page.fill("#to", "2001-01-01T00:00")
+    await reader.sees("#runs", "No run matches")
+    await page.fill("#to", minute)
+    await expect(page.locator("#runs a")).to_have_text(["r[1]"])
+    await reader.looks("run-delayed")
+
+
 async def long_lists(reader, cluster, expect):
     page, a = reader.page, cluster.hosts["a"]
     agent = a.agents.get(Orders, "orders:eu")
@@ -108,11 +139,13 @@ async def long_lists(reader, cluster, expect):
     await expect(page.locator("#runs a", has_text="small-")).to_have_count(50)
     await reader.presses("button", "Next page")
     await expect(page.locator("#runs a")).to_have_count(6)
+    await expect(page.locator("#runs a").first).to_be_in_viewport()
 
 
 async def charts_and_events(reader, cluster, expect):
     page, log = reader.page, cluster.hosts["a"].runtime.host_log
     log.tell("test.stack", STACK)
+    log.tell("test.frozen", FROZEN)
     log.tell("test.traceback", TRACEBACK, "warning")
     await reader.presses("nav a", "Cluster")
     await reader.sees("#charts figure:has(b:text-is('Runs'))", "peak")
@@ -130,6 +163,7 @@ async def charts_and_events(reader, cluster, expect):
     await page.fill("#text", "")
     await expect(page.locator(".events pre", has_text="a.py:1 in f")).to_be_hidden()
     await reader.sees(".events summary", "till.py:7 in Till.pay")
+    await reader.sees(".events summary", "<frozen os>:None in walk")
     await reader.looks("events-folded")
 
 
@@ -146,7 +180,7 @@ def test_runs_charts_and_events(tmp_path):
             await reader.page.goto(f"http://{cluster.hosts['a'].admin_address}/")
             await reader.signs_in(TOKENS["read"])
             slow = [long_lists] if os.environ.get("QUORATE_SOAK") == "1" else []
-            for scene in (the_list, single_runs, *slow, charts_and_events):
+            for scene in (the_list, single_runs, *slow, awkward_runs, charts_and_events):
                 await scene(reader, cluster, expect)
 
     asyncio.run(scenario())

@@ -32,6 +32,8 @@ async def nothing_is_in_use(reader):
         await reader.presses("nav a", view)
         await reader.sees(where, text)
         await reader.looks(f"empty-{view.lower()}")
+    await reader.page.evaluate("location.hash = '#/queues?queue=nope'")
+    await reader.sees("#queue", "not in use")
 
 
 async def queues_are_worked_on(reader, a, client, start):
@@ -55,6 +57,7 @@ async def queues_are_worked_on(reader, a, client, start):
     await reader.sees("#queues [data-key=thumbnails] [data-head=Workers]", "1")
     await reader.sees("#queues [data-key=invoices]", "no worker")
     await reader.sees("#health", "ueue 'invoices' has 12 ready jobs and no worker")
+    await reader.sees("#health a", "Show the queues")
     done = page.locator("#queues [data-key=mail] [data-head=Done]", has_text="/s")
     await done.filter(has_not=page.get_by_text("0/s", exact=True)).wait_for()
     await reader.looks("queues")
@@ -64,6 +67,10 @@ async def queues_are_worked_on(reader, a, client, start):
     await reader.sees("#options", "Running jobs per key3")
     await reader.sees("#dead-letters h2", "4")
     await reader.sees("#dead [data-key=m3]", "550 no mailbox <b>m3@shop.invalid</b>")
+    await reader.sees("#dead [data-key=m3] [data-head=Enqueued] time", ":")
+    await page.fill("#job", "m4")
+    await reader.sees("#jobs tr:only-child", "m4@shop.invalid")
+    await page.fill("#job", "")
     await reader.sees("#dead button:disabled", "Retry")
     await reader.presses("button", "Sign out")
     await reader.signs_in(TOKENS["operate"])
@@ -121,6 +128,7 @@ async def locks_are_held(reader, a, client, start):
     await reader.sees("#locks [data-key=gpu]", "semaphore 3 of 3")
     await reader.presses("#locks [data-key=gpu] [data-head=Waiting] summary", "2 more")
     await reader.sees("#elections [data-head=Candidates]", "asked")
+    await reader.sees("#locks [data-key=catalogue]", "(shared)")
     await reader.looks("locks")
     await reader.page.fill("#prefix", "gp")
     await reader.sees("#locks tr:only-child", "gpu")

@@ -80,7 +80,7 @@ function order(label, { id, question, where, method = "POST", body = {}, done })
     } catch (error) {
       const open = error.outcome != "not_applied";
       tell("critical", `${label} ${open ? "may or may not have been done; check before you retry"
-        : "failed"}: ${error.message}`);
+        : "failed"}: ${error.message} (You confirmed: “${question}”)`);
     }
     for (const entry of answers.values()) entry.due = 0;
   }

@@ -148,7 +148,7 @@ function eventList(events, most) {
 
 /** Fold the frames that the watchdog lists in parentheses, and everything after the first line. */
 function eventText({ level, text }) {
-  const [listed, frames] = text.match(/ \(([^\s()]+:\d+ in [^\s()]+(?: < [^()]*)?)(?:\)|$)/) ?? [];
+  const [listed, frames] = text.match(/ \(([^()\n]+?:(?:\d+|None) in [^\s()]+(?: < [^()]*)?)(?:\)|$)/) ?? [];
   const [first, ...rest] = (listed ? text.replace(listed, "") : text).trimEnd().split("\n");
   const stack = frames?.split(" < ") ?? [];
   return h("div", h("p", level != "info" && [badge(level), " "], first),

@@ -40,7 +40,9 @@ function claimantList(listed, total, line) {
 
 function claimCells(claim, waiting, all) {
   const holders = claim.claimants.filter(one => one.holds), total = claim.holders.length;
-  const named = one => [claimantName(one), askedAgo(one, all)];
+  const hasReaders = claim.claimants.some(one => one.slots == null);
+  const named = one => [claimantName(one),
+    hasReaders && remark(one.slots == null ? "(shared)" : "(exclusive)"), askedAgo(one, all)];
   const leases = [...new Map(holders.map(one => [one.lease, one])).values()];
   return [
     claimantList(holders, total, named),

@@ -16,9 +16,11 @@ function verdict(level, text, ...more) {
 
 function healthOf({ level, text, problems }) {
   return verdict(level, text, folded(problems.map((one, at) => {
-    if (at) return h("p", h("b", sentence(one.text)), " ", sentence(one.remedy));
+    const remedy = [sentence(one.remedy),
+      one.kind == "queue_unserved" && [" ", link("Show the queues", { view: "queues" })]];
+    if (at) return h("p", h("b", sentence(one.text)), " ", remedy);
     const rest = one.text.split(": ").slice(1).join(": ");  // the heading shows the first part
-    return h("p", sentence(capital(rest)), " ", sentence(one.remedy));
+    return h("p", sentence(capital(rest)), " ", remedy);
   }), 3, "more problem"));
 }
 
@@ -62,7 +64,10 @@ function draw() {
   fill("outcome", outcome && h("section." + outcome.tone, h("p", outcome.text),
     h("button.end", { onclick: () => tell() }, "Close")));
   $("view").classList.toggle("stale", stale);
-  fill("view", all && VIEWS[place.view](all, place));
+  const isCutOff = all && all.health.problems.some(one => one.kind == "no_quorum");
+  fill("view", isCutOff && h("p", { id: "local-copy" }, badge("may be outdated"),
+    ` Without a quorum, stored data is shown as host ${all.host} last knew it, or not at all.`),
+  all && h("div.stack", { id: "contents" }, VIEWS[place.view](all, place)));
   if (document.hidden) document.title = "quorate";  // a hidden tab does not poll
   forgetUnwanted();
   askWhatIsDue();

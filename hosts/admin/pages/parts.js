@@ -78,11 +78,20 @@ function time(seconds) {
   return h("time", { title: at }, today ? at.toLocaleTimeString() : at.toLocaleString());
 }
 
-/** Show an application value. A long one is collapsed. */
+/** Show a message. The rest of a long one is collapsed. */
+function foldedText(text) {
+  const SHORT = 300;
+  return text.length <= SHORT ? text : [text.slice(0, SHORT) + "…",
+    h("details.fold", h("summary", "More of the message"), "…" + text.slice(SHORT))];
+}
+
+/** Show an application value. A long one is collapsed. Characters that reorder text are escaped. */
 function json(value) {
-  const text = JSON.stringify(value ?? null), SHORT = 160, LONG = 20000;
+  const escaped = one => "\\u" + one.charCodeAt(0).toString(16).padStart(4, "0");
+  const text = JSON.stringify(value ?? null).replace(/\p{Bidi_Control}/gu, escaped);
+  const SHORT = 160, LONG = 20000;
   if (text.length <= SHORT) return h("code", text);
-  return h("details", h("summary", h("code", text.slice(0, SHORT))),
+  return h("details", h("summary", h("code", text.slice(0, SHORT)), h("span.more-follows", "…")),
     h("code", text.slice(SHORT, LONG)),
     text.length > LONG && note(`And ${count(text.length - LONG, "more character")}.`));
 }
@@ -118,9 +127,15 @@ function filter(label, id, choices) {
 }
 
 const PAGE_ROWS = 50;
-const pager = (next, field = "after") => row(
-  here()[field] && h("button", { onclick: () => narrow({ [field]: "" }) }, "First page"),
-  next && h("button", { onclick: () => narrow({ [field]: next }) }, "Next page"));
+function pager(next, field = "after") {
+  const turn = to => ({ currentTarget }) => {
+    const list = currentTarget.closest("section");
+    if (list?.getBoundingClientRect().top < 0) list.scrollIntoView();
+    narrow({ [field]: to });
+  };
+  return row(here()[field] && h("button", { onclick: turn("") }, "First page"),
+    next && h("button", { onclick: turn(next) }, "Next page"));
+}
 
 // --- blocks --------------------------------------------------------------------------------------
 

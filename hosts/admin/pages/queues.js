@@ -76,6 +76,8 @@ function errorsOf({ errors }) {
     earlier.map(text => h("p.faint", text)))] : null;
 }
 
+const enqueuedAt = ({ enqueued }) => enqueued ? time(enqueued) : null;
+
 const retryJob = (queue, { id }) => order("Retry", {
   where: path`queues/${queue}/jobs/${id}/retry`, question: `Retry the job ${id}?`,
   done: () => `The job ${id} is requeued.`,
@@ -96,29 +98,33 @@ function deadLettersOf({ name, failed }, after) {
   return h("section", { id: "dead-letters" },
     row(h("h2", "Dead letters", failed > 0 && remark(shown(failed))), failed > 0 && h("div.row.end",
       order("Retry all", {
-        where: jobs + ":retry", question: `Retry all dead letters of ${name}?`,
+        where: jobs + ":retry", question: `Retry ${count(failed, "dead letter")} of ${name}?`,
         done: ({ retried }) => `Requeued ${count(retried, "job")}.`,
       }),
       dangerous(order("Delete all", {
         where: jobs + ":purge", body: { status: "failed" },
-        question: `Delete all dead letters of ${name}? This cannot be undone.`,
+        question: `Delete ${count(failed, "dead letter")} of ${name}? This cannot be undone.`,
         done: ({ deleted }) => `Deleted ${count(deleted, "job")}.`,
       })))),
-    !failed ? note(none) : liveOrLast(paged(jobs, { status: "failed", after, limit: SHOWN_JOBS }), page => [
-      keyedTable(["Job", "Value", "Attempts", "Error", ""], page.jobs, job => job.id, job => [
-        h("code", job.id), json(job.value), job.attempts, errorsOf(job),
+    !failed ? note(none) : liveOrLast(paged(jobs, { status: "failed", after, times: "true", limit: SHOWN_JOBS }), page => [
+      keyedTable(["Job", "Enqueued", "Value", "Attempts", "Error", ""], page.jobs, job => job.id, job => [
+        h("code", job.id), enqueuedAt(job), json(job.value), job.attempts, errorsOf(job),
         h("div.row.actions", retryJob(name, job), remove(job))], after ? "No more." : none, "dead"),
       pager(page.after, "dead")]));
 }
 
-const jobsOf = (queue, { status, after }) => card("Jobs",
-  row(filter("Status", "status", ["waiting", "running", "done", "failed"])),
-  liveOrLast(paged(path`queues/${queue}/jobs`, { status, after, limit: SHOWN_JOBS }), page => [
-    keyedTable(["Job", "Status", "Value or result", "Last error", ""], page.jobs, job => job.id,
-      job => [h("code", job.id), badge(job.status), json(job.value), errorsOf(job),
-        job.status == "failed" && retryJob(queue, job)],
-      status ? `No job is ${status}.` : "No jobs. A job stays here until its result expires.", "jobs"),
-    pager(page.after)]));
+function jobsOf(queue, { status, after, job: id = "" }) {
+  const listed = jobs => keyedTable(["Job", "Status", "Enqueued", "Value or result", "Last error", ""],
+    jobs, job => job.id, job => [
+      h("code", job.id), [badge(job.status), job.due && remark(["until ", time(job.due)])],
+      enqueuedAt(job), json(job.value), errorsOf(job), job.status == "failed" && retryJob(queue, job)],
+    status ? `No job is ${status}.` : "No jobs. A job stays here until its result expires.", "jobs");
+  const where = paged(path`queues/${queue}/jobs`, { status, after, times: "true", limit: SHOWN_JOBS });
+  return card("Jobs",
+    row(filter("ID is", "job"), !id.trim() && filter("Status", "status", ["waiting", "running", "done", "failed"])),
+    id.trim() ? live(path`queues/${queue}/jobs/${id.trim()}`, job => listed([job]))
+      : liveOrLast(where, page => [listed(page.jobs), pager(page.after)]));
+}
 
 function unservedNote({ unserved, options }) {
   const stages = options.stage_retries.length ? ` of stage ${unserved.map(one => one.stage).join(" and ")}` : "";
@@ -137,7 +143,9 @@ function queuesView(all, place) {
           "Oldest ready": oldestReady(queue), "In": put, "Done": done, "Failed": failed,
           "Dead letters": queue.failed, "Total enqueued": queue.put_total,
         }, ["Dead letters"]),
-        queue.unserved.length > 0 && unservedNote(queue)),
+        queue.unserved.length > 0 && unservedNote(queue),
+        !(queue.put_total || queue.depth || queue.failed || queue.worker_count) && h("p", badge("not in use"),
+          " This queue has no jobs and no worker. It may have been deleted, or its name may be misspelt.")),
       pair(workersOf(queue), optionsOf(queue)),
       deadLettersOf(queue, place.dead), jobsOf(queue.name, place)];
   })];

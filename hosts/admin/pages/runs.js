@@ -7,7 +7,7 @@ const RANGE = "between…", REASON_CHARS_MAX = 160;
 /** The `since` and `until` of a request. `now` is the host's time, since the browser's may differ. */
 function startedIn({ period, from, to }, now) {
   const seconds = text => Math.max(0, Date.parse(text) / 1000);
-  if (period == RANGE) return { since: seconds(from), until: seconds(to) };
+  if (period == RANGE) return { since: seconds(from), until: seconds(to) + 60 };  // to its end
   // Whole minutes, so that the request stays the same between refreshes.
   return { since: Object.hasOwn(PERIODS_S, period) && Math.floor((now - PERIODS_S[period]) / 60) * 60 };
 }
@@ -28,7 +28,8 @@ function steady(name, where, show, fits = () => true) {
 }
 
 function runsView(all, place) {
-  const { run, pattern = "", state, agent, after, schedules } = place;
+  const { run, state, after, schedules } = place, agent = place.agent?.trim();
+  const pattern = (place.pattern ?? "").trim().replace(/[[?]/g, "[$&]");  // only * is special
   const runLink = id => link(id, { ...place, run: id, offset: "" });
   const call = one => [one.agent, " · ", one.method];
   const chosen = { agent, ...startedIn(place, all.at) }, counted = "run-counts" + query(chosen);
@@ -36,19 +37,22 @@ function runsView(all, place) {
   const statusButton = (status, number) => h("button." + toneOf(status), {
     "aria-pressed": String(status == state), onclick: () => narrow({ state: status == state ? "" : status }),
   }, number ? h("b", shown(number)) : "0", " ", status);
-  const why = ({ suspended, error }) => {
-    const text = suspended ?? error, most = suspended ? Infinity : REASON_CHARS_MAX;
+  const why = ({ status, suspended, error, error_type }) => {
+    const text = suspended ?? (error_type && status != "cancelled" ? `${error_type}: ${error}` : error);
+    const most = suspended ? Infinity : REASON_CHARS_MAX;
     return text && h("p.faint", text.length > most ? text.slice(0, most) + "…" : text);
   };
   const isFiltered = pattern || state || agent || place.period;
   return [
     run && runPanel(place),
     card(["Runs", remark(sort == "id" ? "by ID" : "newest first")],
-      row(filter("ID", "pattern"), filter("Agent", "agent"), filter("Status", "state", RUN_STATUSES),
+      row(filter("ID starts with", "pattern"), filter("Agent is", "agent"),
+        filter("Status", "state", RUN_STATUSES),
         filter("Started", "period", [...Object.keys(PERIODS_S), RANGE]),
         place.period == RANGE && [timeFilter("From", "from"), timeFilter("To", "to")]),
       steady("counts", counted, counts => h("div.row", { id: "counts" },
-        RUN_STATUSES.map(status => statusButton(status, counts[status])))),
+        RUN_STATUSES.map(status => statusButton(status, counts[status])),
+        pattern && h("small", "The counts ignore the ID filter."))),
       steady("runs", paged("runs", { pattern: pattern + "*", status: state, ...chosen, order: sort, after }),
         page => [
           table(["Run", "Status", "Call", "Steps", "Started", "Took"], page.runs.map(one => Object.assign(

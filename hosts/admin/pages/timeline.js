@@ -34,16 +34,18 @@ function oneRun(run) {
   const again = ["failed", "cancelled"].includes(run.status);
   const retry = { where: path`runs/${run.id}/retry`, done: () => `The run ${run.id} is being retried.` };
   const retryFrom = ({ kind, name, ended }) => again && kind == "step" && ended && row(order(
-    "Retry from here", { ...retry, body: { step: name }, question: `Rerun ${name} and all later steps?` }));
+    "Retry from here", { ...retry, body: { step: name }, question: `Rerun ${name} and all later steps of ${run.id}?` }));
   const took = (ended(run) ? run.changed : run.now) - run.started;
   return [
     h("p", { id: "about" }, badge(run.status), " ", run.suspended
-      ?? (run.error != null ? [run.status != "cancelled" && h("b", run.error_type + ": "), run.error]
+      ?? (run.error != null ? [run.status != "cancelled" && h("b", run.error_type + ": "), foldedText(run.error)]
         : run.status == "done" ? cutValue(run.answer, run.answer_cut) : "")),
     h("div", facts({
       Call: [agentLink(run.agent), " · ", run.method, run.host && remark("on host " + run.host)],
       Arguments: h("div", { id: "arguments" }, argumentsOf(run)),
       Started: [time(run.started), remark(`${ended(run) ? "took" : "open for"} ${lasting(took)}`)],
+      Delayed: run.delayed_until && ["until ", time(run.delayed_until),
+        remark(`begins in ${span(Math.max(0, run.delayed_until - run.now))}`)],
       Key: run.key && [run.key, run.queued && remark("waits for a slot")],
       Continued: run.generation > 0 && [count(run.generation, "time"), remark("earlier steps are deleted")],
     }),
@@ -58,7 +60,7 @@ function oneRun(run) {
         done: () => `The failed undos of the run ${run.id} are being retried.`,
       }),
       again ? order("Retry",
-        { ...retry, id: "retry", question: "Retry the steps that failed or were undone?" })
+        { ...retry, id: "retry", question: `Retry the steps of ${run.id} that failed or were undone?` })
         : run.status != "done" && order("Cancel", {
           id: "cancel", where: path`runs/${run.id}/cancel`,
           question: `Cancel the run ${run.id} and undo its steps?`,
@@ -82,7 +84,8 @@ function timeline(run, retryFrom) {
   const { entries, offset, total } = run;
   if (!total) return h("p.faint", { id: "steps" }, ended(run) ? "It had no steps." : "No step yet.");
   const times = entries.flatMap(one => [one.started, endOf(run, one)]).filter(Boolean);
-  if (!offset && !run.generation || !times.length) times.push(run.started);
+  // The axis begins with the first entry: a delayed or retried run can be much older.
+  if (!times.length) times.push(run.started);
   const first = Math.min(...times), length = Math.max(0.001, Math.max(...times) - first);
   const share = seconds => (100 * Math.max(0, seconds) / length).toFixed(2) + "%";
   const bar = (classes, from, to) => h("i." + classes,
@@ -109,21 +112,24 @@ function entryRow(run, entry, bar, retryFrom) {
     failed.length > 0 && entry.last_started && bar(tone, entry.last_started, end)];
   const left = entry.until && span(Math.max(0, entry.until - run.now));
   const hasValue = status == "done" && entry.value != null;
+  const isUndone = kind == "step"
+    && run.entries.some(one => one.kind == "undo" && one.name == name && one.status == "done");
   return h("li", { id: isWork && `${kind} ${name}` },
     h("span", what && h("span.faint", what), h("b", name), attempts > 1 && remark(
       status == "running" ? `attempt ${attempts}` : count(attempts, "attempt"))),
-    h("span", h("span.badge." + tone, status == "backoff" ? "backing off" : status)),
+    h("span", isUndone ? h("span.badge.plain", "undone")
+      : h("span.badge." + tone, status == "backoff" ? "backing off" : status)),
     h("div.track", { title: started && "Started at " + new Date(1000 * started).toLocaleTimeString() }, bars),
     h("span", started && end ? lasting(end - started) : NONE),
     h("div.more",
       hasValue && h("div", cutValue(entry.value, entry.value_cut)),
-      entry.error != null && h("p.wrong", `${entry.error_type}: ${entry.error}`),
-      status == "backoff" && h("p", `Attempt ${attempts + 1} in ${left}. `,
-        failed.length > 0 && h("span.wrong", failed.at(-1).error)),
+      entry.error != null && h("div.wrong", foldedText(`${entry.error_type}: ${entry.error}`)),
+      status == "backoff" && h("p", `Attempt ${attempts + 1} ${entry.until > run.now ? "in " + left : "is due"}. `,
+        failed.length > 0 && h("span.wrong", foldedText(failed.at(-1).error))),
       status == "waiting" && left && h("p.faint", `${kind == "receive" ? "Times out" : "Ends"} in ${left}.`)),
     h("div.more", failed.length > 0 && h("details.fold", h("summary", "Failed attempts"),
       table(["Attempt", "Started", "Took", "Error"], failed.map(one =>
-        [one.attempt, time(one.started), lasting(one.ended - one.started), one.error])))),
+        [one.attempt, time(one.started), lasting(one.ended - one.started), foldedText(one.error)])))),
     h("div.more", entry.traceback && entry.traceback != run.traceback && trace("Traceback", entry.traceback)),
     h("div.more.again", retryFrom(entry)));
 }

@@ -241,6 +241,7 @@ def _where(innermost: FrameType) -> str:
     while frame is not None and len(lines) < FRAMES_SHOWN:
         code = frame.f_code
         file = code.co_filename.rpartition("/")[2]
-        lines.append(f"{file}:{frame.f_lineno} in {code.co_qualname}")
+        line = frame.f_lineno or code.co_firstlineno  # some instructions have no line
+        lines.append(f"{file}:{line} in {code.co_qualname}")
         frame = frame.f_back
     return " < ".join(lines)

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 Order = Literal["id", "newest"]
 FIELD_NAMES: Final = (
-    "id agent method status started changed error suspended not_undone steps key queued"
+    "id agent method status started changed error suspended not_undone steps key queued error_type"
 )
 """The fields that a client receives with each run. They count towards the size of a page."""
 SLICE_STEPS: Final = 2000

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.errors import QuorateError, UsageError
+from quorate.core.machine.effects import OPEN_RUNS
 from quorate.hosts.agents.runs.following import find_run
 from quorate.hosts.agents.runs.rows import (
     FAILED,
@@ -24,10 +25,12 @@ from quorate.hosts.agents.runs.rows import (
     RunRow,
     StepRow,
     kind_of,
+    open_key,
     read_step,
+    type_of,
     wait_of,
 )
-from quorate.hosts.model.envelope import decode_call
+from quorate.hosts.model.envelope import decode_call, shortened_trace
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -86,7 +89,7 @@ async def timeline_of(
         **_arguments(run.body),
         "answer": answer,
         "answer_cut": is_cut,
-        "error_type": None if run.error is None else _type_of(run.error),
+        "delayed_until": None if rows else _delayed_until(group, id_, run),
         "traceback": _traceback_of(run.error) or None,
         "generation": run.generation,
         "host": host,
@@ -95,6 +98,14 @@ async def timeline_of(
         "offset": first,
         "entries": entries,
     }
+
+
+def _delayed_until(group: Group, id_: str, run: RunRow) -> float | None:
+    """Return when a run that has not begun will begin, if it waits for a time."""
+    listed = group.machine.kv_get(open_key(run.agent, id_), OPEN_RUNS)
+    due_ms: int = 0 if listed is None or run.suspended else codec.loads(listed.value)
+    is_delayed = group.time.now_ms() < due_ms < FOREVER_MS
+    return group.time.to_wall_ms(due_ms) / 1000 if is_delayed else None
 
 
 async def _ask_host(group: Group, id_: str, timeout_s: float) -> tuple[str | None, Active | None]:
@@ -184,8 +195,9 @@ class _Timeline:
         entry["value"], entry["value_cut"] = _value(row.value, VALUE_BYTES_MAX)
         entry |= {"status": "done", "ended": self.wall(max(row.at_ms, row.began_ms))}
         if row.error is not None:
-            entry |= {"status": "failed", "error": row.error[1], "error_type": _type_of(row.error)}
-            entry["traceback"] = _traceback_of(row.error)[-STEP_TRACEBACK_CHARS_MAX:] or None
+            entry |= {"status": "failed", "error": row.error[1], "error_type": type_of(row.error)}
+            trace = shortened_trace(_traceback_of(row.error), STEP_TRACEBACK_CHARS_MAX)
+            entry["traceback"] = trace or None
         return entry
 
     def _attempts(self, row: StepRow) -> dict[str, Any]:
@@ -214,10 +226,6 @@ class _Timeline:
         if row is None:  # it waits for a turn of its agent, or for a circuit breaker
             return entry | {"status": "waiting"}
         return entry | {"status": "backoff", "until": self.wall(due_ms)}
-
-
-def _type_of(error: list[Any]) -> str:
-    return error[3].get("type") or error[0]
 
 
 def _traceback_of(error: list[Any] | None) -> str:

@@ -29,6 +29,29 @@ async def reported(host):
 
 @pytest.mark.parametrize("count", [1, 3, 5])
 def test_only_ready_jobs_without_a_worker_are_reported(count):
+    check_reports(count)
+
+
+async def only_own_consumers(self, queues, timeout_s):
+    return await self._gather(presence.CONSUMERS, {self._runtime.host_id: [queues]}, timeout_s)
+
+
+BUGS = {
+    "workers of other hosts are missed": ("presence.Presence.consumers", only_own_consumers),
+    "new jobs are reported": ("queues.UNSERVED_AFTER_S", 0),
+    "nothing is reported": ("verdict._of_queues", lambda _: ()),
+}
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_an_injected_bug_in_the_warning_is_caught(bug, monkeypatch):
+    name, replacement = BUGS[bug]
+    monkeypatch.setattr(f"quorate.hosts.health.{name}", replacement)
+    with pytest.raises(AssertionError, match="wrong warnings"):
+        check_reports(3)
+
+
+def check_reports(count):
     async def scenario():
         async with VirtualCluster.local(count, **FAST) as cluster:
             a, last = cluster.hosts["a"], list(cluster.hosts.values())[-1]
@@ -39,10 +62,10 @@ def test_only_ready_jobs_without_a_worker_are_reported(count):
             for name in ("mail", "busy", "polled"):
                 await a.queue(name).put_many([1, 2])
             busy = asyncio.create_task(last.queue("busy").work(forever))
-            assert (await a.health()).ok
+            assert (await a.health()).ok, "wrong warnings"
             await pause(LATE_S)
             health = await a.health()
-            assert (health.level, len(health.problems)) == ("warning", 1)
+            assert (health.level, len(health.problems)) == ("warning", 1), "wrong warnings"
             assert "queue 'mail' has 2 ready jobs and no worker" in health.text
 
             mail = asyncio.create_task(last.queue("mail").work(same, concurrency=3))
@@ -102,6 +125,22 @@ def test_a_consumer_is_forgotten_some_time_after_its_last_request(kind):
     assert roster.consumers()
     now[0] += 1
     assert not roster.consumers()
+
+
+def test_listed_jobs_have_times_on_request():
+    async def scenario():
+        async with VirtualCluster.local(1, **FAST) as cluster:
+            a = cluster.hosts["a"]
+            await a.queue("mail").put(1, request_id="first")
+            await pause(7)
+            await a.queue("mail").put(2, request_id="second", delay=60)
+            first, second = (await a.request("queues.jobs", name="mail", times=True))["jobs"]
+            assert second["enqueued"] - first["enqueued"] == pytest.approx(7, abs=0.5)
+            assert second["due"] - second["enqueued"] == pytest.approx(60, abs=0.5)
+            assert "due" not in first
+            assert "enqueued" not in (await a.request("queues.jobs", name="mail"))["jobs"][0]
+
+    run_scenario(scenario())
 
 
 def test_all_dead_letters_are_retried_once():

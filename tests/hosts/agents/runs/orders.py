@@ -30,6 +30,8 @@ async def charge(failures):
 async def ship(mode):
     if mode == "hang":
         await asyncio.Event().wait()
+    if mode == "verbose":
+        raise ValueError("the carrier answered:\n" + "  <td>error</td>\n" * 12_000)
     if mode == "fail":
         return {"DE": "DHL"}["<img src=x>"]
     return "x" * 50_000 if mode == "large" else "parcel-1"

@@ -119,6 +119,36 @@ def test_pages_large_values_and_quorate_errors():
     run_scenario(scenario())
 
 
+def test_a_long_message_does_not_displace_the_frames():
+    async def scenario():
+        async with one_on_b(Orders) as (cluster, agent):
+            run = await cluster.hosts["a"].runs.start(agent.place("tea", mode="verbose"))
+            with pytest.raises(ValueError, match="carrier"):
+                await run
+            assert run.describe()["error_type"] == "ValueError"
+            found = await run.timeline()
+            for trace in (found["traceback"], found["entries"][3]["traceback"]):
+                assert "in ship" in trace and "ValueError: the carrier answered" in trace
+                assert "[truncated]" in trace
+
+    run_scenario(scenario())
+
+
+def test_a_delayed_run_says_when_it_begins():
+    async def scenario():
+        async with one_on_b(Orders) as (cluster, agent):
+            run = await cluster.hosts["a"].runs.start(agent.place("tea", approve=900), delay=20)
+            for _ in range(2):
+                found = await run.timeline()
+                assert found["delayed_until"] - found["started"] == pytest.approx(20, abs=0.5)
+                await run.send("other", 1)
+                await pause(1)
+            await pause(90)
+            assert (run.status, (await run.timeline())["delayed_until"]) == ("waiting", None)
+
+    run_scenario(scenario())
+
+
 def test_rows_and_hosts_of_earlier_releases(monkeypatch):
     fields = StepRow._fields.index("began_ms")
     monkeypatch.setattr(StepRow, "encode", lambda row: codec.dumps(list(row[:fields])))
