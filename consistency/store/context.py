@@ -20,6 +20,7 @@ from quorate.consistency.store.catalog import NAMESPACE, Catalog
 from quorate.consistency.store.hidden import HiddenValues
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.losses import Losses
+from quorate.consistency.store.silence import Silence
 from quorate.consistency.store.waits import DurableQueue, HeldQueue, MakeFuture, Notifier
 from quorate.consistency.strong import StrongPlane
 from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout, Unavailable
@@ -94,6 +95,7 @@ class StoreContext(ReplicaHooks):
         """Signalled when updates are applied or synced, a peer reports progress, or the ring or
         connectivity changes.
         """
+        self.silence = Silence(group, world.rtt_s, self.notification.notify)
         self.conflict_notifier = Notifier(loop.create_future, group.clock, group.deadlines)
         self.keyring = Keyring(
             world.cluster,
@@ -288,10 +290,13 @@ class StoreContext(ReplicaHooks):
         return not members or host in members
 
     def nearest(self, hosts: Iterable[str], first: str = "") -> list[str]:
-        """Return the other `hosts` that can be reached: `first`, then the nearest."""
+        """Return the other `hosts` whose links are up: `first`, the nearest, then the silent."""
         world = self.world
         reached = [h for h in hosts if h != self.host_id and world.is_up(h)]
-        return sorted(reached, key=lambda host: (host != first, world.rtt_s(host) or 0.0, host))
+        silent = [host for host in reached if self.silence.is_silent(host)]
+        for host in silent:
+            self.silence.ping(host)  # no call goes there, so only a ping notices its return
+        return sorted(reached, key=lambda h: (h != first, h in silent, world.rtt_s(h) or 0.0, h))
 
     # --- hooks of the replica ---------------------------------------------------------------------
 

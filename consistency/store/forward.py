@@ -19,6 +19,7 @@ from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace, Wanted
 from quorate.consistency.store.large_messages import REST, LargeMessages, is_long
 from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
+from quorate.consistency.store.owner_choice import answering_owner, first_answer
 from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.views import View
@@ -50,6 +51,7 @@ PLAIN_LEVELS_MAX = 16
 """A message may be nested 32 levels deep, including the levels of the request itself."""
 CALL_LEVELS = MAP_DEPTH_MAX + 2
 """The nesting that an operation on a sequence in nested maps adds around a value."""
+COUNTERS = ("g_counter", "pn_counter")
 Answering = Callable[[str, list[Any]], Awaitable[Any]]
 """Maps (method, arguments) to a plain result, or raises `QuorateError`."""
 
@@ -123,6 +125,7 @@ class Forward:
             raise NotCommitted(
                 f"host {peer!r} has not opened its stores yet; its disk may be full"
             ) from error
+        self._plane.silence.on_answer(peer)
         if isinstance(answer, list):
             parts = cast("list[Any]", answer)
             if len(parts) == 3 and parts[0] is True:
@@ -164,7 +167,7 @@ class Forward:
     async def write(
         self, core: Keyspace, key: str, call: list[Any], wanted: Wanted
     ) -> Receipt | None:
-        """Forward an update to the nearest reachable owner.
+        """Forward an update to the nearest owner that answers.
 
         Returns None if no owner accepted the update, in which case it was certainly not applied.
         """
@@ -173,7 +176,10 @@ class Forward:
         past = core.after_own_update(key, past)
         if call[0] == "op":
             call = [*call[:3], packed(call[3])]
-        for peer in plane.nearest(filter(plane.is_member, core.homes(key))):
+        owners = list(filter(plane.is_member, core.homes(key)))
+        needed = _needs_owner(core, call, wanted)
+        while peer := await answering_owner(plane, owners, wanted.until, needed=needed):
+            owners.remove(peer)
             left_s = plane.left(wanted.until)
             options = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
             if wanted.request_id:
@@ -234,21 +240,19 @@ class Forward:
         """
         plane = self._plane
         plane.replica.retain(core.name, key, until)
-        last: QuorateError | None = None
-        for peer in plane.nearest(core.homes(key), first):
-            try:
-                wire = await self._state_at(peer, core, key, past, plane.left(until))
-            except Unavailable as error:
-                last = error
-                continue
-            if wire is not None:
-                await self._absorb(core, key, wire, until)
-            return
-        raise NotCommitted(
-            f"{core.what(key)}: could not fetch the current value from any of its owners "
-            f"{', '.join(core.homes(key))}{'' if last is None else f' ({last})'}; nothing was "
-            "changed"
-        )
+        try:
+            wire = await first_answer(
+                plane,
+                plane.nearest(core.homes(key), first),
+                lambda peer: self._state_at(peer, core, key, past, plane.left(until)),
+            )
+        except Unavailable as error:
+            raise NotCommitted(
+                f"{core.what(key)}: could not fetch the current value from any of its owners "
+                f"{', '.join(core.homes(key))} ({error}); nothing was changed"
+            ) from error
+        if wire is not None:
+            await self._absorb(core, key, wire, until)
 
     async def gather(self, core: Keyspace, key: str, until: float, past: Past = NO_PAST) -> None:
         """Join the key's state from every reachable owner, once each has all of `past`.
@@ -327,6 +331,13 @@ class Forward:
 
     def statistics(self) -> dict[str, object]:
         return {f"{name}_total": count for name, count in self._counts.items()}
+
+
+def _needs_owner(core: Keyspace, call: list[Any], wanted: Wanted) -> bool:
+    """Return whether an update could fail, or have another effect, without the key's state."""
+    if wanted.request_id or wanted.wait_for > 1 or not core.covers(wanted.after):
+        return True
+    return call[1] not in COUNTERS if call[0] == "op" else core.definition.resolver != "lww"
 
 
 def error_of(name: str, text: str, outcome: str) -> QuorateError:

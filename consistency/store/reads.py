@@ -8,6 +8,8 @@ heartbeats or another host's clock.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
@@ -16,6 +18,7 @@ from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel
 from quorate.consistency.store.members import heads_of, probe, refuse_after_loss
 from quorate.consistency.store.options import ReadOptions
+from quorate.consistency.store.owner_choice import first_answer
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.views import View, seen_of, strong_view
@@ -149,6 +152,16 @@ class Reads:
             raise self._stale(key)  # the key moved during the wait
         return core.view(key)
 
+    async def _there(
+        self, key: str, level: ReadLevel, past: Past, share_s: float, until: float, peer: str
+    ) -> Seen:
+        """Read from `peer`, and give it at most `share_s` seconds."""
+        wait_s = min(self._plane.left(until), share_s)
+        if share_s and not wait_s:  # a local read with `timeout=0` still asks
+            raise self._stale(key)
+        view, index = await self._forward.read(self._core, peer, key, level, past, wait_s)
+        return Seen(view, peer, seen_at=index)
+
     # --- local ------------------------------------------------------------------------------------
 
     async def _local(self, key: str, until: float) -> Seen:
@@ -157,14 +170,11 @@ class Reads:
             return Seen(core.view(key), plane.host_id)
         past = core.after_own_update(key, NO_PAST)
         level: ReadLevel = "session" if past.vector else "local"
-        for peer in plane.nearest(core.homes(key)):
-            # If this host's own update does not arrive there soon, its copy is the better answer.
-            share_s = min(plane.left(until), MAX_WAIT_S * 4) if past.vector else plane.left(until)
-            try:
-                view, index = await self._forward.read(core, peer, key, level, past, share_s)
-                return Seen(view, peer, seen_at=index)
-            except Unavailable:
-                continue
+        # If this host's own update does not arrive there soon, its copy is the better answer.
+        share_s = MAX_WAIT_S * 4 if past.vector else plane.left(until)
+        with suppress(Unavailable):
+            read = partial(self._there, key, level, past, share_s, until)
+            return await first_answer(plane, plane.nearest(core.homes(key)), read)
         view = core.view(key)
         if view.version is None:
             raise StaleReplica(
@@ -220,15 +230,11 @@ class Reads:
                     return Seen(await self.here(key, level, past, max_wait), plane.host_id)
                 except StaleReplica as stale:
                     here = stale
-            for peer in plane.nearest(core.homes(key), first):
-                share_s = min(plane.left(until), max(MAX_WAIT_S * 4, left_s / 4))
-                if not share_s:
-                    break
-                try:
-                    view, index = await self._forward.read(core, peer, key, level, past, share_s)
-                    return Seen(view, peer, seen_at=index)
-                except Unavailable as error:
-                    last = error
+            read = partial(self._there, key, level, past, max(MAX_WAIT_S * 4, left_s / 4), until)
+            try:
+                return await first_answer(plane, plane.nearest(core.homes(key), first), read)
+            except Unavailable as error:
+                last = error
             plane.check()
             if not plane.left(until) or (isinstance(level, Bounded) and self._unreachable()):
                 raise here or self._stale(key) from last

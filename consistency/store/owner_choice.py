@@ -1,0 +1,106 @@
+"""Chooses the owner that serves a call on a host that does not own the key.
+
+A read can go to several owners, so it moves on when one goes silent. An update can go to only one,
+so it waits until an owner is known to answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeVar
+
+from quorate.consistency.store.context import StoreContext
+from quorate.core.errors import NotCommitted, QuorateError, Unavailable
+
+T = TypeVar("T")
+CHECK_EVERY_S: Final = 0.05
+"""How often a waiting call checks whether its owner has gone silent."""
+ALL_SILENT_S: Final = 1.0
+"""After all owners have been silent for this long, an update that needs none is stored locally."""
+
+
+async def first_answer(
+    plane: StoreContext, peers: Sequence[str], read: Callable[[str], Awaitable[T]]
+) -> T:
+    """Return the first result of `read(peer)`, which must have a deadline and change nothing.
+
+    The next peer is asked when all earlier ones have failed or gone silent. A silent peer's request
+    stays open, because that peer may only be slow.
+
+    Raises:
+        Unavailable: No peer answered. This is the last peer's error.
+    """
+
+    async def attempt(peer: str) -> T | QuorateError:
+        try:
+            return await read(peer)
+        except QuorateError as error:
+            return error
+
+    silence, waiting = plane.silence, list(peers)
+    asked: dict[asyncio.Task[T | QuorateError], str] = {}
+    last: Unavailable = NotCommitted("no owner is reachable")
+    try:
+        while waiting or asked:
+            while waiting and all(map(silence.is_silent, asked.values())):
+                peer = waiting.pop(0)
+                asked[plane.spawn(attempt(peer), f"read from {peer}")] = peer
+            done, _ = await asyncio.wait(
+                asked, timeout=CHECK_EVERY_S, return_when=asyncio.FIRST_COMPLETED
+            )
+            for task in [task for task in asked if task in done]:
+                del asked[task]
+                if task.cancelled():
+                    plane.check()
+                result = task.result()
+                if not isinstance(result, QuorateError):
+                    return result
+                if not isinstance(result, Unavailable):
+                    raise result
+                last = result
+            if not done:
+                # The others are pinged too, so that several silent owners cost only one wait.
+                for peer in (*asked.values(), *waiting):
+                    silence.ping(peer)
+    finally:
+        for task in asked:
+            task.cancel()
+    raise last
+
+
+async def answering_owner(
+    plane: StoreContext, owners: Sequence[str], until: float, *, needed: bool
+) -> str | None:
+    """Return the nearest of `owners` that has just answered, and ping them if none has.
+
+    Args:
+        plane: This host's store context.
+        owners: The candidates.
+        until: The deadline, in monotonic seconds.
+        needed: Whether to wait for silent owners for as long as their links are up.
+
+    Returns:
+        The owner, or None if none is reachable.
+
+    Raises:
+        NotCommitted: None had answered by the deadline.
+    """
+    silence, clock = plane.silence, plane.clock
+    late_at = clock.monotonic() + CHECK_EVERY_S
+    while peers := plane.nearest(owners):
+        late = clock.monotonic() >= late_at
+        for peer in peers if late else peers[:1]:
+            # If not even a ping can be sent, the update fails in the same way, with the reason.
+            if silence.is_answering(peer) or not silence.ping(peer):
+                return peer
+        if not needed and all(silence.is_silent(peer, ALL_SILENT_S) for peer in peers):
+            return None
+        if not plane.left(until):
+            raise NotCommitted(
+                f"none of the key's owners {', '.join(peers)} answered before the deadline; "
+                "nothing was written"
+            )
+        if not await plane.notification.wait(min(until, clock.monotonic() + CHECK_EVERY_S)):
+            plane.check()
+    return None

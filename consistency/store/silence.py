@@ -1,0 +1,79 @@
+"""Finds owners that have stopped answering although their links are still up.
+
+A link takes seconds to notice a partition that drops packets, which is as long as a call's default
+timeout. Calls that depend on an owner therefore ping it. An idle host sends nothing.
+
+Invariant: silence only decides which owner is asked. It never ends a request that was sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from quorate.core.errors import OutcomeUnknown, QuorateError
+from quorate.core.group.group import Group
+
+PING: Final = "store.ping"
+SILENT_S: Final = 0.2
+"""A host is silent if it leaves a ping unanswered for this long, plus two round-trip times."""
+RECENT_S: Final = 0.5
+"""How long an answer counts as evidence that a host can be reached."""
+PING_AGAIN_S: Final = 0.25
+PING_TIMEOUT_S: Final = 10.0
+
+
+class Silence:
+    """When each peer last answered this host, and which pings it has not answered since."""
+
+    def __init__(
+        self, group: Group, rtt_s: Callable[[str], float | None], on_pong: Callable[[], None]
+    ) -> None:
+        self._requests = group.requests
+        self._now = group.clock.monotonic
+        self._rtt_s = rtt_s
+        self._on_pong = on_pong
+        self._answered_at: dict[str, float] = {}
+        self._pings: dict[str, list[float]] = {}
+        """When the unanswered pings were sent, oldest first."""
+        group.requests.handle(PING, lambda peer, args, reply: reply(None))
+
+    def on_answer(self, peer: str) -> None:
+        """Record that `peer` has answered a request."""
+        self._answered_at[peer] = self._now()
+        self._pings.pop(peer, None)
+
+    def is_silent(self, peer: str, for_s: float = SILENT_S) -> bool:
+        """Return whether the answer of `peer` to a ping is overdue by `for_s` seconds."""
+        pings = self._pings.get(peer)
+        if not pings:
+            return False
+        return self._now() - pings[0] >= for_s + 2 * (self._rtt_s(peer) or 0.0)
+
+    def is_answering(self, peer: str) -> bool:
+        """Return whether `peer` has answered within `RECENT_S`, and has not gone silent since."""
+        at = self._answered_at.get(peer)
+        return at is not None and self._now() - at <= RECENT_S and not self.is_silent(peer)
+
+    def ping(self, peer: str) -> bool:
+        """Ping `peer`, unless that was just done. Return False if nothing can be sent to it."""
+        now, pings = self._now(), self._pings.setdefault(peer, [])
+        if pings and now - pings[-1] < PING_AGAIN_S:
+            return True
+        try:
+            answer = self._requests.ask_nowait(peer, PING, [], PING_TIMEOUT_S)
+        except QuorateError:
+            return False
+        pings.append(now)
+        answer.add_done_callback(partial(self._on_ping_ended, peer, now))
+        return True
+
+    def _on_ping_ended(self, peer: str, sent_at: float, answer: asyncio.Future[Any]) -> None:
+        # An older release rejects the method, which is an answer too.
+        if not answer.cancelled() and not isinstance(answer.exception(), OutcomeUnknown):
+            self.on_answer(peer)
+        elif sent_at in (pings := self._pings.get(peer, [])):
+            pings.remove(sent_at)
+        self._on_pong()

@@ -1,0 +1,173 @@
+"""Calls on a host that does not own the key, while owners are silent but their links are up."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+
+from quorate import NotCommitted, OutcomeUnknown, StaleReplica
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.store import forward
+from quorate.consistency.store.silence import PING, RECENT_S, Silence
+from tests.consistency.store.test_forwarding import key_not_of, owners, settled
+from tests.scenarios import FAST, run_scenario
+
+NOTICE_S = 6.0
+"""How long a link takes to notice that its packets are dropped."""
+
+
+class Scene:
+    """Host a, and a key that three other hosts own. `owners` is in the order that a asks them."""
+
+    def __init__(self, cluster: VirtualCluster, **options: Any) -> None:
+        self.cluster, self.a = cluster, cluster.hosts["a"]
+        self.store = self.a.store("s", **options)
+        self.key, self.owners = "", list[str]()
+
+    async def prepare(self) -> None:
+        await self.store.put("warm", 1)
+        await settled(list(self.cluster.hosts.values()), 5)
+        self.key = key_not_of(self.a, "s")
+        self.owners = self.a.stores.request_handler.plane.nearest(owners(self.a, "s", self.key))
+
+    def block(self, peers: list[str], *, requests_arrive: bool = False) -> None:
+        network = self.cluster.world.network
+        for peer in peers:
+            network.block(network.links[peer, "a"], NOTICE_S)
+            if not requests_arrive:
+                network.block(network.links["a", peer], NOTICE_S)
+
+    def heal(self) -> None:
+        self.cluster.world.network.heal()
+
+
+def play(scenario: Callable[[Scene], Awaitable[None]], **options: Any) -> None:
+    async def whole() -> None:
+        async with VirtualCluster.local(5, **FAST) as cluster:
+            scene = Scene(cluster, **options)
+            await scene.prepare()
+            await scenario(scene)
+            scene.heal()
+
+    run_scenario(whole())
+
+
+@pytest.mark.parametrize("level", ["local", "session"])
+@pytest.mark.parametrize("silent", [1, 2])
+def test_a_read_moves_on_and_later_reads_avoid_the_silent(level: Any, silent: int) -> None:
+    async def scenario(s: Scene) -> None:
+        await s.store.put(s.key, 1, wait_for=3)
+        s.block(s.owners[:silent])
+        async with s.a.session() as session:
+            for limit_s in (0.4, 0.04):
+                async with asyncio.timeout(limit_s):
+                    entry = await s.store.get_entry(s.key, level=level, session=session)
+                assert (entry.value, entry.host) == (1, s.owners[silent])
+        s.heal()
+        for _ in range(2):
+            await asyncio.sleep(0.3)
+            entry = await s.store.get_entry(s.key)
+        assert entry.host == s.owners[0]
+
+    play(scenario)
+
+
+def test_an_update_fetches_from_an_owner_that_answers() -> None:
+    async def scenario(s: Scene) -> None:
+        await s.store.put(s.key, 1, wait_for=3)
+        s.block(s.owners[:2])
+        await s.store.update(s.key, lambda n: n + 1, timeout=0.5)
+        assert await s.store.get(s.key, timeout=0.5) == 2
+
+    play(scenario)
+
+
+async def write_past_silent_owners(s: Scene, *, requests_arrive: bool = False) -> None:
+    await s.store.put(s.key, 1, wait_for=3)
+    s.block(s.owners[:2], requests_arrive=requests_arrive)
+    await asyncio.sleep(RECENT_S + 0.01)
+    for limit_s in (0.4, 0.1):
+        assert (await s.store.put(s.key, 2, timeout=limit_s)).replicas == (s.owners[2],)
+
+
+@pytest.mark.parametrize("requests_arrive", [False, True])
+def test_a_write_goes_to_an_owner_that_answers(requests_arrive: bool) -> None:
+    play(lambda s: write_past_silent_owners(s, requests_arrive=requests_arrive))
+
+
+def test_trusting_the_link_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Silence, "is_answering", lambda self, peer: True)
+    with pytest.raises(OutcomeUnknown):
+        play(write_past_silent_owners)
+
+
+def test_a_write_in_flight_is_not_sent_to_a_second_owner() -> None:
+    async def scenario(s: Scene) -> None:
+        counter = s.store.pn_counter(s.key)
+        await counter.increment()
+        s.block(s.owners[:1], requests_arrive=True)
+        with pytest.raises(OutcomeUnknown):
+            await counter.increment(timeout=3)
+        assert await counter.value() == 2
+        assert s.a.stores.request_handler.forward.statistics()[f"{forward.WRITE}_total"] <= 3
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("counter", [False, True])
+def test_a_write_is_stored_here_when_all_owners_are_silent(counter: bool) -> None:
+    async def scenario(s: Scene) -> None:
+        s.block(s.owners)
+        await asyncio.sleep(RECENT_S + 0.01)
+        for limit_s in (1.3, 0.1):
+            async with asyncio.timeout(limit_s):
+                write = s.store.pn_counter(s.key).increment() if counter else s.store.put(s.key, 2)
+                assert (await write).replicas == ("a",)
+        s.heal()
+        await asyncio.sleep(2)
+        there = s.cluster.hosts[s.owners[0]].store("s")
+        assert await (there.pn_counter(s.key).value() if counter else there.get(s.key)) == 2
+
+    play(scenario)
+
+
+def test_calls_that_need_an_owner_outlast_a_stall_of_all_of_them() -> None:
+    async def scenario(s: Scene) -> None:
+        await s.store.put(s.key, 1, wait_for=3)
+        s.block(s.owners)
+        await asyncio.sleep(RECENT_S + 0.01)
+        read = asyncio.create_task(s.store.get(s.key))
+        with pytest.raises(NotCommitted, match="nothing was written"):
+            await s.store.put(s.key, 3, timeout=1.5)
+        write = asyncio.create_task(s.store.put(s.key, 2))
+        await asyncio.sleep(0.5)
+        s.heal()
+        assert await read == 1
+        assert (await write).replicas[0] in s.owners
+
+    play(scenario, resolver="siblings")
+
+
+def test_a_read_ends_when_the_links_to_all_owners_are_found_down() -> None:
+    async def scenario(s: Scene) -> None:
+        s.block(s.owners)
+        async with asyncio.timeout(NOTICE_S + 0.2):
+            with pytest.raises(StaleReplica, match="none of its owners"):
+                await s.store.get(s.key, timeout=60)
+
+    play(scenario)
+
+
+def test_owners_that_are_slow_or_do_not_know_pings_are_still_used() -> None:
+    async def scenario(s: Scene) -> None:
+        for peer in s.owners:
+            del s.cluster.hosts[peer].group.requests._handlers[PING]  # pyright: ignore[reportPrivateUsage]
+            s.cluster.world.network.links[peer, "a"].fault.slow_s = 0.6
+        await asyncio.sleep(RECENT_S + 0.01)
+        assert (await s.store.put(s.key, 1, wait_for=3)).replicas[0] in s.owners
+        assert await s.store.get(s.key) == 1
+
+    play(scenario)
