@@ -180,6 +180,7 @@ class Forward:
         needed = _needs_owner(core, call, wanted)
         while peer := await answering_owner(plane, owners, wanted.until, needed=needed):
             owners.remove(peer)
+            plane.silence.on_update(peer)
             left_s = plane.left(wanted.until)
             options = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
             if wanted.request_id:

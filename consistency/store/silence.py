@@ -21,6 +21,8 @@ SILENT_S: Final = 0.2
 """A host is silent if it leaves a ping unanswered for this long, plus two round-trip times."""
 RECENT_S: Final = 0.5
 """How long an answer counts as evidence that a host can be reached."""
+LATE_S: Final = 0.02
+"""That evidence lapses when a later update is unanswered for this long, plus two round trips."""
 PING_AGAIN_S: Final = 0.25
 PING_TIMEOUT_S: Final = 10.0
 
@@ -36,26 +38,36 @@ class Silence:
         self._rtt_s = rtt_s
         self._on_pong = on_pong
         self._answered_at: dict[str, float] = {}
+        self._asked_at: dict[str, float] = {}
+        """When the first update since the last answer was sent."""
         self._pings: dict[str, list[float]] = {}
         """When the unanswered pings were sent, oldest first."""
         group.requests.handle(PING, lambda peer, args, reply: reply(None))
 
+    def on_update(self, peer: str) -> None:
+        """Record that an update is being sent to `peer`."""
+        self._asked_at.setdefault(peer, self._now())
+
     def on_answer(self, peer: str) -> None:
         """Record that `peer` has answered a request."""
         self._answered_at[peer] = self._now()
+        self._asked_at.pop(peer, None)
         self._pings.pop(peer, None)
 
     def is_silent(self, peer: str, for_s: float = SILENT_S) -> bool:
         """Return whether the answer of `peer` to a ping is overdue by `for_s` seconds."""
         pings = self._pings.get(peer)
-        if not pings:
-            return False
-        return self._now() - pings[0] >= for_s + 2 * (self._rtt_s(peer) or 0.0)
+        return bool(pings and self._is_overdue(peer, pings[0], for_s))
 
     def is_answering(self, peer: str) -> bool:
-        """Return whether `peer` has answered within `RECENT_S`, and has not gone silent since."""
-        at = self._answered_at.get(peer)
-        return at is not None and self._now() - at <= RECENT_S and not self.is_silent(peer)
+        """Return whether `peer` has answered within `RECENT_S`, and no answer is late."""
+        answered_at, asked_at = self._answered_at.get(peer), self._asked_at.get(peer)
+        if answered_at is None or self._now() - answered_at > RECENT_S or self.is_silent(peer):
+            return False
+        return asked_at is None or not self._is_overdue(peer, asked_at, LATE_S)
+
+    def _is_overdue(self, peer: str, sent_at: float, by_s: float) -> bool:
+        return self._now() - sent_at >= by_s + 2 * (self._rtt_s(peer) or 0.0)
 
     def ping(self, peer: str) -> bool:
         """Ping `peer`, unless that was just done. Return False if nothing can be sent to it."""

@@ -10,7 +10,6 @@ import pytest
 
 from quorate import NotCommitted, OutcomeUnknown, StaleReplica
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.store import forward
 from quorate.consistency.store.silence import PING, RECENT_S, Silence
 from tests.consistency.store.test_forwarding import key_not_of, owners, settled
 from tests.scenarios import FAST, run_scenario
@@ -68,7 +67,7 @@ def test_a_read_moves_on_and_later_reads_avoid_the_silent(level: Any, silent: in
                 assert (entry.value, entry.host) == (1, s.owners[silent])
         s.heal()
         for _ in range(2):
-            await asyncio.sleep(0.3)
+            await asyncio.sleep(0.3)  # tidy-ok: virtual time
             entry = await s.store.get_entry(s.key)
         assert entry.host == s.owners[0]
 
@@ -88,7 +87,7 @@ def test_an_update_fetches_from_an_owner_that_answers() -> None:
 async def write_past_silent_owners(s: Scene, *, requests_arrive: bool = False) -> None:
     await s.store.put(s.key, 1, wait_for=3)
     s.block(s.owners[:2], requests_arrive=requests_arrive)
-    await asyncio.sleep(RECENT_S + 0.01)
+    await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
     for limit_s in (0.4, 0.1):
         assert (await s.store.put(s.key, 2, timeout=limit_s)).replicas == (s.owners[2],)
 
@@ -109,10 +108,12 @@ def test_a_write_in_flight_is_not_sent_to_a_second_owner() -> None:
         counter = s.store.pn_counter(s.key)
         await counter.increment()
         s.block(s.owners[:1], requests_arrive=True)
+        in_flight = asyncio.create_task(counter.increment(timeout=3))
+        await asyncio.sleep(0.05)  # tidy-ok: virtual time
+        assert (await counter.increment(timeout=0.3)).replicas == (s.owners[1],)
         with pytest.raises(OutcomeUnknown):
-            await counter.increment(timeout=3)
-        assert await counter.value() == 2
-        assert s.a.stores.request_handler.forward.statistics()[f"{forward.WRITE}_total"] <= 3
+            await in_flight
+        assert await counter.value() == 3
 
     play(scenario)
 
@@ -121,13 +122,13 @@ def test_a_write_in_flight_is_not_sent_to_a_second_owner() -> None:
 def test_a_write_is_stored_here_when_all_owners_are_silent(counter: bool) -> None:
     async def scenario(s: Scene) -> None:
         s.block(s.owners)
-        await asyncio.sleep(RECENT_S + 0.01)
+        await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
         for limit_s in (1.3, 0.1):
             async with asyncio.timeout(limit_s):
                 write = s.store.pn_counter(s.key).increment() if counter else s.store.put(s.key, 2)
                 assert (await write).replicas == ("a",)
         s.heal()
-        await asyncio.sleep(2)
+        await asyncio.sleep(2)  # tidy-ok: virtual time
         there = s.cluster.hosts[s.owners[0]].store("s")
         assert await (there.pn_counter(s.key).value() if counter else there.get(s.key)) == 2
 
@@ -138,12 +139,12 @@ def test_calls_that_need_an_owner_outlast_a_stall_of_all_of_them() -> None:
     async def scenario(s: Scene) -> None:
         await s.store.put(s.key, 1, wait_for=3)
         s.block(s.owners)
-        await asyncio.sleep(RECENT_S + 0.01)
+        await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
         read = asyncio.create_task(s.store.get(s.key))
         with pytest.raises(NotCommitted, match="nothing was written"):
             await s.store.put(s.key, 3, timeout=1.5)
         write = asyncio.create_task(s.store.put(s.key, 2))
-        await asyncio.sleep(0.5)
+        await asyncio.sleep(0.5)  # tidy-ok: virtual time
         s.heal()
         assert await read == 1
         assert (await write).replicas[0] in s.owners
@@ -166,7 +167,7 @@ def test_owners_that_are_slow_or_do_not_know_pings_are_still_used() -> None:
         for peer in s.owners:
             del s.cluster.hosts[peer].group.requests._handlers[PING]  # pyright: ignore[reportPrivateUsage]
             s.cluster.world.network.links[peer, "a"].fault.slow_s = 0.6
-        await asyncio.sleep(RECENT_S + 0.01)
+        await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
         assert (await s.store.put(s.key, 1, wait_for=3)).replicas[0] in s.owners
         assert await s.store.get(s.key) == 1
 
