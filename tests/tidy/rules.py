@@ -151,6 +151,8 @@ SHELLS: dict[str, str] = {
     "consistency/strong.py": _CALLERS,
     "consistency/store/context.py": _CALLERS,
     "consistency/store/listing.py": _CALLERS,
+    "consistency/store/owner_choice.py": _CALLERS,
+    "consistency/store/silence.py": _CALLERS,
     "consistency/store/waits.py": _CALLERS,
     **{
         f"core/wire/{name}.py": _SOCKETS
