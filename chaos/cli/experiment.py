@@ -7,6 +7,7 @@ import asyncio
 import json
 import signal
 import sys
+from contextlib import redirect_stdout
 from dataclasses import replace
 from pathlib import Path
 
@@ -38,8 +39,11 @@ def run_file(args: argparse.Namespace, say: Say) -> int:
             f"{', '.join(dict.fromkeys(conflicts))} cannot be used with an experiment file, which "
             "defines the hosts, their settings, the load and the faults"
         )
+    # Agents are imported into this process, and what they print must not spoil the JSON.
+    agents_print_to = sys.stderr if args.json else sys.stdout
     try:
-        experiment = load(args.file)
+        with redirect_stdout(agents_print_to):
+            experiment = load(args.file)
     except ExperimentError as error:
         print(error, file=sys.stderr)  # without a prefix, so that editors can follow `file:line`
         name = Path(args.file).name.removesuffix(".toml")
@@ -56,10 +60,11 @@ def run_file(args: argparse.Namespace, say: Say) -> int:
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
         return await run_live(experiment, folder=folder, plant=plant, report=report, say=say)
 
-    if args.virtual:
-        result = run_virtual(experiment, folder=folder, plant=plant, report=report, say=say)
-    else:
-        result = run_loop(live())
+    with redirect_stdout(agents_print_to):
+        if args.virtual:
+            result = run_virtual(experiment, folder=folder, plant=plant, report=report, say=say)
+        else:
+            result = run_loop(live())
     if args.json:
         print(json.dumps(json.loads((result.folder / "run.json").read_bytes())))
     else:

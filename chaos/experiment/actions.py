@@ -13,6 +13,9 @@ from quorate.chaos.experiment.source import Source
 from quorate.core.errors import UsageError
 
 ACTIONS_MAX: Final = 1000
+ENTRY: Final = re.compile(
+    rf"at (\S+(?: (?:{'|'.join(phrases.UNITS)}))?),? (\S+) ?(.*?)(?: ?\bfor (.+))?"
+)
 FORMS: Final = {
     "isolate": (r"(.+)", "isolate HOSTS"),
     "partition": (r"(.+ from .+)", "partition HOSTS from HOSTS"),
@@ -59,8 +62,10 @@ def parse_action(entry: object, hosts: Sequence[str]) -> Action:
     """Parse one entry of the timeline. Raises `UsageError`."""
     text = phrases.sentence(entry, "an entry of the timeline")
     text = text.replace("rolling restart", "rolling-restart")
-    parts = re.fullmatch(r"at (\S+(?: ms| s| min)?),? (\S+) ?(.*?)(?: ?\bfor (.+))?", text)
+    parts = ENTRY.fullmatch(text)
     if parts is None:
+        if ENTRY.fullmatch(text.lower()):
+            raise UsageError(f"write {text!r} in lower case")
         raise UsageError(f'write "at TIME ACTION", as in "at 5 s kill the leader", not {text!r}')
     at_s = phrases.seconds(parts[1], "the time", zero=True)
     verb = phrases.choice(parts[2], "action", FORMS)

@@ -31,6 +31,12 @@ def agent_class(name: str, folder: Path) -> type[Agent]:
         cls = load_class(name, Agent, "quorate.Agent")
     except UnknownClass as error:
         module, cause = name.partition(":")[0], error.__cause__
+        loaded, own = sys.modules.get(module), folder / f"{module}.py"
+        if module.endswith(".py"):
+            raise UnknownClass(f"write the module {module!r} without .py") from error
+        if loaded and own.exists() and getattr(loaded, "__file__", None) != str(own):
+            text = f"rename {own.name}, because another module is already called {module!r}"
+            raise UnknownClass(text) from error
         if isinstance(cause, ModuleNotFoundError) and cause.name == module:
             file = module.replace(".", "/") + ".py"
             text = f"the class {name!r} cannot be loaded: there is no {file} in {folder}"

@@ -9,20 +9,20 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
 from quorate.chaos.experiment.model import Expectation, Experiment
-from quorate.chaos.experiment.statements import concerns
+from quorate.chaos.experiment.statements import STOP_MIN_S, concerns, interval_s
 from quorate.chaos.report import units
 from quorate.chaos.report.faults import Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
 from quorate.chaos.report.recorded import Call, Recorded
 from quorate.consistency.check.verdict import Verdict, Word
 
-STOP_MIN_S: Final = 0.5
-"""An outage of this length breaks "never stop". It is below the default election timeout."""
+ERROR_CHARS_MAX: Final = 200
 WITHOUT_MAJORITY: Final = ("eventual", "crdt", "local")
 """The levels that the minority side of a partition must serve too."""
 CHECKED: Final = {
@@ -59,6 +59,25 @@ def evaluate(
     return found
 
 
+def never_acknowledged(experiment: Experiment, calls: Sequence[Call]) -> list[str]:
+    """Describe each kind of operation of the mix that did not succeed even once, and why."""
+    found: list[str] = []
+    for level, kind in dict.fromkeys((one.level, one.kind) for one in experiment.operations):
+        made = [call for call in calls if (call.level, call.f) == (level, kind)]
+        if not any(call.outcome == "ok" for call in made):
+            found.append(f"none of {len(made)} {level} {kind}s was acknowledged{_why(made)}")
+    return found
+
+
+def _why(calls: Iterable[Call]) -> str:
+    """Return the end of a reason that shows the most common error of these calls, if any."""
+    errors = Counter(call.operation.error for call in calls if call.operation.error)
+    if not errors:
+        return ""
+    error, count = errors.most_common(1)[0]
+    return f"; {count} raised {' '.join(error.split()):.{ERROR_CHARS_MAX}}"
+
+
 def _checked(expectation: Expectation, recorded: Recorded, verdicts: Sequence[Verdict]) -> Finding:
     model, kind, reason = CHECKED[expectation.kind]
     verdict = next((one for one in verdicts if one.model == model), None)
@@ -84,6 +103,7 @@ class _Timing:
     def __init__(self, experiment: Experiment, expectation: Expectation, recorded: Recorded):
         self._expectation, self._recorded = expectation, recorded
         self._hosts = tuple(experiment.hosts)
+        self._interval_s = interval_s(expectation, experiment.operations)
         self._begin_s, self._end_s = (t - recorded.zero_s for t in recorded.run["timeline"])
         self._frames = film(recorded.faults, max(recorded.end_s, self._end_s) + 1)
         self._calls: dict[tuple[str, str, str], list[Call]] = {}
@@ -109,14 +129,20 @@ class _Timing:
         else:
             word, reason = self._availability(counted)
         if word != "held":
-            return word, reason
+            return word, reason + _why(counted)
         for (level, kind, host), calls in self._calls.items():
             if not calls and not self._excused[level, kind, host]:
                 return "unknown", f"host {host} made no {level} {kind}"
         faults = [(one.begin, one.lasts_until(self._end_s)) for one in self._recorded.faults]
         if self._expectation.kind == "resumes" and not faults:
             return "unknown", "there was no fault to resume from"
-        if faults and not any(_overlaps(call, faults) for call in counted):
+        # A host that is down makes no calls, but its outage shows that it met the fault.
+        met = any(_overlaps(call, faults) for call in counted) or any(
+            one.recovered and one.start < end and one.end > begin
+            for one, _ in self._outages(OUTAGE_MIN_S)
+            for begin, end in faults
+        )
+        if faults and not met:
             return "unknown", "none of these operations met a fault on a host that counts"
         return word, reason
 
@@ -177,7 +203,7 @@ class _Timing:
             first = failed[0]
             return "broken", (
                 f"{len(failed)} of {len(counted)} calls failed, the first on host {first.host} at "
-                f"{self._moment(first.start)}: {first.operation.error}"
+                f"{self._moment(first.start)}"
             )
         if not any(call.outcome == "ok" for call in counted):
             return "unknown", "none of these operations was acknowledged on a host that counts"
@@ -186,7 +212,8 @@ class _Timing:
                 return "unknown", f"{self._describe(outage, what)}: raise `duration`"
         if outages and outages[0][0].seconds >= min_s:
             return "held", f"at worst, {self._describe(*outages[0])}"
-        return "held", f"no outage of {units.seconds(min_s)} or more in {len(counted)} calls"
+        seen_s = max(min_s, self._interval_s)
+        return "held", f"no outage of {units.seconds(seen_s)} or more in {len(counted)} calls"
 
     def _latency(self, counted: Sequence[Call]) -> Finding:
         limit_s, wanted = self._expectation.limit_s or 0.0, self._expectation.percentile

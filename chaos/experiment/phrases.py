@@ -12,7 +12,11 @@ from quorate.hosts.settings.config import suggestion
 
 DURATION_MAX_S: Final = 3600.0
 SENTENCE_CHARS_MAX: Final = 1000
-UNITS: Final = {"ms": 0.001, "s": 1.0, "min": 60.0}
+UNITS: Final = {
+    **dict.fromkeys(("ms", "millisecond", "milliseconds"), 0.001),
+    **dict.fromkeys(("s", "sec", "second", "seconds"), 1.0),
+    **dict.fromkeys(("min", "minute", "minutes"), 60.0),
+}
 RESERVED: Final = (*ROLES, "and", "another", "for", "from", "on", "the", "to")
 """Words of the timeline, which therefore cannot name a host."""
 
@@ -65,6 +69,8 @@ def choice(value: object, what: str, known: Collection[str]) -> str:
     """Return one of the `known` names."""
     name = string(value, f"the {what}")
     if name not in known:
+        if name.lower() in known:
+            raise UsageError(f"unknown {what} {name!r}; write it in lower case")
         raise UsageError(f"unknown {what} {name!r}{suggestion(name, known)}")
     return name
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, cast
 
-from quorate.chaos.experiment.expect import evaluate
+from quorate.chaos.experiment.expect import evaluate, never_acknowledged
 from quorate.chaos.experiment.model import Experiment
 from quorate.chaos.experiment.timeline import Stage, Timeline
 from quorate.chaos.experiment.workload import workload_for
@@ -113,7 +113,9 @@ class ExperimentRun(Run):
     ) -> verdicts.Summary:
         against = [] if self._timeline is None else list(self._timeline.failures)
         answered = {op.f for op in verdicts.acknowledged(history)}
-        if not answered - {"final"}:
+        if self._timeline is not None and self.failure is None:
+            against += never_acknowledged(self.experiment, calls_of(history, 0.0))
+        elif not answered - {"final"}:
             against.append("no operation was acknowledged")
         expected = self._expected(history, evaluated)
         if not (evaluated or expected or self._doubts):

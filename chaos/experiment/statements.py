@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import difflib
+import math
 import re
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -14,6 +16,8 @@ from quorate.chaos.experiment.source import Source
 from quorate.core.errors import UsageError
 
 EXPECTATIONS_MAX: Final = 100
+STOP_MIN_S: Final = 0.5
+"""An outage of this length breaks "never stop". It is below the default election timeout."""
 NOUNS: Final[dict[str, tuple[OperationKind, ...]]] = {
     "writes": ("write", "insert"),
     "reads": ("read",),
@@ -88,6 +92,16 @@ def concerns(expectation: Expectation, operation: Operation) -> bool:
     )
 
 
+def interval_s(expectation: Expectation, mix: Sequence[Operation]) -> float:
+    """Return the longest interval at which a host issues operations of an expectation."""
+    rates: dict[tuple[str, str, str], float] = defaultdict(float)
+    for one in mix:
+        for host in one.hosts if concerns(expectation, one) else ():
+            if not expectation.hosts or host in expectation.hosts:
+                rates[one.level, one.kind, host] += one.rate
+    return 1 / min(rates.values(), default=math.inf)
+
+
 def _check_subject(expectation: Expectation, mix: Sequence[Operation]) -> None:
     """Refuse an expectation about operations that the experiment does not have."""
     if expectation.kind in ("no-lost-writes", "converges"):
@@ -103,3 +117,10 @@ def _check_subject(expectation: Expectation, mix: Sequence[Operation]) -> None:
         raise UsageError(f"the experiment has no such operations; it has {', '.join(there)}")
     elif idle := [h for h in expectation.hosts if not any(h in one.hosts for one in meant)]:
         raise UsageError(f"host {idle[0]!r} does not issue these operations")
+    elif expectation.kind != "latency":
+        limit_s, apart_s = expectation.limit_s or STOP_MIN_S, interval_s(expectation, mix)
+        if apart_s > limit_s:
+            raise UsageError(
+                f"operations that are {apart_s:g} s apart cannot show an outage of {limit_s:g} s: "
+                f"raise their `rate` to at least {math.ceil(100 / limit_s) / 100:g}"
+            )

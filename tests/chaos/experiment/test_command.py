@@ -23,6 +23,14 @@ timeline = ["at 1 s isolate a for 2 s"]
 expect = ["strong writes on a never stop", "no acknowledged write is lost"]
 operations = [{write = "strong", rate = 10}]
 """
+ALWAYS_FAILS = """
+import quorate
+print("imported")
+class Boom(quorate.Agent):
+    async def go(self):
+        print("called")
+        raise ValueError("kaboom")
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -58,6 +66,26 @@ def test_json_and_seed(more: list[str], seed: int, capsys: Output) -> None:
     body = json.loads(capsys.readouterr().out)
     assert (body["verdict"], body["seed"]) == ("broken", seed)
     assert [one["verdict"] for one in body["expectations"]] == ["broken", "held"]
+
+
+def test_an_agent_that_prints_and_always_fails(capsys: Output) -> None:
+    Path("always_fails.py").write_text(ALWAYS_FAILS)
+    Path("mine.toml").write_text(
+        'hosts = 1\nduration = "1 s"\n'
+        'operations = [{write = "strong"}, {call = "always_fails:Boom.go"}]'
+    )
+    assert main(["run", "mine.toml", "--virtual", "--json", "--no-report"]) != 0
+    body = json.loads(capsys.readouterr().out)
+    assert body["verdict"] == "invalid"
+    assert re.search("Boom.go calls was acknowledged; .*ValueError: kaboom", body["notes"][0])
+
+
+def test_the_only_host_counts_while_it_is_down(capsys: Output) -> None:
+    Path("mine.toml").write_text(
+        'hosts = 1\nduration = "5 s"\ntimeline = ["at 1 s kill a for 1 s"]\n'
+        'expect = ["writes resume within 3 s"]\noperations = [{write = "strong", rate = 10}]'
+    )
+    assert main(["run", "mine.toml", "--virtual", "--no-report"]) == 0, capsys.readouterr().out
 
 
 @SOAK

@@ -93,6 +93,7 @@ def test_a_file_is_read_as_written(tmp_path: Path) -> None:
         ("at 1 s add 9 ms with 3 ms jitter between a, b and c, d", {"groups": ("ab", "cd")}),
         ("at 1 s kill a follower and another follower", {"hosts": ("follower", "follower")}),
         ("at 1 s rolling restart for 9 s", {"hosts": ("all",), "for_s": 9}),
+        ("at 2 seconds kill c for 3 sec", {"at_s": 2, "for_s": 3}),
         ("at 1 s  heal", {"kind": "heal"}),
     ],
 )
@@ -125,6 +126,11 @@ def test_files_of_windows_editors(tmp_path: Path, encoding: str) -> None:
         (KILL, "at 30 s kill d", 6, "unknown host 'd'"),
         (KILL, "at 30 s kil b", 6, "did you mean 'kill'"),
         (KILL, "at 30 kill b", 6, "with a unit"),
+        (KILL, "at 30 s kill B", 6, "lower case"),
+        (KILL, "At 30 s Kill b", 6, "lower case"),
+        ("rate = 30", "rate = 0.1", 10, "raise their `rate` to at least 0.5"),
+        (READ, 'call = "tally.py:Tally.add"', 24, "without .py"),
+        (READ, 'call = "random:A.b"', 24, "rename random.py"),
         (KILL, "kill b", 6, "at TIME ACTION"),
         (KILL, "at 40 s kill b", 6, "ends at 40 s"),
         (KILL, "at 30 s kill b for 11 s", 6, "lasts until 41 s"),
@@ -163,6 +169,7 @@ def test_files_of_windows_editors(tmp_path: Path, encoding: str) -> None:
 def test_a_mistake_has_its_line(tmp_path: Path, old: str, new: str, line: int, text: str) -> None:
     copy_example("agent-failover", tmp_path)
     (tmp_path / "fails_at_import.py").write_text("1 / 0")
+    (tmp_path / "random.py").write_text("")
     (found,) = mistakes(tmp_path, GOOD.replace(old, new, 1))
     assert found.startswith(f"{line}: ")
     assert text in found
