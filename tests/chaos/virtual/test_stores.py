@@ -31,7 +31,7 @@ KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "context-dropped": (1, ("differ", "superseded", "has not seen")),
     "range-skipped": (7, ("differ",)),
     "resolver-not-deterministic": (5, ("phantom", "diverged")),
-    "copy-keeps-its-name": (2, ("share one dot", "too-old", "phantom")),
+    "copy-keeps-its-name": (22, ("share one dot", "too-old", "phantom")),
     "dot-reused": (0, ("phantom", "share one dot", "differ")),
 }
 """A seed that finds the injected bug, and a fragment of the finding."""
