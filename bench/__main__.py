@@ -15,7 +15,7 @@ from pathlib import Path
 
 from quorate.bench import estimate, plots, results_file, tradeoffs
 from quorate.bench.plan import FULL, QUICK, Plan
-from quorate.bench.questions import QUESTIONS, TOGETHER, about_agents, measures
+from quorate.bench.questions import QUESTIONS, TOGETHER, about_agents, measures, op_of
 from quorate.bench.report.blocks import as_text
 from quorate.bench.report.compare import compare
 from quorate.bench.report.document import report
@@ -136,6 +136,9 @@ def _run(options: argparse.Namespace, command: str) -> int:
     )
     questions, systems = _questions(options.only), options.systems or list(NAMES)
     _say(_estimated(plan, questions, systems))
+    for name in dict.fromkeys(options.systems or ()):
+        if why := _why_left_out(plan, questions, name):
+            _say(f"{name} is not measured: {why}")
     result = until_interrupted(
         run(
             plan=plan,
@@ -150,6 +153,16 @@ def _run(options: argparse.Namespace, command: str) -> int:
     if options.json is not None:
         results_file.write(options.json, result)
     return exit_code(result)
+
+
+def _why_left_out(plan: Plan, questions: list[str], name: str) -> str:
+    """Return why none of these benchmarks measures a system, or "" if one does."""
+    if name in SYSTEMS and any(measures(question, SYSTEMS[name]) for question in questions):
+        return ""
+    kind = AGENT_SYSTEMS.get(name)
+    if kind is None or not any(about_agents(one) and op_of(one) in kind.ops for one in questions):
+        return f"it does not take part in {', '.join(questions)}"
+    return "--quick skips it" if kind.slow and not plan.slow_peers else ""
 
 
 def _estimated(plan: Plan, questions: list[str], systems: list[str]) -> str:

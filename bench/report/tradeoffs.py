@@ -73,7 +73,8 @@ def blocks(found: dict[str, Any]) -> list[Block]:
         f"Throughput: {found['in_flight']:,} calls in flight over all hosts. Session, bounded and "
         "local reads have one caller per host.",
         f"Up: the calls that succeeded within {found['deadline_s']:g} s on each side of a "
-        "network partition.",
+        "network partition. Bounded reads fail on both sides until the partition is detected, so "
+        "their share grows with --seconds.",
         "Stale: how long a newer value had been acknowledged when a read began; p99 normally, and "
         "the maximum on each side of the partition. A write's row shows local reads of such "
         f'writes. "{NO_ANSWER}" means that no read succeeded.',

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+import traceback
 from collections.abc import Mapping, Sequence
 from importlib import invalidate_caches
 from pathlib import Path
@@ -41,6 +42,9 @@ def agent_class(name: str, folder: Path) -> type[Agent]:
             file = module.replace(".", "/") + ".py"
             text = f"the class {name!r} cannot be loaded: there is no {file} in {folder}"
             raise UnknownClass(text) from error
+        frames = traceback.extract_tb(cause.__traceback__) if cause else []
+        if lines := [frame.lineno for frame in frames if frame.filename == str(own)]:
+            raise UnknownClass(f"{error} ({own.name}, line {lines[-1]})") from error
         raise
     look_at(cls, Base(Agent, AgentProxy))
     return cls

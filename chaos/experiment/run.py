@@ -130,10 +130,13 @@ class ExperimentRun(Run):
         return replace(found, verdicts=evaluated, expectations=expected)
 
     def _expected(self, history: History, evaluated: list[Verdict]) -> list[dict[str, str]]:
-        """Evaluate the expectations, unless the run ended early."""
+        """Evaluate the expectations. They are all unknown if the run ended early."""
         timeline = self._timeline
         if timeline is None or self.failure is not None:
-            return []
+            return [
+                {"text": one.text, "verdict": "unknown", "reason": "the run ended early"}
+                for one in self.experiment.expectations
+            ]
         zero_s = timeline.began_s
         calls, faults = calls_of(history, zero_s), faults_of(self.faults, zero_s)
         record = Recorded(self.folder.path.name, self._facts(), calls, faults, history, zero_s)

@@ -7,6 +7,7 @@ import json
 import os
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -160,3 +161,24 @@ def test_a_run_names_only_what_it_needs_and_does_so_before_it_measures(
     assert all("install" in line for line in lines)
     assert ("etcd" in out + errors) == ("etcd" in missing)
     assert "verdict" not in out
+
+
+@pytest.mark.parametrize(
+    ("only", "system", "why"),
+    [("agents_calls", "ray", "--quick skips it"), ("lag", "redis", "it does not take part in lag")],
+)
+def test_a_run_says_why_it_leaves_out_a_named_system(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    only: str,
+    system: str,
+    why: str,
+) -> None:
+    def interrupted(running: Any) -> None:
+        running.close()
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("quorate.bench.__main__.until_interrupted", interrupted)
+    with suppress(KeyboardInterrupt):
+        main(["run", "--quick", "--only", only, "--systems", system])
+    assert f"{system} is not measured: {why}" in capsys.readouterr().err

@@ -110,8 +110,8 @@ class RunResult:
     def text(self) -> str:
         """Return a readable summary, including any counterexample. It ends with the verdict."""
         lines = [
-            f"{self.verdict}: {self.operations} operations, {self.per_s:.0f}/s before the "
-            f"faults, {many(self.faults, 'fault')}"
+            f"{self.verdict}: {self.operations} operations acknowledged, {self.per_s:.0f}/s "
+            f"before the faults, {many(self.faults, 'fault')}"
         ]
         lines += [f"  {note}" for note in self.notes]
         for verdict in self.verdicts:

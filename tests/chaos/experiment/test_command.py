@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import re
@@ -86,6 +87,20 @@ def test_the_only_host_counts_while_it_is_down(capsys: Output) -> None:
         'expect = ["writes resume within 3 s"]\noperations = [{write = "strong", rate = 10}]'
     )
     assert main(["run", "mine.toml", "--virtual", "--no-report"]) == 0, capsys.readouterr().out
+
+
+def test_output_in_an_encoding_without_every_character(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.BytesIO(), "ascii"))
+    Path("mine.toml").write_text('hosts = 1\nduration = "1 s"\noperations = [{write = "strong"}]')
+    assert main(["run", "mine.toml", "--virtual", "--no-report", "--folder", "caf\u00e9"]) == 0
+
+
+def test_expectations_are_unknown_after_an_early_end(capsys: Output) -> None:
+    Path("mine.toml").write_text(IMPOSSIBLE.replace("isolate a", "isolate the leader"))
+    main(["run", "mine.toml", "--virtual", "--json", "--no-report", "--plant", "commits-alone"])
+    body = json.loads(capsys.readouterr().out)
+    assert body["verdict"] == "broken"
+    assert [one["verdict"] for one in body["expectations"]] == ["unknown", "unknown"]
 
 
 @SOAK

@@ -160,6 +160,7 @@ def test_files_of_windows_editors(tmp_path: Path, encoding: str) -> None:
         (READ, "rate = 1", 23, "exactly one of"),
         (READ, 'call = "no_such_module:A.b"', 24, "there is no no_such_module.py"),
         (READ, 'call = "fails_at_import:A.b"', 24, "ZeroDivisionError"),
+        (READ, 'call = "fails_at_import:A.b"', 24, "(fails_at_import.py, line 1)"),
         (READ, 'call = "json:JSONDecoder.decode"', 24, "quorate.Agent"),
         (READ, 'call = "tally:Tally.ad"', 24, "did you mean 'add'"),
         (READ, 'call = "tally:Tally.add"', 24, "missing a required argument"),
