@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import io
 import json
 import shlex
 import signal
@@ -34,8 +33,9 @@ INTERRUPTED = 130
 def main(argv: Sequence[str] | None = None) -> int:
     """Run `quorate chaos` with `argv` and return its exit code."""
     args = arguments.build().parse_args(argv)
-    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
-        sys.stdout.reconfigure(errors="replace")  # not every encoding has the "µ" of "µs"
+    reconfigure = getattr(sys.stdout, "reconfigure", None)
+    if reconfigure is not None and sys.stdout.errors == "strict":
+        reconfigure(errors="replace")  # not every encoding has the "µ" of "µs"
     try:
         if args.command == "run" and (args.file is not None or args.virtual):
             from quorate.chaos.cli.experiment import run_file

@@ -42,7 +42,7 @@ def agent_class(name: str, folder: Path) -> type[Agent]:
             file = module.replace(".", "/") + ".py"
             text = f"the class {name!r} cannot be loaded: there is no {file} in {folder}"
             raise UnknownClass(text) from error
-        frames = traceback.extract_tb(cause.__traceback__) if cause else []
+        frames = traceback.extract_tb((cause or error).__traceback__)
         if lines := [frame.lineno for frame in frames if frame.filename == str(own)]:
             raise UnknownClass(f"{error} ({own.name}, line {lines[-1]})") from error
         raise

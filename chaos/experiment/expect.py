@@ -136,6 +136,11 @@ class _Timing:
         faults = [(one.begin, one.lasts_until(self._end_s)) for one in self._recorded.faults]
         if self._expectation.kind == "resumes" and not faults:
             return "unknown", "there was no fault to resume from"
+        too_late_s = self._end_s - min(self._expectation.limit_s or STOP_MIN_S, STOP_MIN_S)
+        if self._expectation.kind != "latency" and any(
+            begin > too_late_s and end >= self._end_s for begin, end in faults
+        ):
+            return "unknown", "the experiment ended just after a fault began: raise `duration`"
         # A host that is down makes no calls, but its outage shows that it met the fault.
         met = any(_overlaps(call, faults) for call in counted) or any(
             one.recovered and one.start < end and one.end > begin

@@ -30,10 +30,11 @@ def decided(
     failing: Failing | None = None,
     verdicts: Sequence[Verdict] = (),
     *,
+    from_s: float = 2.0,
     until_s: float = 6.0,
     calls: int = 100,
 ) -> str:
-    """Decide for 10 s of writes that take 10 ms, with a fault from 2 s to `until_s`."""
+    """Decide for 10 s of writes that take 10 ms, with a fault from `from_s` to `until_s`."""
     level = "eventual" if "eventual" in text else "strong"
     events: list[dict[str, Any]] = []
     for tick in range(calls):
@@ -43,7 +44,7 @@ def decided(
             outcome = "fail" if begin <= tick / 10 < end else "ok"
             events.append({**call, "type": "invoke", "time": 100 + tick / 10})
             events.append({**call, "type": outcome, "time": 100.01 + tick / 10})
-    phases = (("begin", 102.0), ("end", 100 + until_s)) if fault else ()
+    phases = (("begin", 100 + from_s), ("end", 100 + until_s)) if fault else ()
     record = recorded(
         "run",
         json.dumps({"timeline": [100.0, 110.0]}),
@@ -102,6 +103,10 @@ def test_a_minority_that_lasts_to_the_end_is_excused() -> None:
 @pytest.mark.parametrize("text", [RESUME, "writes never stop", "9% of writes take less than 1 s"])
 def test_nothing_to_judge_is_not_a_pass(text: str, calls: int) -> None:
     assert decided(text, ISOLATE_A, calls=calls).startswith("unknown")
+
+
+def test_a_fault_just_before_the_end_proves_nothing() -> None:
+    assert "raise `duration`" in decided("writes never stop", ISOLATE_A, from_s=9.8, until_s=10)
 
 
 def test_a_checker_decides_about_lost_writes() -> None:
