@@ -314,9 +314,12 @@ def _of_queues(unserved: Sequence[dict[str, Any]]) -> Iterator[Found]:
         what = f"queue {queue['name']!r} has {jobs} and no worker"
         if queue["options"]["stage_retries"]:
             what += " for stage " + " or ".join(str(one["stage"]) for one in queue["unserved"])
+        # A backtick would end the command early, and a dash would start an option.
+        is_plain = "`" not in queue["name"] and not queue["name"].startswith("-")
+        name = shlex.quote(queue["name"]) if is_plain else "-- <name>"
         remedy = (
             "Start a process that calls `work()` on this queue, or delete the jobs with "
-            f"`quorate queue purge {shlex.quote(queue['name'])}`."
+            f"`quorate queue purge {name}`."
         )
         more = f"the oldest was enqueued {_span(queue['oldest_s'])} ago"
         yield Found("queue_unserved", [], what, remedy, more)

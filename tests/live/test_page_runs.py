@@ -61,6 +61,8 @@ async def the_list(reader, cluster, expect):
     await page.fill("#to", "2001-01-01T00:00")
     await page.reload()
     await reader.sees("#runs", "No run matches")
+    await expect(page.locator("#to")).to_have_value("2001-01-01T00:00")
+    assert page.url.endswith("Z")
     await reader.sees("#counts", "0 failed")
     await reader.looks("runs-filtered")
     await page.select_option("#period", "last hour")

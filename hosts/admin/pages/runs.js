@@ -12,8 +12,16 @@ function startedIn({ period, from, to }, now) {
   return { since: Object.hasOwn(PERIODS_S, period) && Math.floor((now - PERIODS_S[period]) / 60) * 60 };
 }
 
+function localMinute(text) {
+  const at = new Date(text), two = number => String(number).padStart(2, "0");
+  return isNaN(at) ? "" : `${String(at.getFullYear()).padStart(4, "0")}-${two(at.getMonth() + 1)}-`
+    + `${two(at.getDate())}T${two(at.getHours())}:${two(at.getMinutes())}`;
+}
+
+/** The URL has the time in UTC, so that a link means the same period in every time zone. */
 const timeFilter = (label, id) => h("label", label, h("input", { id, type: "datetime-local",
-  value: here()[id] ?? "", oninput: event => narrow({ [id]: event.target.value }) }));
+  value: localMinute(here()[id]),
+  oninput: ({ target }) => narrow({ [id]: new Date(target.value).toJSON() ?? target.value }) }));
 
 /**
  * Like `live`, but keep what is shown while another request loads (if it `fits`) or a refresh

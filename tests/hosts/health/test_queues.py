@@ -127,6 +127,20 @@ def test_a_consumer_is_forgotten_some_time_after_its_last_request(kind):
     assert not roster.consumers()
 
 
+@pytest.mark.parametrize(
+    ("name", "typed"), [("a b", "'a b'"), ("-x", "-- <name>"), ("a`b`c", "-- <name>")]
+)
+def test_the_remedy_never_names_another_queue(name, typed):
+    async def scenario():
+        async with VirtualCluster.local(1, **FAST) as cluster:
+            await cluster.hosts["a"].queue(name).put(1)
+            await pause(LATE_S)
+            [problem] = (await cluster.hosts["a"].health()).problems
+            assert problem.remedy.endswith(f"`quorate queue purge {typed}`.")
+
+    run_scenario(scenario())
+
+
 def test_listed_jobs_have_times_on_request():
     async def scenario():
         async with VirtualCluster.local(1, **FAST) as cluster:
