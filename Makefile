@@ -98,7 +98,7 @@ mermaid: $(READY) ## download Mermaid once, so that make docs renders diagrams (
 		< build/mermaid/package/dist/mermaid.min.js
 	cp build/mermaid/package/dist/mermaid.min.js .bin/
 
-screenshot: $(READY) ## regenerate the dashboard picture in the README (needs Chromium)
+screenshot: $(READY) ## regenerate the dashboard picture in the README (needs Chromium, 15 minutes)
 	$(PY) docs/tools/screenshot.py
 
 soak: $(READY) ## run the long tests: 500 kill -9 crashes, more seeds and crash images, the chaos matrix

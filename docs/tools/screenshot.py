@@ -69,6 +69,7 @@ async def main(warm_up_s: float) -> None:
         await page.set_viewport_size({"width": 1200, "height": 775})
         await page.goto(f"http://{cluster.hosts['a'].admin_address}/")
         await page.wait_for_selector("#charts figure")
+        await asyncio.sleep(5)  # the CPU load is measured between two refreshes
         picture = await page.screenshot()
         for task in load:
             task.cancel()
