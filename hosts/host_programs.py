@@ -37,6 +37,10 @@ class HostPrograms:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._follows_children = False
 
+    def is_used(self) -> bool:
+        """Return whether a hook or a task has been started on a host."""
+        return self._follows_children
+
     def add(self, hook: StartHook) -> None:
         """Run `hook` on the running hosts, and on every host that starts later."""
         if not callable(hook):

@@ -16,6 +16,7 @@ loop; otherwise this plugin does. A plain test passes its coroutines to `quorate
 from __future__ import annotations
 
 import asyncio
+import difflib
 import functools
 import inspect
 from collections.abc import Callable, Coroutine, Iterator
@@ -34,6 +35,7 @@ T = TypeVar("T")
 Test = Callable[..., Coroutine[Any, Any, None]]
 FIXTURE = "quorate_cluster"
 START_TIMEOUT_S = 30.0
+VIRTUAL_OPTIONS = ("virtual", "nemesis", "per_s", "seed", "seeds")
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 
 pytest_plugins = ["quorate.chaos.application.plugin"]  # the hooks of tests in virtual time
@@ -56,6 +58,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         return
     seeds = marker.kwargs["seeds"]
     numbers = range(seeds) if isinstance(seeds, int) else list(seeds)
+    if isinstance(seeds, int) and seeds < 1:
+        pytest.fail(f"seeds={seeds} runs nothing: it is a count. For seed 0, write seeds=[0]", False)
     metafunc.parametrize(FIXTURE, numbers, indirect=True, ids=[f"seed{n}" for n in numbers])
 
 
@@ -254,7 +258,14 @@ def quorate_cluster(request: pytest.FixtureRequest) -> Iterator[RunningCluster]:
 
 
 def _open(count: int, settings: dict[str, Any], request: pytest.FixtureRequest) -> RunningCluster:
-    if settings.pop("virtual", False):
+    is_virtual = settings.pop("virtual", False)
+    for name in settings:
+        for meant in difflib.get_close_matches(name, VIRTUAL_OPTIONS, n=1, cutoff=0.8):
+            if meant != name:
+                raise UsageError(f"the quorate marker has no {name!r}; did you mean {meant!r}?")
+            if not is_virtual:
+                raise UsageError(f"{name}= needs virtual=True in the quorate marker")
+    if is_virtual:
         settings.pop("seeds", None)
         make: Callable[..., RunningCluster] = request.getfixturevalue("_quorate_virtual")
         return make(count, settings, seed=getattr(request, "param", settings.pop("seed", 0)))

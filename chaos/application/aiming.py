@@ -122,9 +122,17 @@ class Aimer:
 
     def lose_reply(self, call: Call, rng: random.Random) -> bool:
         """Let a request leave its host, and cut the links on which the reply would arrive."""
-        if call.outcome or not call.host or self._place_of(call.agent) == call.host:
-            return False
         network, leader = self._world.network, self._world.leader()
+        if call.outcome or not call.host or leader is None:
+            return False
+        # The fault is kept for a later call if this one is local or would fail anyway.
+        place = self._place_of(call.agent) if call.role == "ask" else ""
+        if call.role == "ask" and place in ("", call.host):
+            return False
+        ends = {call.host, leader.id, place}
+        for link in network.links.values():
+            if link.fault.blocked and {link.source, link.target} <= ends:
+                return False
         links = [link for link in network.of(call.host) if link.target == call.host]
 
         def reset() -> None:
@@ -140,7 +148,7 @@ class Aimer:
                 self._awaited.remove(in_turn)
                 turn.on_closed.append(lambda: self._soon(rng, lose))
 
-        if call.role == "ask" and leader is not None and leader.id == call.host:
+        if call.role == "ask" and leader.id == call.host:
             self._awaited.append(in_turn)  # the turn needs these links for its commit
         else:
             lose()
@@ -178,13 +186,10 @@ class Aimer:
         return host_id != self._spared and host_id in self._cluster.hosts
 
     def _place_of(self, agent: str) -> str:
-        """Return the ID of the agent's host, as the test's host knows it, or ""."""
-        host = self._cluster.hosts.get(self._spared)
-        if not agent or host is None or host.state != "running":
-            return ""
-        with suppress(QuorateError):
-            location = host.agents.look(agent)
-            return "" if location is None else location.host
+        """Return the ID of the host on which the agent is active, or ""."""
+        for host_id, host in self._cluster.hosts.items():
+            if host.state == "running" and agent in host.runtime.agents.here:
+                return host_id
         return ""
 
     def _bystander(self, call: Call, rng: random.Random) -> str:

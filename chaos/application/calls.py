@@ -63,6 +63,12 @@ class Call:
     outcome: str = ""
     """Empty while the call is in progress."""
     failed: bool = False
+    method: str = ""
+
+    @property
+    def site(self) -> str:
+        """The line and the method. A helper that retries makes different calls from one line."""
+        return f"{self.source} {self.method}"
 
     @property
     def is_in_turn(self) -> bool:
@@ -152,7 +158,7 @@ def _describe(handle: Any, method: str, args: Any, kwargs: Any, source: str) -> 
         label = f"{label}({name!r})"
     shown = "" if method in BLOCKS else _arguments(args, kwargs)
     text = f"{label}.{BLOCKS.get(method, method)}({shown})"
-    return Call(host, role, text, source, agent, "request_id" in kwargs)
+    return Call(host, role, text, source, agent, "request_id" in kwargs, method=method)
 
 
 async def _observe(listener: Listener, call: Call, start: Callable[[], Awaitable[Any]]) -> Any:
@@ -200,6 +206,7 @@ def _messages(listener: Listener) -> list[Change]:
         call = Call(
             _host_of(calls), role, text, _source(frame), str(agent), "request_id" in options
         )
+        call.method = str(method)
         listener.on_begin(call)
         return call
 

@@ -1,22 +1,24 @@
 """Injects the faults of a test, and determines whether any of them met the application's code.
 
 Every fault has a name and its own random generator, so that a test can be replayed with a subset:
-`r3` strikes at a random time, `a3` is aimed at a call, and `f3` meets the first call of a `run`.
+`r3` strikes at a random time, `a3` is aimed at a call, `l3` is aimed at one line of the application,
+and `f3` meets the first call of a `run`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from quorate.chaos.application.aiming import AIMED, EARLY, OPENING, Aimed, Aimer
 from quorate.chaos.application.calls import Call, Role, observing
 from quorate.chaos.application.timeline import Timeline
 from quorate.chaos.patches import Change
-from quorate.chaos.virtual.cluster import FAULTS, KILLS, PLAN_S, VirtualCluster
-from quorate.chaos.virtual.faults import possible
+from quorate.chaos.virtual.cluster import FAULTS, KILLS, PER_S, PLAN_S, VirtualCluster
+from quorate.chaos.virtual.faults import CLOCKS, possible
 from quorate.chaos.virtual.nemesis import Trouble, plan
 
 AIMED_SHARE = 0.4
@@ -31,6 +33,14 @@ RECENT_S = 5.0
 """A later fault is aimed at one of the lines that made a call within this time. Otherwise it would
 mostly meet the call that follows the application's longest wait.
 """
+LINE_PROBABILITY = 0.7
+"""The probability that a line gets its own fault of each kind that fits it. The scheduled faults
+alone are too few: in a test of some seconds, they miss most lines.
+"""
+LINES_MAX = 10
+"""Beyond this many lines the probability falls, so that a large application still makes progress."""
+LINE_DELAY_S = 1.0
+"""A line's own fault waits at least this long after its first call, which spares short tests."""
 
 
 @dataclass(slots=True)
@@ -38,12 +48,13 @@ class _Armed:
     """A fault that waits for a call."""
 
     name: str
+    kind: str
     strike: Aimed
     rng: random.Random
     roles: tuple[Role, ...] | None = None
     exposes: tuple[Role, ...] = ()
     skips: int = 0
-    source: str | None = None
+    site: str | None = None
 
 
 class Injection:
@@ -53,6 +64,7 @@ class Injection:
         cluster: The cluster under test.
         kinds: The kinds of fault that the test asks for.
         per_s: The average number of random faults per virtual second.
+        has_programs: Returns whether the application runs code of its own on the hosts.
 
     Attributes:
         only: The names of the faults to inject, or None for all.
@@ -60,10 +72,20 @@ class Injection:
         met: Whether a fault was injected during or between calls of the application.
     """
 
-    def __init__(self, cluster: VirtualCluster, kinds: Sequence[str], per_s: float) -> None:
+    def __init__(
+        self,
+        cluster: VirtualCluster,
+        kinds: Sequence[str],
+        per_s: float,
+        has_programs: Callable[[], bool],
+    ) -> None:
         self._world, self._nemesis = cluster.world, cluster.nemesis
         self.wanted = bool(kinds)
         self.kinds, self._per_s = possible(kinds, len(self._world.machines)), per_s
+        self._aimed_kinds = [kind for kind, aim in AIMED.items() if aim.needs in self.kinds]
+        self._aimed_per_s = per_s or PER_S
+        self._has_programs = has_programs
+        self._lines: set[tuple[str, str]] = set()
         self.timeline = Timeline(lambda: self._world.now)
         self.only: Collection[str] | None = None
         self.struck: list[str] = []
@@ -108,8 +130,9 @@ class Injection:
         """Record a call, and offer it to the faults that wait for one."""
         self.calls += 1
         self.met |= self._next_call_meets or self._struck_in_run
-        self._last_calls[call.role, call.source] = self._world.now, call
+        self._last_calls[call.role, call.site] = self._world.now, call
         self.timeline.begin(call)
+        self._plan_for_line(call)
         self._offer(call)
 
     def on_end(self, call: Call) -> None:
@@ -124,8 +147,8 @@ class Injection:
         return None if moving is None or moving.done() else asyncio.wait([moving])
 
     def _offer(self, call: Call) -> None:
-        for kind, armed in list(self._armed.items()) if self._is_on() else ():
-            if armed.source is not None and call.source != armed.source:
+        for key, armed in list(self._armed.items()) if self._is_on() else ():
+            if armed.site is not None and call.site != armed.site:
                 continue
             if call.role in armed.exposes and self._aimer.expose(call, armed.rng):
                 self.struck.append(armed.name)
@@ -135,8 +158,8 @@ class Injection:
                 armed.skips -= bool(call.outcome)
                 continue
             if armed.strike(self._aimer, call, armed.rng):
-                del self._armed[kind]
-                self._count(armed.name, kind)
+                del self._armed[key]
+                self._count(armed.name, armed.kind)
                 self.met = True
                 return
 
@@ -156,19 +179,21 @@ class Injection:
         self._struck_in_run = True
         self._next_call_meets |= self.calls > 0
         self.met |= bool(self.timeline.open)
+        self.met |= kind in CLOCKS and self._has_programs()  # reading a clock is not a call
 
     def _schedule(self) -> None:
         seed, after = self._world.seed, self._world.queue.after
-        for number, fault in enumerate(plan(seed, self.kinds, self._per_s, PLAN_S)):
+        at_random = plan(seed, self.kinds, self._per_s, PLAN_S) if self._per_s else ()
+        for number, fault in enumerate(at_random):
             after(fault.at_s, lambda name=f"r{number}", fault=fault: self._strike(name, fault))
-        kinds = [kind for kind, aim in AIMED.items() if aim.needs in self.kinds]
+        kinds = self._aimed_kinds
         rng = random.Random(f"early {seed}")
         early = [
             Trouble(0.0, kind, rng.getrandbits(32))
             for kind in kinds
             if kind in EARLY and rng.random() < EARLY_PROBABILITY
         ]
-        per_s = self._per_s * AIMED_SHARE * max(1, len(kinds))
+        per_s = self._aimed_per_s * AIMED_SHARE * max(1, len(kinds))
         later = plan(f"aimed {seed}", kinds, per_s, PLAN_S)
         for number, fault in enumerate((*early, *later)):
             if fault.at_s:
@@ -198,17 +223,35 @@ class Injection:
         if not self._is_on() or not self._is_chosen(name):
             return
         aim, since_s = AIMED[fault.kind], self._world.now - RECENT_S
-        armed = self._armed[fault.kind] = _Armed(name, aim.strike, random.Random(fault.dice))
-        armed.roles, armed.exposes = aim.roles, aim.exposes
+        rng = random.Random(fault.dice)
+        armed = _Armed(name, fault.kind, aim.strike, rng, aim.roles, aim.exposes)
+        self._armed[fault.kind] = armed
         weights = {
-            source: IDEMPOTENT_WEIGHT if call.has_request_id else 1.0
-            for (role, source), (at_s, call) in self._last_calls.items()
+            site: IDEMPOTENT_WEIGHT if call.has_request_id else 1.0
+            for (role, site), (at_s, call) in self._last_calls.items()
             if role in aim.roles and at_s >= since_s
         }
         if weights:
-            (armed.source,) = armed.rng.choices(list(weights), list(weights.values()))
+            (armed.site,) = armed.rng.choices(list(weights), list(weights.values()))
         else:
             armed.skips = armed.rng.randint(0, SKIPPED_CALLS_MAX)
+
+    def _plan_for_line(self, call: Call) -> None:
+        """Give a line its own faults when it makes its first call."""
+        if call.has_request_id or not self._is_on():
+            return
+        for kind in self._aimed_kinds:
+            aim = AIMED[kind]
+            if call.role not in aim.roles or (kind, call.site) in self._lines:
+                continue
+            name = f"l{len(self._lines)}"
+            self._lines.add((kind, call.site))
+            rng = random.Random(f"line {name} {self._world.seed}")
+            probability = LINE_PROBABILITY * min(1.0, LINES_MAX / len(self._lines))
+            if rng.random() < probability and self._is_chosen(name):
+                armed = _Armed(name, kind, aim.strike, rng, aim.roles, aim.exposes, 0, call.site)
+                delay_s = LINE_DELAY_S + rng.random() / self._aimed_per_s
+                self._world.queue.after(delay_s, partial(self._armed.__setitem__, name, armed))
 
     def _arm_opening(self) -> None:
         """Make the first call of this `run` meet a fault, however short the `run` is."""
@@ -224,4 +267,4 @@ class Injection:
         if self._is_chosen(name):
             strike = next((OPENING[kind] for kind in OPENING if kind in self.kinds), any_kind)
             rng = random.Random(f"first call {self._runs} {self._world.seed}")
-            self._armed["first_call"] = _Armed(name, strike, rng)
+            self._armed["first_call"] = _Armed(name, "first_call", strike, rng)

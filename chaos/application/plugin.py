@@ -52,7 +52,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def fault_names(text: str) -> frozenset[str]:
     """Parse the value of `--quorate-faults`. Raises `ValueError` if it is malformed."""
-    if not re.fullmatch(r"none|[raf]\d+(,[raf]\d+)*", text):
+    if not re.fullmatch(r"none|[ralf]\d+(,[ralf]\d+)*", text):
         raise ValueError(text)
     return frozenset(text.split(",")) - {"none"}
 

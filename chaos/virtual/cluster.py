@@ -8,6 +8,7 @@ host, so faults may partition that host but never kill or pause it.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextvars import Context
 from pathlib import Path
@@ -52,11 +53,11 @@ PLAN_S = 3600.0
 """The length of the fault schedule, which exceeds that of any test."""
 
 
-def kinds_of(wanted: str | Sequence[str]) -> tuple[str, ...]:
+def kinds_of(wanted: str | Sequence[str] | None) -> tuple[str, ...]:
     """Expand names such as `"kills,cuts"` to kinds of fault. Raises `UsageError` if one is
     unknown.
     """
-    words = wanted.split(",") if isinstance(wanted, str) else wanted
+    words = wanted.split(",") if isinstance(wanted, str) else wanted or ()
     kinds: dict[str, None] = {}
     for word in (word.strip().replace("-", "_") for word in words):
         if word in ("", "none"):
@@ -74,6 +75,7 @@ class SharedLoop(LifeLoop):
         self.life = Process(world.queue, Hardware(world.queue, skew_s=0, rate=1), clock_offset_s=0)
         super().__init__(self.life, lambda text: world.on_trouble("somebody", text))
         self.world = world
+        self._uncaught: BaseException | None = None
         self.processes = Processes(world.queue, self.life)
         self.ambient = Ambient(world.seed, lambda: self.processes.current or self.life)
 
@@ -106,6 +108,8 @@ class SharedLoop(LifeLoop):
         process = self.processes.current
         is_killed = process is not None and process.killed_at is not None
         if not (is_killed and isinstance(context.get("exception"), asyncio.InvalidStateError)):
+            if not self.world.findings:
+                self._uncaught = context.get("exception")
             super().call_exception_handler(context)
 
     def run_until_complete(self, future: Generator[Any, None, T] | Awaitable[T]) -> T:
@@ -117,7 +121,7 @@ class SharedLoop(LifeLoop):
             world.queue.run_until(float("inf"), lambda: done.done() or bool(world.findings))
         if not done.done():
             done.cancel()
-            raise AssertionError(world.findings[0])
+            raise AssertionError(world.findings[0]) from self._uncaught
         return done.result()
 
     async def shutdown_asyncgens(self) -> None:
@@ -249,6 +253,16 @@ class VirtualPrograms(HostPrograms):
         self._processes.cancel_user_tasks(self._processes.of(host))
 
 
+class RunningHosts(dict[str, Host]):
+    """The running hosts by ID, with an error that explains a missing one."""
+
+    def __missing__(self, host_id: str) -> Host:
+        raise KeyError(
+            f"host {host_id!r} is not running (running: {', '.join(self)}). Faults may kill any "
+            "host but 'a': make the test's calls through hosts['a'], or await calm() first"
+        )
+
+
 class _Nemesis(Nemesis):
     """A nemesis that never kills or pauses the first host."""
 
@@ -276,7 +290,7 @@ class VirtualCluster(Cluster):
         loop: An existing simulated event loop to run on. By default, a new one is created.
 
     Raises:
-        ConfigError: `count` is out of range.
+        ConfigError: `count` or `per_s` is out of range.
         UsageError: `trouble` names an unknown fault.
 
     Example:
@@ -304,6 +318,8 @@ class VirtualCluster(Cluster):
         most = len(HOST_IDS)
         if not 1 <= count <= most:
             raise ConfigError(f"a cluster in virtual time has 1 to {most} hosts, not {count!r}")
+        if not 0 <= per_s < math.inf:
+            raise ConfigError(f"per_s is a number of faults per second, 0 or more, not {per_s!r}")
         self.world = world = _World(seed, count, queue=None if loop is None else loop.world.queue)
         self.loop = loop or SharedLoop(world)
         self.life = self.loop.life
@@ -314,7 +330,8 @@ class VirtualCluster(Cluster):
         self._settings = settings
         for host_id in world.machines:
             self._machine(host_id)
-        troubles = plan(seed, possible(kinds_of(trouble), count), per_s, PLAN_S)
+        kinds = possible(kinds_of(trouble), count)
+        troubles = plan(seed, kinds, per_s, PLAN_S) if per_s else ()
         self.nemesis = _Nemesis(
             world,
             troubles,

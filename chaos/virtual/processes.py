@@ -74,7 +74,7 @@ class Processes:
         """For each class of the product, the attributes that lead to its host's `OwnLoop`."""
         self._owners: dict[object, HostProcess] = {}
         self._visitors: dict[object, HostProcess] = {}
-        self._spawned: WeakSet[Any] = WeakSet()
+        self._spawned: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
         """The tasks that the test has created, as opposed to the task of the test itself."""
         self._users: WeakSet[Task] = WeakSet()
         """The tasks that user code on a host has created."""
@@ -111,7 +111,7 @@ class Processes:
             if by_user:
                 self._users.add(task)
         elif by_user and caller is not None:
-            self._spawned.add(task)
+            self._spawned[task] = None
 
     def give(self, task: Any, process: HostProcess) -> None:
         """Make `task` a task of `process`."""
@@ -263,6 +263,11 @@ class Processes:
             is_running = task is asyncio.current_task(task.get_loop())
             if not is_running and not task.cancelling() and task in self._users:
                 task.cancel()
+
+    def cancel_test_tasks(self) -> None:
+        """Cancel what the test has left running, as `asyncio.run` does."""
+        for task in list(self._spawned):
+            task.cancel()
 
     def close(self) -> None:
         """Close the coroutines of the buried tasks, at the end of the simulation."""

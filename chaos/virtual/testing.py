@@ -6,18 +6,27 @@ import asyncio
 import functools
 import warnings
 from collections.abc import Callable, Coroutine, Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from quorate.chaos.application.injection import Injection
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.ambient import MISSING, has_time_machine
-from quorate.chaos.virtual.cluster import PER_S, VirtualCluster, VirtualPrograms, kinds_of
+from quorate.chaos.virtual.cluster import (
+    PER_S,
+    RunningHosts,
+    VirtualCluster,
+    VirtualPrograms,
+    kinds_of,
+)
 from quorate.chaos.virtual.guard import Guard
+from quorate.core.errors import QuorateError
 from quorate.hosts.pytest_plugin import RunningCluster, Test
 
 TEST_S = 3600.0
 """The time limit of an `async def` test, in virtual seconds."""
+RECOVERY_S = 30.0
+"""How long a run without faults waits for the hosts to recover, in virtual seconds."""
 
 
 class VirtualRun(RunningCluster):
@@ -59,9 +68,9 @@ class VirtualRun(RunningCluster):
         super().__init__(cluster.loop, cluster)
         self.seed = seed
         self._guard = Guard(cluster.world)
-        self._began = self._calmed = False
+        self._began = self._calmed = self._is_recovering = False
         self._runs = 0
-        self.faults = Injection(cluster, kinds_of(trouble), per_s)
+        self.faults = Injection(cluster, kinds_of(trouble), per_s, self._programs.is_used)
         self.without_faults: list[str] = []
         """A warning for each `run` that got no fault, unless it passed `faults=False`."""
         self.adds_note = True
@@ -83,6 +92,7 @@ class VirtualRun(RunningCluster):
             scenario: The coroutine to run.
             timeout: Virtual seconds to wait for it. Defaults to 60.
             faults: Whether to inject faults. By default they are injected until `calm` is called.
+                A run without faults first waits until the hosts have recovered from earlier ones.
 
         Returns:
             The coroutine's result.
@@ -103,15 +113,36 @@ class VirtualRun(RunningCluster):
         with self._told(), changed((*self._guard.changes(), *injection.changes())):
             if faults is not False and not was_calm:
                 injection.begin()
+            elif self._is_recovering:
+                self.loop.run_until_complete(self._recover_if_possible())
             try:
-                result = super().run(scenario, timeout)
+                result = self._run_within(scenario, timeout)
             finally:
                 injection.calm()
+                self._is_recovering = len(injection.struck) > struck and not self._calmed
         only_calms = self._calmed and not was_calm and injection.calls == calls
         expected = injection.wanted and faults is not False and not only_calms
         if expected and len(injection.struck) == struck:
             self._note_no_faults(was_calm)
         return result
+
+    def _run_within(self, scenario: Coroutine[Any, Any, Any], timeout: float) -> Any:
+        began_s = self.loop.time()
+        try:
+            return super().run(scenario, timeout)
+        except TimeoutError as error:
+            if not error.args and self.loop.time() >= began_s + timeout:
+                error.args = (f"the run did not end within timeout={timeout:g} virtual seconds",)
+            raise
+
+    async def _recover(self, timeout: float) -> None:
+        async with asyncio.timeout(timeout):
+            await self.cluster.complete()
+        await super().calm(timeout)
+
+    async def _recover_if_possible(self) -> None:
+        with suppress(TimeoutError, QuorateError):  # the test itself may have killed a majority
+            await self._recover(RECOVERY_S)
 
     def _note_no_faults(self, was_calm: bool) -> None:
         why = (
@@ -122,11 +153,17 @@ class VirtualRun(RunningCluster):
             "If that is intended, call run(..., faults=False)."
         )
 
+    async def start(self, classes: list[Any]) -> None:
+        """Start the hosts, register the agent classes and start the hooks."""
+        await super().start(classes)
+        self.cluster.hosts = RunningHosts(self.cluster.hosts)
+
     def end(self) -> None:
         """Stop the cluster. After a violation, discard it without a graceful shutdown."""
         if self.cluster.world.findings:
             self.loop.close()
         else:
+            self.cluster.loop.processes.cancel_test_tasks()
             super().end()
 
     def around(self, test: Test, classes: list[Any]) -> Test:
@@ -161,9 +198,7 @@ class VirtualRun(RunningCluster):
         """
         self._calmed = True
         self.faults.calm()
-        async with asyncio.timeout(timeout):
-            await self.cluster.complete()
-        await super().calm(timeout)
+        await self._recover(timeout)
 
     @contextmanager
     def _told(self) -> Generator[None]:
