@@ -112,6 +112,7 @@ class HostPrograms:
 
     async def watch(self, scenario: Coroutine[Any, Any, T]) -> T:
         """Await `scenario`. If a start hook fails, cancel it and raise the hook's exception."""
+        __tracebackhide__ = True
         task = asyncio.current_task()
         assert task is not None
         self._on_failure = task.cancel

@@ -59,7 +59,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     seeds = marker.kwargs["seeds"]
     numbers = range(seeds) if isinstance(seeds, int) else list(seeds)
     if isinstance(seeds, int) and seeds < 1:
-        pytest.fail(f"seeds={seeds} runs nothing: it is a count. For seed 0, write seeds=[0]", False)
+        pytest.fail(
+            f"seeds={seeds} runs nothing: it is a count. For seed 0, write seeds=[0]", False
+        )
     metafunc.parametrize(FIXTURE, numbers, indirect=True, ids=[f"seed{n}" for n in numbers])
 
 
@@ -153,6 +155,7 @@ class RunningCluster:
             TimeoutError: The coroutine did not finish in time.
             UsageError: The test is async, and must await the coroutine itself.
         """
+        __tracebackhide__ = True
         if self.loop.is_running():
             scenario.close()
             raise UsageError(

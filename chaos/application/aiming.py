@@ -116,7 +116,7 @@ class Aimer:
         """Kill a host when a job handler or a step has ended there."""
         if not call.outcome or not self._may_stop(call.host):
             return False
-        why = f"at the end of {call.text}"
+        why = f"after {call.text}"
         self._soon(rng, lambda: self._kill(call.host, rng, why, (0.5, 3.0)))
         return True
 

@@ -23,6 +23,7 @@ from quorate.chaos.virtual.cluster import SharedLoop
 from quorate.consistency.store import handles
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.calls import Calls
+from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.queues.working import Worker
@@ -250,7 +251,9 @@ def _work(listener: Listener) -> list[Change]:
         frame = _caller()
         while is_ours(frame) and frame.f_back is not None:
             frame = frame.f_back
-        call = Call(_running_host(), "work", f"step({name!r})", _source(frame))
+        text = f"run {body.id}: step({name!r})"
+        text += " from the journal" if body.is_recorded(name) else ""
+        call = Call(_running_host(), "work", text, _source(frame))
         return await _observe(listener, call, lambda: step(body, name, *args, **kwargs))
 
     return [(Worker, "_call", handled), (Body, "step", stepped)]
@@ -291,4 +294,7 @@ def _arguments(args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
 def _value(value: object) -> str:
     if isinstance(value, type) or inspect.isroutine(value):
         return value.__name__
+    if isinstance(value, Invocation):
+        (_, agent, method, _), args, kwargs = attrgetter("_to", "_args", "_kwargs")(value)
+        return f"{agent}.{method}({_arguments(args or (), kwargs or {})})"
     return _short.repr(value)

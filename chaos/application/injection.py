@@ -1,7 +1,7 @@
 """Injects the faults of a test, and determines whether any of them met the application's code.
 
 Every fault has a name and its own random generator, so that a test can be replayed with a subset:
-`r3` strikes at a random time, `a3` is aimed at a call, `l3` is aimed at one line of the application,
+`r3` strikes at a random time, `a3` is aimed at a call, `l3` is aimed at one line of code,
 and `f3` meets the first call of a `run`.
 """
 
@@ -38,7 +38,7 @@ LINE_PROBABILITY = 0.7
 alone are too few: in a test of some seconds, they miss most lines.
 """
 LINES_MAX = 10
-"""Beyond this many lines the probability falls, so that a large application still makes progress."""
+"""Beyond this many lines the probability falls, so that a large application makes progress."""
 LINE_DELAY_S = 1.0
 """A line's own fault waits at least this long after its first call, which spares short tests."""
 
@@ -79,7 +79,7 @@ class Injection:
         per_s: float,
         has_programs: Callable[[], bool],
     ) -> None:
-        self._world, self._nemesis = cluster.world, cluster.nemesis
+        self._cluster, self._world, self._nemesis = cluster, cluster.world, cluster.nemesis
         self.wanted = bool(kinds)
         self.kinds, self._per_s = possible(kinds, len(self._world.machines)), per_s
         self._aimed_kinds = [kind for kind, aim in AIMED.items() if aim.needs in self.kinds]
@@ -128,6 +128,8 @@ class Injection:
 
     def on_begin(self, call: Call) -> None:
         """Record a call, and offer it to the faults that wait for one."""
+        if call.method == "work" and (host := self._cluster.hosts.get(call.host)):
+            self._cluster.loop.processes.adopt_worker(host)  # before a fault can meet the call
         self.calls += 1
         self.met |= self._next_call_meets or self._struck_in_run
         self._last_calls[call.role, call.site] = self._world.now, call

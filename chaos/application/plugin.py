@@ -150,7 +150,9 @@ def _advice(run: VirtualRun) -> str:
             "or remove nemesis= from the marker."
         )
     if len(run.cluster.world.machines) == 1:
-        return "A single host is never killed and has no links. Add hosts=3 to the marker."
+        return (
+            "A single host is never killed or paused, and has no links. Add hosts=3 to the marker."
+        )
     return (
         "Make calls before `calm()` and outside `run(..., faults=False)`. If the test does, add "
         'seeds=20 or more kinds of fault, such as nemesis="kills,cuts".'

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
+import signal
 import subprocess
 import sys
 import tempfile
@@ -22,8 +24,14 @@ import pytest
 from quorate.chaos.virtual.reduce import fewest
 
 REPLAYS_MAX = 30
-KEPT_OPTIONS = ("-c", "-p", "-o", "--override-ini", "--rootdir", "--import-mode", "--confcutdir")
-"""Options of the original command that a replay needs as well. Each takes a value."""
+TEARDOWN_S = 30.0
+"""How long an interrupted replay may take to tear down its fixtures."""
+DROPPED_OPTIONS = re.compile(
+    r"-[kmnr].*|-[xqvf]+|--(quorate-.*|cov.*|junit-?xml|html|report-log|log-file|basetemp|tb"
+    r"|durations.*|deselect|maxfail|exitfirst|lf|last-failed|ff|failed-first|nf|new-first|sw"
+    r"|stepwise.*|pdb|trace|cache-clear|numprocesses|maxprocesses|dist|tx|looponfail|pyargs)"
+)
+"""Options that select, distribute or report tests. A replay keeps all others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,18 +65,27 @@ def replay(item: pytest.Item, names: Sequence[str], *options: str, limit_s: floa
             words += ["-o", f"cache_dir={folder}/cache"]  # keeps the record of --last-failed
         if item.config.pluginmanager.hasplugin("xdist"):
             words += ["-n", "0"]
-        with suppress(subprocess.TimeoutExpired, OSError):  # the caller misses the results
-            subprocess.run(
-                words,
-                cwd=item.config.invocation_params.dir,
-                env=env,
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                timeout=limit_s,
-                check=False,
-            )
+        with suppress(OSError):  # the caller misses the results
+            _run(words, item.config.invocation_params.dir, env, limit_s)
         lines = results.read_text(encoding="utf-8").split("\n")[:-1]
     return [Result(**json.loads(line)) for line in lines]
+
+
+def _run(words: list[str], folder: Path, env: dict[str, str], limit_s: float) -> None:
+    """Run pytest. At the limit, interrupt it, so that it still tears down its fixtures."""
+    null = subprocess.DEVNULL
+    with subprocess.Popen(
+        words, cwd=folder, env=env, stdin=null, stdout=null, stderr=null
+    ) as child:
+        try:
+            child.wait(limit_s)
+        except subprocess.TimeoutExpired:
+            if os.name != "nt":
+                child.send_signal(signal.SIGINT)
+            with suppress(subprocess.TimeoutExpired):
+                child.wait(TEARDOWN_S)
+        finally:
+            child.kill()
 
 
 def shrink(item: pytest.Item, failed: Result, limit_s: float) -> tuple[Result, str]:
@@ -108,6 +125,8 @@ def shrink(item: pytest.Item, failed: Result, limit_s: float) -> tuple[Result, s
             "for state that earlier tests leave behind, and for iteration over sets of strings."
         )
     text = f"Shrunk from {len(failed.faults)} to {len(best.faults)} faults in {replays} replays."
+    if len(best.faults) == len(failed.faults):
+        text = f"None of the {len(failed.faults)} faults could be removed in {replays} replays."
     if cut_short:
         text += " The search was cut short; --quorate-shrink=SECONDS gives it more time."
     return best, text
@@ -117,15 +136,28 @@ def _only(faults: Sequence[str]) -> str:
     return f"--quorate-faults={','.join(faults) or 'none'}"
 
 
+def kept_options(given: Sequence[object], paths: Sequence[str]) -> list[str]:
+    """Return the words of a pytest command that a replay needs, without the tests in `paths`."""
+    words = [str(word) for word in given]
+    for path in paths:
+        places = [at for at, word in enumerate(words) if word == path]
+        # The same word may also be the value of an option.
+        alone = [at for at in places if at == 0 or not words[at - 1].startswith("-")]
+        if places:
+            del words[(alone or places)[-1]]
+    kept: list[str] = []
+    keeps = False
+    for word in words:
+        if word.startswith("-"):
+            keeps = word != "--" and not DROPPED_OPTIONS.fullmatch(word.partition("=")[0])
+        if keeps:
+            kept.append(word)
+    return kept
+
+
 def _arguments(item: pytest.Item, names: Sequence[str]) -> list[str]:
     invocation = item.config.invocation_params
-    kept: list[str] = []
-    given = [str(word) for word in invocation.args]
-    for word, following in zip(given, [*given[1:], ""], strict=False):
-        if word in KEPT_OPTIONS:
-            kept += [word, following]
-        elif word.partition("=")[0] in KEPT_OPTIONS or word[:2] in KEPT_OPTIONS:
-            kept.append(word)
+    kept = kept_options(invocation.args, item.config.getoption("file_or_dir") or ())
     inside = item.path.is_relative_to(invocation.dir)
     path = item.path.relative_to(invocation.dir) if inside else item.path
     classes = [node.name for node in item.listchain() if isinstance(node, pytest.Class)]

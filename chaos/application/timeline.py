@@ -65,8 +65,12 @@ class Timeline:
             for at, entry in enumerate(self.entries):
                 if isinstance(entry.what, str) and entry.what.startswith("nemesis:"):
                     kept.update(range(max(0, at - NEARBY_LINES), min(count, at + NEARBY_LINES + 1)))
-                elif isinstance(entry.what, str) or entry.what.failed:
+                elif isinstance(entry.what, str):
+                    if not entry.what.startswith("log:"):
+                        kept.add(at)
+                elif entry.what.failed:
                     kept.add(at)
+            kept.update([at + 1 for at in kept if at + 2 in kept])  # as short as its omission
             shown = sorted(kept)[-SHOWN_LINES_MAX:]
         lines: list[str] = []
         for before, at in zip([-1, *shown], shown, strict=False):

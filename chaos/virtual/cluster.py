@@ -114,6 +114,7 @@ class SharedLoop(LifeLoop):
 
     def run_until_complete(self, future: Generator[Any, None, T] | Awaitable[T]) -> T:
         """Run `future` to completion. Raises `AssertionError` at the first invariant violation."""
+        __tracebackhide__ = True
         awaitable = cast("Awaitable[T]", future)
         done: asyncio.Future[T] = asyncio.ensure_future(awaitable, loop=self)
         world = self.world

@@ -113,6 +113,13 @@ class Processes:
         elif by_user and caller is not None:
             self._spawned[task] = None
 
+    def adopt_worker(self, host: Host) -> None:
+        """Give the current task to `host`, if the test created it and it is calling `work()`."""
+        task = asyncio.current_task()
+        if task is not None and task in self._spawned and task not in self._owners:
+            self.give(task, self.of(host))
+            self._users.add(task)
+
     def give(self, task: Any, process: HostProcess) -> None:
         """Make `task` a task of `process`."""
         self._forget(task)

@@ -101,6 +101,7 @@ class VirtualRun(RunningCluster):
             AssertionError: The simulator detected an invariant violation.
             TimeoutError: The coroutine did not finish in time.
         """
+        __tracebackhide__ = True
         if self.loop.is_running():
             return super().run(scenario, timeout)  # raises `UsageError`
         if not self._began:
@@ -127,6 +128,7 @@ class VirtualRun(RunningCluster):
         return result
 
     def _run_within(self, scenario: Coroutine[Any, Any, Any], timeout: float) -> Any:
+        __tracebackhide__ = True
         began_s = self.loop.time()
         try:
             return super().run(scenario, timeout)
@@ -172,6 +174,7 @@ class VirtualRun(RunningCluster):
         """
 
         async def scenario(*args: Any, **kwargs: Any) -> None:
+            __tracebackhide__ = True
             with _outside_of_task():
                 self.run(test(*args, **kwargs), TEST_S)
 
@@ -182,6 +185,7 @@ class VirtualRun(RunningCluster):
 
         @functools.wraps(test)
         def simulated(*args: Any, **kwargs: Any) -> None:
+            __tracebackhide__ = True
             with self.cluster.loop.ambient.applied():
                 return test(*args, **kwargs)
 

@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 
 import quorate
+from quorate.chaos.application import replay
 from quorate.chaos.virtual.testing import VirtualRun
 from quorate.core.errors import ConfigError
 from tests.chaos.virtual.application.running import run_pytest
@@ -115,3 +116,42 @@ def test_mistakes_in_the_marker_are_explained(tmp_path):
     assert "nemesis= needs virtual=True" in said
     assert "did you mean 'nemesis'?" in said
     assert "write seeds=[0]" in said
+
+
+@pytest.mark.quorate(hosts=3, virtual=True, nemesis="kills")
+async def test_a_worker_dies_silently_if_its_host_is_killed_as_it_starts(quorate_cluster):
+    async with asyncio.TaskGroup() as group:
+        queues = [host.queue("jobs", retry=50) for host in quorate_cluster.hosts.values()]
+        workers = [group.create_task(queue.work(asyncio.sleep)) for queue in queues]
+        await asyncio.sleep(0.1)
+        assert [worker.cancelled() for worker in workers].count(True) == 1
+        for worker in workers:
+            worker.cancel()
+
+
+@pytest.mark.parametrize(
+    ("given", "kept"),
+    [
+        ("tests --region eu -q --tb=line --junitxml j.xml", "--region eu"),
+        ("--runslow tests -k cart -n4 --cov shop -p mine", "--runslow -p mine"),
+        ("tests --rootdir tests --quorate-shrink 5 -x", "--rootdir tests"),
+    ],
+)
+def test_a_replay_keeps_the_options_of_the_project(given, kept):
+    assert replay.kept_options(given.split(), ["tests"]) == kept.split()
+
+
+class Trip(quorate.Agent):
+    @quorate.durable
+    async def go(self, days):
+        await quorate.step("pack", asyncio.sleep, 0)
+
+
+@pytest.mark.quorate(agents=[Trip], virtual=True)
+async def test_the_timeline_names_a_run_and_its_steps(quorate_cluster):
+    host = quorate_cluster.hosts["a"]
+    run = await host.runs.start(host.agents.get(Trip, "trip").go(3))
+    await run
+    lines = quorate_cluster.faults.timeline.render()
+    assert "runs.start(trip.go(3))" in lines
+    assert f"run {run.id}: step('pack') -> ok" in lines
