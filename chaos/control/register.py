@@ -32,8 +32,8 @@ class _Unwitnessed:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._client, name)
 
-    def op(self, f: str, key: str, value: Any = None) -> Any:
-        return _Op(self._client.op(f, key, value))
+    def op(self, f: str, key: str, value: Any = None, **more: Any) -> Any:
+        return _Op(self._client.op(f, key, value, **more))
 
 
 class _Op:
