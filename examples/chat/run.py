@@ -1,7 +1,7 @@
 """Chats on three processes. An answer continues even if its host is killed.
 
     python examples/chat/run.py                                       # no key, no network
-    python examples/chat/run.py --model anthropic:claude-sonnet-4-5
+    python examples/chat/run.py --model anthropic:claude-sonnet-5-5
 
 Open one of the printed addresses, ask a question, and run the `kill -9` command shown in the
 browser. A killed process is restarted. Conversations are stored in `data/`.

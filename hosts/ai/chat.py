@@ -78,7 +78,7 @@ class Chat(Agent):
     take precedence. Call the methods through a proxy.
 
     Attributes:
-        model: A Pydantic AI model, or a name such as "anthropic:claude-sonnet-4-5" or "test".
+        model: A Pydantic AI model, or a name such as "anthropic:claude-sonnet-5-5" or "test".
         instructions: The system prompt.
         model_settings: Pydantic AI model settings, such as `max_tokens`.
         approve_within_s: Seconds after which a tool call that was not approved is denied.

@@ -59,7 +59,7 @@ def settings_of(chat: Agent) -> Settings:
         if not isinstance(value, kinds) or (fits is not None and not fits(value)):
             raise UsageError(f"chat {chat.name!r}: {name} must be {what}, not {value!r:.60}")
 
-    need("model", (str, Model), "a name such as 'anthropic:claude-sonnet-4-5', or 'test'", bool)
+    need("model", (str, Model), "a name such as 'anthropic:claude-sonnet-5-5', or 'test'", bool)
     need("instructions", str, "a string")
     need("tools", (list, tuple), "a list")
     need(

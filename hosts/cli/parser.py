@@ -245,7 +245,7 @@ def _chat(commands: Subparsers) -> None:
     chat = _ask(commands, "chat", "talk to a chat agent, starting it if it does not exist")
     chat.add_argument("name")
     chat.add_argument(
-        "--model", help="the model of a new chat, such as anthropic:claude-sonnet-4-5"
+        "--model", help="the model of a new chat, such as anthropic:claude-sonnet-5-5"
     )
     chat.add_argument("--instructions", metavar="TEXT", help="the instructions of a new chat")
     chat.add_argument(
