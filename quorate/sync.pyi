@@ -362,12 +362,26 @@ class KV:
     def get_record(
         self, key: str, *, level: Level = "linearizable", timeout: float | None = None
     ) -> Record | None: ...
+    @overload
+    def get_many(
+        self,
+        keys: Iterable[str],
+        *,
+        type: builtins.type[_T],
+        level: Level = "linearizable",
+        timeout: float | None = None,
+    ) -> dict[str, _T]: ...
+    @overload
+    def get_many(
+        self, keys: Iterable[str], *, level: Level = "linearizable", timeout: float | None = None
+    ) -> dict[str, Any]: ...
     def range(
         self,
         prefix: str = "",
         *,
         after: str = "",
         limit: int = 1000,
+        reverse: bool = False,
         level: Level = "linearizable",
         timeout: float | None = None,
     ) -> Pages[Record]: ...

@@ -18,8 +18,8 @@ from quorate.chaos.experiment.source import Place, Source
 from quorate.chaos.experiment.statements import read_expectations
 from quorate.chaos.live.running.options import HOSTS_MAX
 from quorate.core.errors import UsageError
-from quorate.hosts.adapters import raft_config_of
 from quorate.hosts.settings.config import Settings, check_host_id, make_settings
+from quorate.hosts.wiring import raft_config_of
 
 KEYS: Final = (
     *("description", "hosts", "duration", "seed", "agents", "timeline", "expect"),

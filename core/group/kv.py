@@ -6,7 +6,7 @@ and decodes them for reads, and keeps no state.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Literal, TypeVar, overload
 
@@ -28,6 +28,7 @@ from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command, Ttl
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.reads import check_key_count
 from quorate.core.pages import Page, Pages
 from quorate.core.retry import Retry
 from quorate.core.tuples import maker
@@ -40,6 +41,16 @@ RANGE_KEYS_MAX = 10_000
 
 
 _new_receipt = maker(Receipt)
+
+
+def distinct(keys: Iterable[str]) -> list[str]:
+    """Return the keys of a `get_many` without repetitions. Raises `UsageError`."""
+    given: object = keys
+    if isinstance(given, str | bytes) or not hasattr(given, "__iter__"):
+        raise UsageError(f"keys must be a list of strings, not {keys!r:.60}")
+    found = list(dict.fromkeys(map(check_text, keys)))
+    check_key_count(len(found))
+    return found
 
 
 class KV:
@@ -536,12 +547,57 @@ class KV:
         row = await self._group.read(level, timeout, Machine.kv_get, check_text(key), self._ns)
         return None if row is None else record_of(row)
 
+    @overload
+    async def get_many(
+        self,
+        keys: Iterable[str],
+        *,
+        type: type[T],
+        level: Level = "linearizable",
+        timeout: float | None = None,
+    ) -> dict[str, T]: ...
+    @overload
+    async def get_many(
+        self, keys: Iterable[str], *, level: Level = "linearizable", timeout: float | None = None
+    ) -> dict[str, Any]: ...
+    async def get_many(
+        self,
+        keys: Iterable[str],
+        *,
+        type: type[Any] | None = None,
+        level: Level = "linearizable",
+        timeout: float | None = None,
+    ) -> dict[str, Any]:
+        """Read the values of several keys at one revision, in one round trip.
+
+        Args:
+            keys: Up to 1,000 different keys.
+            type: The type to convert each value to, such as a dataclass.
+            level: `"linearizable"`, or `"local"` for this host's possibly stale copy.
+            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
+
+        Returns:
+            The keys that exist with their values, in the order of `keys`.
+
+        Raises:
+            LimitExceeded: There are too many keys, or their values exceed 14 MiB together.
+            WrongType: A value does not match `type`.
+            Unreadable: This host cannot decode a value.
+            Unavailable: The cluster did not answer in time.
+        """
+        rows = await self._group.read(level, timeout, Machine.kv_many, distinct(keys), self._ns)
+        values = {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
+        if type is None:
+            return values
+        return {key: typed.read(value, type, f"key {key!r}") for key, value in values.items()}
+
     def range(
         self,
         prefix: str = "",
         *,
         after: str = "",
         limit: int = 1000,
+        reverse: bool = False,
         level: Level = "linearizable",
         timeout: float | None = None,
     ) -> Pages[Record]:
@@ -551,6 +607,7 @@ class KV:
             prefix: The prefix of the keys. By default all keys are listed.
             after: List only keys after this one. Pass `page.after` to get the next page.
             limit: The maximum number of records in a page, from 1 to 10,000.
+            reverse: List in descending order. `after` then selects the keys below it.
             level: `"linearizable"`, or `"local"` for this host's possibly stale copy.
             timeout: Seconds to wait for each page. Defaults to the host's `timeout_s`.
 
@@ -567,8 +624,9 @@ class KV:
                 raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}, not {limit!r}")
             check_text(prefix, "a prefix")
             check_text(after)
+            look = Machine.kv_page_reverse if reverse else Machine.kv_page
             rows, more, revision = await self._group.read(
-                level, timeout, Machine.kv_page, prefix, after, self._ns, limit
+                level, timeout, look, prefix, after, self._ns, limit
             )
             return Page(map(record_of, rows), rows[-1].key if more else None, revision + 1)
 

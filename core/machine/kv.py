@@ -295,3 +295,14 @@ class KvSpace:
         low = max(base, stored_key(ns, start))
         found = self._fx.scan(KV, low, prefix_stop(base), reverse=reverse, limit=limit)
         return [record_of(stored[skip:].decode(), data) for stored, data in found]
+
+    def range_below(self, ns: str, prefix: str, stop: str | None, limit: int) -> list[KvRecord]:
+        """Return the records that begin with `prefix` and are below `stop`, highest first."""
+        low, high = stored_key(ns, prefix), prefix_stop(stored_key(ns, prefix))
+        if stop is not None and (high is None or stored_key(ns, stop) < high):
+            high = stored_key(ns, stop)
+        if high is not None and high <= low:
+            return []
+        skip = len(ns.encode()) + 1
+        found = self._fx.scan(KV, low, high, reverse=True, limit=limit)
+        return [record_of(stored[skip:].decode(), data) for stored, data in found]

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Any, Literal
 
 from quorate.core import codec
+from quorate.core.errors import LimitExceeded
 from quorate.core.machine.agent_reads import AgentReads
 from quorate.core.machine.attachments import Attachments
 from quorate.core.machine.commands import COMMAND_VERSION
@@ -33,10 +34,18 @@ from quorate.core.machine.request_ids import RequestIds
 from quorate.core.machine.sessions import Sessions
 from quorate.core.machine.store import prefix_stop
 from quorate.core.machine.timekeeping import Timekeeping, TimeRecord
-from quorate.core.pages import cut
+from quorate.core.pages import PAGE_BYTES_MAX, cut
 
 PAGE_STEP_RECORDS = 32
 """The number of records read at a time for a page. Each can be a megabyte."""
+GET_KEYS_MAX = 1000
+"""The number of keys in one `get_many`."""
+
+
+def check_key_count(count: int) -> None:
+    """Raise `LimitExceeded` if one `get_many` cannot read this many keys."""
+    if count > GET_KEYS_MAX:
+        raise LimitExceeded(f"get_many reads at most {GET_KEYS_MAX} keys at a time, not {count}")
 
 
 class MachineReads(AgentReads):
@@ -105,6 +114,34 @@ class MachineReads(AgentReads):
         start = after + "\0" if after else ""
         rows = self.kv_rows(prefix, ns, start=start, step=min(limit + 1, PAGE_STEP_RECORDS))
         return *cut(rows, limit, shown=lambda row: row[:2]), self.revision
+
+    def kv_rows_reverse(
+        self, prefix: str, ns: str, *, stop: str | None = None, step: int = 100
+    ) -> Iterator[KvRecord]:
+        """As `kv_rows`, in descending order and below the key `stop`."""
+        while page := self._kv.range_below(ns, prefix, stop, step):
+            yield from page
+            stop = page[-1].key
+
+    def kv_page_reverse(
+        self, prefix: str, after: str, ns: str, limit: int
+    ) -> tuple[list[KvRecord], bool, int]:
+        """As `kv_page`, in descending order. Older hosts lack it, so it is a read of its own."""
+        step = min(limit + 1, PAGE_STEP_RECORDS)
+        rows = self.kv_rows_reverse(prefix, ns, stop=after or None, step=step)
+        return *cut(rows, limit, shown=lambda row: row[:2]), self.revision
+
+    def kv_many(self, keys: list[str], ns: str) -> list[KvRecord]:
+        """Return the records of those keys that exist. Raises `LimitExceeded`."""
+        check_key_count(len(keys))
+        found = (row for key in keys if (row := self._kv.record(ns, key)) is not None)
+        rows, more = cut(found, len(keys), shown=lambda row: row[:2])
+        if more:
+            raise LimitExceeded(
+                f"the values of these {len(keys)} keys exceed {PAGE_BYTES_MAX} bytes: "
+                "read fewer keys at a time"
+            )
+        return rows
 
     def kv_count(self) -> int:
         """Count the keys in all namespaces."""

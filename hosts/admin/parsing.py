@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import zlib
+from collections.abc import Collection
 
 from aiohttp import web
 
@@ -88,14 +89,17 @@ def tags(request: web.Request, header: str) -> Tags | None:
     return tags_of(header, request.headers.getall(header, ()))
 
 
-def only(request: web.Request, *names: str) -> None:
-    """Reject query parameters other than `names` and `timeout`, so that typos are noticed."""
+def only(request: web.Request, *names: str, repeated: Collection[str] = ()) -> None:
+    """Reject query parameters other than `names` and `timeout`, so that typos are noticed.
+
+    Only those in `repeated` may have several values.
+    """
     unknown = sorted(set(request.query) - {*names, "timeout"})
     if unknown:
         known = ", ".join((*names, "timeout"))
         raise UsageError(f"unknown query parameter {unknown[0]!r}: this resource takes {known}")
     for name in request.query:
-        if len(set(request.query.getall(name))) > 1:
+        if name not in repeated and len(set(request.query.getall(name))) > 1:
             raise UsageError(f"the query parameter {name!r} has two values: give one")
 
 

@@ -70,7 +70,9 @@ async def _serve(operation: Operation, own: Any, http: web.Request) -> web.Strea
 async def _request(operation: Operation, http: web.Request) -> Any:
     """Parse the path, query, headers and body. Raises `UsageError` and `LimitExceeded`."""
     if operation.strict:
-        parsing.only(http, *(one.name for one in operation.fields if one.where == "query"))
+        query = [one for one in operation.fields if one.where == "query"]
+        lists = [one.name for one in query if one.kind == list[str]]
+        parsing.only(http, *(one.name for one in query), repeated=lists)
     if operation.refuses_body and (await parsing.body(http)).strip() not in (b"", b"{}"):
         raise UsageError(f"{operation.route} takes no body: it has no filter or options")
     values: dict[str, Any] = {}
@@ -96,6 +98,8 @@ async def _request(operation: Operation, http: web.Request) -> Any:
 
 def _from_query(http: web.Request, field: Field) -> Any:
     text = http.query[field.name]
+    if field.kind == list[str]:
+        return http.query.getall(field.name)
     if field.kind is int:
         return parsing.integer(http, field.name, least=schema_of(field.type).get("minimum", 0))
     if field.kind is bool:

@@ -274,6 +274,7 @@ class ListKeys(Struct):
     prefix: Prefix = ""
     after: Annotated[str, "Only keys after this one; pass the last key of the previous page"] = ""
     limit: Limit = LIST_ITEMS_MAX
+    reverse: Annotated[bool, "List in descending order; `after` then selects lower keys"] = False
     level: Level = "linearizable"
 
 
@@ -295,7 +296,7 @@ def _show_records(body: Any, args: object) -> str:
         "kv list",
         "prefix?",
         Argument("--after", metavar="KEY"),
-        "--limit --level",
+        "--limit --reverse --level",
         show=_show_records,
     ),
 )
@@ -304,11 +305,50 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
     from quorate.core.group.kv import record_of
 
     machine = await call.host.group.read_point(request.level, call.timeout)
-    start = request.after + "\0" if request.after else ""
-    found = machine.kv_rows(request.prefix, "", start=start, step=LIST_STEP_RECORDS)
+    if request.reverse:
+        stop = request.after or None
+        found = machine.kv_rows_reverse(request.prefix, "", stop=stop, step=LIST_STEP_RECORDS)
+    else:
+        start = request.after + "\0" if request.after else ""
+        found = machine.kv_rows(request.prefix, "", start=start, step=LIST_STEP_RECORDS)
     rows, more = fitting(found, request.limit)  # No await here, so the page is of one revision.
     records = [_shown(record_of(row)) for row in rows]
     return Records(records, **cursor(records[-1].key if more else None))
+
+
+class GetKeys(Struct):
+    keys: Annotated[list[str], "The keys. In a query, repeat the parameter for each"]
+    level: Level = "linearizable"
+
+
+class Found(Struct):
+    records: list[Record]
+
+
+@Operation(
+    "kv.get_many",
+    "GET /v1/kv:get-many",
+    python="KV.get_many",
+    client="group.read",
+    command=Command(
+        "kv get-many",
+        Argument("keys", nargs="+", metavar="KEY", help="the keys to read"),
+        "--level",
+        prepare=lambda args: {"keys": args.keys},
+        show=lambda body, _: tables.records(body["records"]),
+    ),
+)
+async def get_many(call: Call, request: GetKeys) -> Found:
+    """Read several keys at one revision.
+
+    The response has the records of the keys that exist, in the order of the request. A request
+    has at most 1,000 keys, and its URL at most 16 KiB.
+    """
+    from quorate.core.group.kv import distinct, record_of
+
+    keys = distinct(request.keys)
+    machine = await call.host.group.read_point(request.level, call.timeout)
+    return Found([_shown(record_of(row)) for row in machine.kv_many(keys, "")])
 
 
 class WatchKeys(Struct):

@@ -211,7 +211,7 @@ async def _send(
         if field.where == "whole body":
             body = value
         elif field.where == "query":
-            as_json = isinstance(value, bool) or _is_json(field)
+            as_json = isinstance(value, bool) or (_is_json(field) and field.kind != list[str])
             query[field.name] = json.dumps(value) if as_json else value
         else:
             {"path": path, "header": headers, "body": body}[field.where][field.name] = value

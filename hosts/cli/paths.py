@@ -38,10 +38,10 @@ def path(*segments: str) -> str:
 
 
 def query(asked: Mapping[str, object]) -> str:
-    """Return `?name=value&...`, omitting values that are None. Raises `UsageError`."""
-    given = {name: str(value) for name, value in asked.items() if value is not None}
+    """Return `?name=value&...`, without None and with lists repeated. Raises `UsageError`."""
+    given = {name: value for name, value in asked.items() if value is not None}
     try:
-        return f"?{urlencode(given)}" if given else ""
+        return f"?{urlencode(given, doseq=True)}" if given else ""
     except UnicodeEncodeError as error:
         raise UsageError(f"{error.object!r:.60} cannot be written as UTF-8") from error
 

@@ -29,6 +29,9 @@ from quorate.hosts.client.link import Link, log
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
+NEWER_READS = {"kv_many": "kv.get_many", "kv_page_reverse": "kv.range(reverse=True)"}
+"""The reads that hosts of earlier releases refuse, with the calls that make them."""
+
 
 class RemoteTransport:
     """The `GroupTransport` of a client."""
@@ -92,7 +95,16 @@ class RemoteTransport:
     async def read(
         self, level: str, timeout: float | None, look: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T:
-        return await self.link.read("group.read", self.seconds(timeout), level, look.__name__, args)
+        name = look.__name__
+        try:
+            return await self.link.read("group.read", self.seconds(timeout), level, name, args)
+        except UsageError as error:
+            if name in NEWER_READS and str(error).startswith("a client cannot read"):
+                raise UsageError(
+                    f"{NEWER_READS[name]} is not supported by the connected host, which runs an "
+                    "earlier release: upgrade the hosts"
+                ) from error
+            raise
 
     def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
         return RemoteWatch(self.link, space, prefix, namespace=namespace, first=first)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import ast
 import re
 
+import quorate
 from tests.tidy.bans import absolute_imports, bans
 from tests.tidy.limits import limits_name_their_unit
 from tests.tidy.source import LAYERS, Finding, Import, Source
@@ -21,6 +22,8 @@ AGENT_FOLDERS = (
     *("health", "placement", "migration", "partition", "api"),
 )
 """From the lowest to the highest."""
+
+ADAPTERS = "hosts/adapters"
 
 RANKS = {
     **dict.fromkeys(("core/errors", "core/forks", "core/version"), 0),
@@ -56,6 +59,7 @@ RANKS = {
     **dict.fromkeys(("hosts/admin/values", "hosts/admin/problems"), 38.5),  # the command uses them
     "hosts": 39,
     "hosts/admin": 39.5,  # serves the table in hosts/api, which must not depend on a transport
+    "hosts/adapters": 39.8,  # see `adapters_use_the_public_api`
     "quorate": 40,
     "chaos": 43,
     "bench": 44,  # it uses the harness and the simulator of chaos
@@ -76,13 +80,33 @@ def layers(source: Source) -> list[Finding]:
     """A module imports only its own part and lower ones."""
     own = part_of(source.path)
     findings: list[Finding] = []
-    for wanted in _our_modules(source) if own else []:
+    for wanted in _our_modules(source) if own not in (None, ADAPTERS) else []:
         other = part_of(wanted.module.removeprefix("quorate.").replace(".", "/"))
         if other in (None, own) or own is None or other is None or RANKS[other] < RANKS[own]:
             continue
         findings += source.find(
             wanted.line, f"{own} must not import {other}: imports only go down. Hand the value in."
         )
+    return findings
+
+
+def adapters_use_the_public_api(source: Source) -> list[Finding]:
+    """An adapter imports only what `quorate` and `quorate.sync` export, and its own modules."""
+    if part_of(source.path) != ADAPTERS:
+        return []
+    public = {"quorate": {*quorate.__all__, "sync", "__version__"}, "quorate.sync": None}
+    text = "an adapter uses only names that quorate or quorate.sync export"
+    findings: list[Finding] = []
+    for wanted in source.imports:
+        module = wanted.module
+        if module.split(".")[0] != "quorate" or module.startswith("quorate.hosts.adapters"):
+            continue
+        names = public.get(module, set[str]())
+        if module not in public or (names is not None and not names.issuperset(wanted.names)):
+            findings += source.find(wanted.line, text)
+    for node in source.nodes:
+        if isinstance(node, ast.Attribute) and dotted(node.value) == "quorate":
+            findings += source.find(node.lineno, text) if node.attr in LAYERS else []
     return findings
 
 
@@ -389,6 +413,7 @@ def self_keeps_its_type(source: Source) -> list[Finding]:
 
 PYTHON_RULES = (
     layers,
+    adapters_use_the_public_api,
     purity,
     homes,
     bans,

@@ -19,7 +19,7 @@ from quorate.chaos.virtual.group.witness import telling
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.subject import Subject
 from quorate.core import codec
-from quorate.hosts import adapters
+from quorate.hosts import wiring
 
 if TYPE_CHECKING:
     from quorate.chaos.patches import Change
@@ -211,7 +211,7 @@ def draw_raft(rng: random.Random) -> dict[str, Any]:
 def small_raft(limits: dict[str, Any]) -> tuple[Change, ...]:
     """Make every host use the limits that `draw_raft` gave."""
     return (
-        (adapters, "RaftConfig", partial(adapters.RaftConfig, **limits)),
+        (wiring, "RaftConfig", partial(wiring.RaftConfig, **limits)),
         (disk, "Journal", partial(disk.Journal, cache_bytes_max=limits["cache_bytes_max"])),
     )
 

@@ -34,6 +34,8 @@ OTHERS: Final = (
 READS: Final[dict[str, tuple[Callable[..., Any], int | None]]] = {
     "kv_get": (Machine.kv_get, 1),
     "kv_page": (Machine.kv_page, 2),
+    "kv_page_reverse": (Machine.kv_page_reverse, 2),
+    "kv_many": (Machine.kv_many, 1),
     "name": (Machine.name, None),
     "names_page": (Machine.names_page, None),
     "names_count": (Machine.names_count, None),

@@ -156,6 +156,7 @@ async def test_every_operation_answers_as_the_page_says() -> None:
         await ask("GET /v1/watch?from_revision=1")
         await ask("GET /v1/topics/{name}/watch?after=0")
         await ask("GET /v1/hosts/{id}", id="a")
+        await ask("GET /v1/kv:get-many?keys=x&keys=y")
         await ask("GET /v1/client", no=400)
         async with host.lock("x", ttl=600), host.election("x").campaign(1, ttl=600):
             for path, methods in PAGE["paths"].items():

@@ -1,4 +1,4 @@
-"""Adapters between a host's components, and from `Settings` to each component's configuration."""
+"""Connects a host's components, and derives each component's configuration from `Settings`."""
 
 from __future__ import annotations
 
