@@ -25,8 +25,10 @@ from quorate.core.errors import (
     Unavailable,
 )
 from quorate.core.group.kv_answers import Record
+from quorate.core.group.large import Collected
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch
+from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.records import Event
 from quorate.core.pages import Page
 
@@ -69,10 +71,10 @@ class _Keeper:
         lasting, what = self._way.lasting, f"the reload of kv.follow({prefix!r:.60})"
         try:
             while True:
-                with suppress(Compacted):
+                with suppress(Compacted, Collected, Unavailable):
                     changes = watch(self.cursor)
                     while self._loaded_in == self._way.group_changes:
-                        self._apply(await changes.take_page())
+                        await self._load_and_apply(await changes.take_page())
                         self.cursor = changes.cursor
                 try:
                     await self.load()
@@ -86,6 +88,15 @@ class _Keeper:
             self.ended = error
         finally:
             lasting.succeeded(what)
+
+    async def _load_and_apply(self, events: list[Event]) -> None:
+        """Apply a page of events. Of each key, only the last value is loaded."""
+        if any(event.value and is_reference(event.value) for event in events):
+            load, last = self._way.large.load, {event.key: event for event in events}
+            events = [
+                one._replace(value=one.value and await load(one.value)) for one in last.values()
+            ]
+        self._apply(events)
 
     def _apply(self, events: list[Event]) -> None:
         with self.lock:

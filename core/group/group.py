@@ -26,6 +26,7 @@ from quorate.core.group.cluster_time import ASK_TIME, ClusterTime
 from quorate.core.group.cluster_timers import ClusterTimers
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.elsewhere import Elsewhere
+from quorate.core.group.large import LargeOnMember
 from quorate.core.group.once import Once
 from quorate.core.group.outcomes import Ending
 from quorate.core.group.own_loop import OwnLoop
@@ -130,6 +131,7 @@ class Group:
             chance=rng.random,
             use_encoder=self.submitter.use_encoder,
         )
+        self.large = LargeOnMember(self)
         self.reads = Reads(
             driver=self,
             clock=clock,
@@ -222,7 +224,9 @@ class Group:
 
     def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
         """Watch for changes from revision `first`, or from now if it is None."""
-        return Watch(self, prefix, namespace=namespace, space=space, from_revision=first)
+        return Watch(
+            self, prefix, namespace=namespace, space=space, from_revision=first, large=self.large
+        )
 
     async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any:
         """Ask the leader to renew these leases, and return those that are still valid."""

@@ -13,12 +13,22 @@ from typing import Any, Literal, TypeVar, overload
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.fitting import check_text
+from quorate.core.group import large
 from quorate.core.group import txn as dsl
 from quorate.core.group.expiring import check_ttl, start_ttls, write_with_ttl
 from quorate.core.group.followed import Followed, follow
-from quorate.core.group.kv_answers import Deleted, Receipt, Record, TxnResult, record_of, txn_result
+from quorate.core.group.kv_answers import (
+    Deleted,
+    Receipt,
+    Record,
+    TxnResult,
+    has_large_results,
+    load_results,
+    record_of,
+    txn_result,
+)
 from quorate.core.group.lease_hold import Leased, lease_id
-from quorate.core.group.namespaces import check_namespace
+from quorate.core.group.namespaces import check_namespace, is_reserved
 from quorate.core.group.once import Change
 from quorate.core.group.sequences import Numbers
 from quorate.core.group.submitter import Applied
@@ -27,10 +37,11 @@ from quorate.core.group.updates import change
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command, Ttl
+from quorate.core.machine.large_values import MARK, REFERENCE_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.reads import check_key_count
 from quorate.core.pages import Page, Pages
-from quorate.core.retry import Retry
+from quorate.core.retry import Retry, retry_of
 from quorate.core.tuples import maker
 
 __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
@@ -41,6 +52,10 @@ RANGE_KEYS_MAX = 10_000
 
 
 _new_receipt = maker(Receipt)
+
+
+def _with_lease(command: Command, uploads: list[bytes], lease: int | Ttl) -> Command:
+    return commands.with_uploads(uploads, (*command[:4], lease, *command[5:]))
 
 
 def distinct(keys: Iterable[str]) -> list[str]:
@@ -109,7 +124,7 @@ class KV:
 
         Args:
             key: The key to write.
-            value: Any supported value.
+            value: Any supported value, of up to 32 MiB.
             ttl: Seconds after which the key is deleted, from 0.5 s to 100 years.
             lease: A lease, or its ID. The key is deleted when the lease ends.
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
@@ -128,7 +143,8 @@ class KV:
         """
         check_text(key)
         encoded = codec.encode_value(value)
-        if request_id is None and retry is None and ttl is None and type(lease) is int:
+        is_plain = request_id is None and retry is None and ttl is None
+        if is_plain and type(lease) is int and len(encoded) <= large.INLINE_BYTES_MAX:
             index, term, answer = await self._group.propose(
                 commands.put(key, encoded, lease, self._ns), len(encoded) + len(key), timeout
             )
@@ -156,6 +172,12 @@ class KV:
         change: Change,
     ) -> Applied:
         """Propose `command(lease or TTL)`."""
+        if size_bytes > large.INLINE_BYTES_MAX and self._needs_chunks(command(0)):
+            if ttl is not None:
+                check_ttl(ttl, lease_id(lease))
+            short, uploads, change["timeout"] = await self._prepare(command(0), change)
+            size_bytes = sum(len(field) for field in short if isinstance(field, bytes))
+            command = partial(_with_lease, short, uploads)
         if ttl is None:
             return await self._change(key, command(lease_id(lease)), size_bytes, **change)
         return await write_with_ttl(
@@ -167,6 +189,18 @@ class KV:
             ttl_ms=check_ttl(ttl, lease_id(lease)),
             change=change,
         )
+
+    def _needs_chunks(self, command: Command) -> bool:
+        """Return whether a command has a large value. quorate reads its own rows directly."""
+        return large.has_large(command) and not is_reserved(self._ns)
+
+    async def _prepare(
+        self, command: Command, change: Change
+    ) -> tuple[Command, list[bytes], float]:
+        """Check the options of a write, and upload its large values. See `Large.prepare`."""
+        retry = retry_of(change.get("retry"))
+        self._group.once.name(change.get("request_id"), None)
+        return await self._group.large.prepare(command, change.get("timeout"), retry)
 
     async def _change(
         self,
@@ -320,7 +354,7 @@ class KV:
                 lease=held,
                 ns=self._ns,
             ),
-            len(encoded),
+            len(encoded) + (len(compare.operand) if type(compare.operand) is bytes else 0),
             ttl=ttl,
             lease=lease,
             change=Change(timeout=timeout, request_id=request_id, retry=retry),
@@ -454,18 +488,23 @@ class KV:
             Unavailable: The cluster did not confirm the transaction. See the error's `outcome`.
         """
         command, then, otherwise = dsl.transaction(self._ns, parts)
-        size_bytes = dsl.size_bytes(command)
+        size_bytes, uploads, whole_timeout = dsl.size_bytes(command), None, timeout
+        if size_bytes > large.INLINE_BYTES_MAX and self._needs_chunks(command):
+            options = Change(timeout=timeout, request_id=request_id, retry=retry)
+            command, uploads, timeout = await self._prepare(command, options)
+            size_bytes = dsl.size_bytes(command) + len(uploads) * REFERENCE_BYTES
         if commands.has_ttl(command):
             command, timeout = await start_ttls(self._group, command, timeout)
+        sent = commands.with_uploads(uploads, command) if uploads else command
         if request_id is None and retry is None:
             if commands.is_new(command):
                 commands.validate(command)
                 timeout = await self._group.once.prepare(timeout)
-            index, term, answer = await self._group.propose(command, size_bytes, timeout)
+            index, term, answer = await self._group.propose(sent, size_bytes, timeout)
         else:
             index, term, answer = await self._group.once.propose(
                 f"txn\0{self._ns}",
-                command,
+                sent,
                 size_bytes,
                 timeout,
                 request_id,
@@ -473,6 +512,8 @@ class KV:
                 shape=dsl.shape(command),
             )
         results.raise_for(answer, "transaction")
+        if has_large_results(answer):
+            answer = await load_results(self._group.large, answer, whole_timeout)
         return txn_result(Receipt(term, index, answer[0]), answer, then, otherwise)
 
     # --- reads -----------------------------------------------------------------------------------
@@ -523,6 +564,8 @@ class KV:
             Unavailable: The cluster did not answer in time.
         """
         row = await self._group.read(level, timeout, Machine.kv_get, check_text(key), self._ns)
+        if row is not None and row.value[:1] == MARK:
+            row = await self._group.large.current_row(row, self._ns, timeout)
         if row is None:
             return default
         value = codec.read_value(row.value, "key", key)
@@ -545,6 +588,8 @@ class KV:
             Unavailable: The cluster did not answer in time.
         """
         row = await self._group.read(level, timeout, Machine.kv_get, check_text(key), self._ns)
+        if row is not None and row.value[:1] == MARK:
+            row = await self._group.large.current_row(row, self._ns, timeout)
         return None if row is None else record_of(row)
 
     @overload
@@ -581,11 +626,16 @@ class KV:
 
         Raises:
             LimitExceeded: There are too many keys, or their values exceed 14 MiB together.
+                Values of more than 1 MiB have a separate limit of 128 MiB.
             WrongType: A value does not match `type`.
             Unreadable: This host cannot decode a value.
             Unavailable: The cluster did not answer in time.
         """
-        rows = await self._group.read(level, timeout, Machine.kv_many, distinct(keys), self._ns)
+        group, args = self._group, (distinct(keys), self._ns)
+        found = await group.read(level, timeout, Machine.kv_many, *args)
+        _, rows = await group.large.current(
+            found, large.all_fitting, timeout, Machine.kv_many, *args
+        )
         values = {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
         if type is None:
             return values
@@ -625,9 +675,14 @@ class KV:
             check_text(prefix, "a prefix")
             check_text(after)
             look = Machine.kv_page_reverse if reverse else Machine.kv_page
-            rows, more, revision = await self._group.read(
-                level, timeout, look, prefix, after, self._ns, limit
-            )
+            args = (prefix, after, self._ns, limit)
+            page = await self._group.read(level, timeout, look, *args)
+            rows, more, revision = page
+            if any(row.value[:1] == MARK for row in rows):
+                (listed, more, revision), rows = await self._group.large.current(
+                    page, lambda page: large.fitting(page[0]), timeout, look, *args
+                )
+                more = more or len(rows) < len(listed)
             return Page(map(record_of, rows), rows[-1].key if more else None, revision + 1)
 
         return Pages(read, after)

@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from quorate.core import codec
-from quorate.core.errors import LimitExceeded
+from quorate.core.errors import LimitExceeded, Unavailable
 from quorate.core.group import txn as dsl
+from quorate.core.group.large import Large, unreadable
 from quorate.core.machine import results
+from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.records import KvRecord
 from quorate.core.pages import Page
 
@@ -83,6 +85,39 @@ def record_of(row: KvRecord) -> Record:
         row.create_revision,
         row.lease,
     )
+
+
+async def load_results(large: Large, answer: list[Any], timeout: float | None) -> list[Any]:
+    """Return a transaction's result with the large values that it has read.
+
+    The transaction has been applied, so a value that cannot be loaded becomes an `Unreadable`.
+    """
+    left, loaded = large.countdown(timeout), list[Any]()
+
+    async def shown(data: bytes) -> bytes:
+        try:
+            return await large.show(data, timeout and left())
+        except Unavailable as error:
+            return unreadable(f"this large value could not be loaded: {error}", data)
+
+    for found in answer[2]:
+        if found and type(found[0]) is bytes:
+            loaded.append([await shown(found[0]), *found[1:]])
+        elif found and type(found[0]) is list:
+            loaded.append([[row[0], await shown(row[1]), *row[2:]] for row in found])
+        else:
+            loaded.append(found)
+    return [*answer[:2], loaded]
+
+
+def has_large_results(answer: list[Any]) -> bool:
+    """Return whether a transaction has read a reference to a large value."""
+    for found in answer[2]:
+        if found and type(found[0]) is bytes and is_reference(found[0]):
+            return True
+        if found and type(found[0]) is list and any(is_reference(row[1]) for row in found):
+            return True
+    return False
 
 
 def txn_result(

@@ -23,7 +23,7 @@ from quorate.core.errors import (
 )
 from quorate.core.fitting import check_text
 from quorate.core.group.submitter import Applied, EncodeBatch
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands, ops, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import REQUEST_KEY_BYTES
 from quorate.core.machine.machine import Machine
@@ -138,7 +138,8 @@ class Named:
         """
         again = retry_of(retry)
         name = f"{self._new_id():016x}" if request_id is None else check_request_id(request_id)
-        once = commands.once(key_of(thing, name), command[0] if shape is None else shape, command)
+        op = command[2][0] if command[0] == ops.WITH_UPLOADS else command[0]
+        once = commands.once(key_of(thing, name), op if shape is None else shape, command)
         attempt = partial(self._attempt, once, size_bytes + ONCE_OVERHEAD_BYTES, name)
         seconds = self._way.seconds(timeout)
         if again is None:

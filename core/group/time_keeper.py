@@ -145,10 +145,10 @@ class TimeKeeper:
         return not self._group.time.has_begun and bool(self._group.once.behind(TIME_VERSION))
 
     def _new_version(self) -> int:
-        """Return the command version that all members support and the log lacks, or 0."""
+        """Return the newest command version that all members support and the log lacks, or 0."""
         group = self._group
-        is_new = group.machine.log_version < COMMAND_VERSION
-        return COMMAND_VERSION if is_new and not group.once.behind(COMMAND_VERSION) else 0
+        newer = range(COMMAND_VERSION, max(group.machine.log_version, TIME_VERSION), -1)
+        return next((version for version in newer if not group.once.behind(version)), 0)
 
     # --- rounds ----------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import UsageError
+from quorate.core.group.large import Large
 from quorate.core.group.lines import Losable, Place
 from quorate.core.group.once import Named
 from quorate.core.group.own_loop import OwnLoop
@@ -50,6 +51,8 @@ class GroupTransport(Protocol):
 
     @property
     def once(self) -> Named: ...
+    @property
+    def large(self) -> Large: ...
     @property
     def leader(self) -> str | None: ...
     @property

@@ -12,10 +12,13 @@ from typing import Any, NamedTuple
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, UsageError
+from quorate.core.group import large
 from quorate.core.group.expiring import check_ttl, require_start_ms
+from quorate.core.group.namespaces import is_reserved
 from quorate.core.group.once import check_request_id, key_of
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
+from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import Retry
@@ -52,6 +55,10 @@ async def change(
     def left() -> float:
         return max(0.0, until - group.clock.monotonic())
 
+    def transfer_s(began: float) -> float:
+        """The default timeout does not count the time that the first attempt spends on chunks."""
+        return group.clock.monotonic() - began if timeout is None and tries == 1 else 0.0
+
     once = group.once
     name = request_id if request_id is None else check_request_id(request_id)
     if name is None and retry is not None:
@@ -60,6 +67,10 @@ async def change(
     tries = 0
     while left() > 0:
         row, tries = await group.read(level, left(), Machine.kv_get, key, ns), tries + 1
+        if row is not None and is_reference(row.value):
+            began = group.clock.monotonic()
+            row = await group.large.current_row(row, ns, timeout and left())
+            until += transfer_s(began)
         thing = f"update\0{ns}\0{key}\0{tries}"
         encoded, written, lease = b"", IDS_MAX, 0  # never matches: only fetches a stored result
         if name is None or not await group.read(
@@ -69,10 +80,16 @@ async def change(
             written, lease = (0, 0) if row is None else (row.mod_revision, row.lease)
             if ttl_ms and not lease:
                 lease = (ttl_ms, await require_start_ms(group, left()))
+        uploads: list[bytes] = []
+        if large.is_large(encoded) and not is_reserved(ns):
+            commands.validate(commands.delete(key, ns))  # check the key before the upload
+            began = group.clock.monotonic()
+            encoded = await group.large.upload(encoded, timeout and left(), retry)
+            uploads, until = [encoded], until + transfer_s(began)
         # Not the version: a key that was deleted and created again repeats its versions.
         compare = commands.compare(key, "mod", "=", written, ns)
         then = [commands.put(key, encoded, lease, ns), commands.get(key, ns)]
-        command = commands.txn([compare], then)
+        command = commands.with_uploads(uploads, commands.txn([compare], then))
         size_bytes = len(encoded) + 2 * len(key) + 64
         if name is None:
             index, term, answer = await group.propose(command, size_bytes, left())
@@ -82,7 +99,7 @@ async def change(
             )
         revision, held, found = results.raise_for(answer, f"change {key!r}")
         if held:
-            wide = results.is_failed(found[1])  # too large to return, so not a counter
+            wide = results.is_failed(found[1]) or is_reference(found[1][0])  # so not a counter
             value = None if wide else codec.decode_value(found[1][0])
             return Changed(term, index, revision, value)
         behind = index > group.applied_index  # this host's disk is full, so its state lags

@@ -13,8 +13,10 @@ from typing import Any, NamedTuple, Protocol
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Stopped, UsageError
 from quorate.core.fitting import check_text
+from quorate.core.group.large import Large
 from quorate.core.group.subscriptions import Subscription, Subscriptions
 from quorate.core.machine import records
+from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space, WatchFilter
 
@@ -43,7 +45,8 @@ class Event(NamedTuple):
     value: Any
     """The new value, or an agent's host.
 
-    It is None after a deletion, and an `Unreadable` error if this host cannot decode it.
+    It is None after a deletion, and an `Unreadable` error if this host cannot decode it, or if it
+    is a large value that was replaced more than 30 seconds ago.
     """
     version: int
     """A key's version, a name's or agent's epoch, a lock's token, or an election's term."""
@@ -96,7 +99,9 @@ class Watch:
         namespace: str | None = None,
         space: Space = "kv",
         from_revision: int | None = None,
+        large: Large | None = None,
     ) -> None:
+        self._large = large
         self._begin(space, prefix, from_revision, group.machine.revision)
         self._group = group
         self._first = self._next
@@ -128,7 +133,9 @@ class Watch:
         while self._at >= len(self._page):
             await self._fill()
         event = self._page[self._at]
-        self._at += 1
+        if event.value and self._large is not None and is_reference(event.value):
+            event = event._replace(value=await self._large.show_when_available(event.value))
+        self._at += 1  # only now, so that a cancelled call loses no event
         return self._decoded(event)
 
     async def take_page(self) -> list[records.Event]:

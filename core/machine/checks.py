@@ -20,6 +20,7 @@ from quorate.core.machine.check_parts import namespace as _namespace
 from quorate.core.machine.check_parts import octets as _bytes
 from quorate.core.machine.check_parts import text as _text
 from quorate.core.machine.job_checks import JOB_CHECKS
+from quorate.core.machine.large_values import is_reference
 
 Check = Callable[[Sequence[Any]], None]
 
@@ -291,6 +292,28 @@ def _tick(command: Sequence[Any]) -> None:
         _int("offset of the wall clock", wall_offset_ms, -limits.TIME_MS_MAX, limits.TIME_MS_MAX)
 
 
+def _put_chunk(command: Sequence[Any]) -> None:
+    _, _, upload, chunks, position, data = command
+    if type(upload) is not bytes or len(upload) != limits.UPLOAD_ID_BYTES:
+        raise UsageError(f"an upload ID must have {limits.UPLOAD_ID_BYTES} bytes")
+    _int("number of chunks", chunks, 1, limits.UPLOAD_CHUNKS_MAX)
+    _int("position of the chunk", position, 0, chunks - 1)
+    _bytes("chunk", data, limits.CHUNK_BYTES_MAX)
+
+
+def _with_uploads(command: Sequence[Any]) -> None:
+    sequence, _, references, inner = command
+    if type(references) not in (list, tuple) or type(inner) not in (list, tuple) or not inner:
+        raise UsageError("uploads must be a list that is attached to a command")
+    _int("number of uploads", len(references), 0, limits.COMMAND_UPLOADS_MAX)
+    if not all(type(one) is bytes and is_reference(one) for one in references):
+        raise UsageError("an upload must be named by its reference")
+    op = inner[0]
+    if type(op) is not int or op in _NEVER_ONCE or op == ops.WITH_UPLOADS or op not in CHECKS:
+        raise UsageError(f"command {op!r:.60} takes no uploads")
+    CHECKS[op]((sequence, *inner))
+
+
 _NEVER_ONCE: Final = frozenset(
     (ops.OPEN_SESSION, ops.CLOSE_SESSION, ops.LEASE_EXPIRE, ops.ONCE, ops.TURN_REQUESTS, ops.TICK)
 )
@@ -318,6 +341,8 @@ CHECKS: Final[dict[int, Check]] = {
     ops.ONCE: _once,
     ops.TURN_REQUESTS: _turn_requests,
     ops.TICK: _tick,
+    ops.PUT_CHUNK: _put_chunk,
+    ops.WITH_UPLOADS: _with_uploads,
     **AGENT_CHECKS,
     **JOB_CHECKS,
 }

@@ -18,15 +18,17 @@ from quorate.core.errors import InvariantBroken, LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.checks import CHECKS
 
-COMMAND_VERSION: Final = 6
+COMMAND_VERSION: Final = 7
 """Incremented for every new operation, argument, limit or meaning.
 
 2 added put_stamped, 3 agents (`agent_commands.py`), 4 request IDs and the `count` comparison, 5
-cluster time and puts with a `Ttl`, and 6 jobs (`job_commands.py`) and the version in a tick.
+cluster time and puts with a `Ttl`, 6 jobs (`job_commands.py`) and the version in a tick, and 7
+large values (`large_values.py`).
 """
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
+LARGE_VERSION: Final = 7
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 
@@ -227,6 +229,25 @@ def turn_requests(generation: int) -> Command:
     return (ops.TURN_REQUESTS, generation)
 
 
+# --- large values ---------------------------------------------------------------------------------
+
+
+def put_chunk(upload: bytes, chunks: int, position: int, data: bytes) -> Command:
+    """Store one of the `chunks` parts of an upload. They can arrive in any order."""
+    return (ops.PUT_CHUNK, upload, chunks, position, data)
+
+
+def with_uploads(references: Sequence[bytes], command: Command) -> Command:
+    """Run `command`, which writes these references, only if their uploads are complete."""
+    return (ops.WITH_UPLOADS, list(references), command) if references else command
+
+
+def has_uploads(command: Sequence[Any]) -> bool:
+    """Return whether a valid command needs the version for large values."""
+    op = command[3][0] if command[0] == ops.ONCE else command[0]
+    return op in (ops.PUT_CHUNK, ops.WITH_UPLOADS)
+
+
 # --- cluster time ---------------------------------------------------------------------------------
 
 
@@ -242,8 +263,8 @@ def tick(term: int, era: int, ms: int, wall_offset_ms: int | None, version: int 
 def has_ttl(command: Sequence[Any]) -> bool:
     """Return whether a valid command holds a put with a `Ttl`."""
     op = command[0]
-    if op == ops.ONCE:
-        return has_ttl(command[3])
+    if op in (ops.ONCE, ops.WITH_UPLOADS):
+        return has_ttl(command[-1])
     if op == ops.TXN:
         return any(map(has_ttl, (*command[2], *command[3])))
     return op in (ops.PUT, ops.COMPARE_AND_SET) and type(command[4]) is not int
@@ -252,8 +273,8 @@ def has_ttl(command: Sequence[Any]) -> bool:
 def start_ttls(command: Sequence[Any], now_ms: int) -> Command:
     """Return a valid command with each `Ttl` in it counting from the cluster time `now_ms`."""
     op = command[0]
-    if op == ops.ONCE:
-        return (*command[:3], start_ttls(command[3], now_ms))
+    if op in (ops.ONCE, ops.WITH_UPLOADS):
+        return (*command[:-1], start_ttls(command[-1], now_ms))
     if op == ops.TXN:
         return (*command[:2], *([start_ttls(one, now_ms) for one in way] for way in command[2:]))
     if has_ttl(command):

@@ -1,12 +1,14 @@
 """Evaluates the comparisons of transactions.
 
-A missing key has version, create, mod and lease 0, and its value equals only None.
+A missing key has version, create, mod and lease 0, and its value equals only None. Two large
+values are compared by their size and hash.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
+from quorate.core.machine.large_values import content_of, is_reference
 from quorate.core.machine.records import KvRecord
 
 _ABSENT = KvRecord("", b"", 0, 0, 0, 0)
@@ -19,6 +21,8 @@ def holds(record: KvRecord | None, target: str, operator: str, operand: Any) -> 
         if present is None or operand is None:
             same = present is None and operand is None
             return same if operator == "=" else operator == "!=" and not same
+        if is_reference(operand) and is_reference(present):
+            present, operand = content_of(present), content_of(operand)
     elif target == "exists":
         present = record is not None
     else:

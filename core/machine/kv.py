@@ -17,6 +17,7 @@ from quorate.core.machine.commands import Ttl
 from quorate.core.machine.compares import holds
 from quorate.core.machine.effects import Effects
 from quorate.core.machine.expiry import DEADLINE, TTL_LEASE, ExpiryIndex
+from quorate.core.machine.large_values import LargeValues, has_references
 from quorate.core.machine.limits import EXPIRED_BYTES_MAX, EXPIRED_KEYS_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, MALFORMED, Result, failed
@@ -41,7 +42,7 @@ def record_of(key: str, data: bytes) -> KvRecord:
 class KvSpace:
     """The key-value space. `count` is the number of keys in all namespaces."""
 
-    __slots__ = ("_attachments", "_fx", "_get", "_put", "count", "expiry")
+    __slots__ = ("_attachments", "_fx", "_get", "_put", "count", "expiry", "large")
 
     def __init__(self, fx: Effects, attachments: Attachments, count: int) -> None:
         self._fx = fx
@@ -50,6 +51,7 @@ class KvSpace:
         self._attachments = attachments
         self.count = count
         self.expiry = ExpiryIndex(fx)
+        self.large = LargeValues(fx, self.expiry)
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -69,11 +71,14 @@ class KvSpace:
     def put_many(self, commands: list[list[Any]]) -> list[Result] | None:
         """Apply `plain_puts` with one store read and one write.
 
-        Returns None, without changing anything, if an existing key has a lease or a TTL.
+        Returns None, without changing anything, if an existing key has a lease or a TTL, or if a
+        large value is written or overwritten.
         """
         fx = self._fx
         keys = [f"{command[2]}\0{command[3]}".encode() for command in commands]
         present = dict(zip(keys, fx.get_many(KV, keys), strict=True))
+        if self.large.count and has_references([*present.values(), *(c[4] for c in commands)]):
+            return None
         revision, count = fx.revision, self.count
         records, events, answers = list[bytes](), list[Any](), list[Result]()
         for stored, (_, _, ns, key, value, _) in zip(keys, commands, strict=True):
@@ -207,6 +212,8 @@ class KvSpace:
             shown = field if field < DEADLINE else TTL_LEASE
         if field != before:
             self._move(before, field, stored)
+        if self.large.count:
+            self.large.replace(data or b"", value)
         self._put(KV, stored, _pack(create, revision, version, field) + value)
         self._fx.events += (revision, "kv.put", ns, key, value, version, shown, b"")
         return version
@@ -233,6 +240,8 @@ class KvSpace:
         if lease:
             self._move(lease, 0, stored)
             lease = lease if lease < DEADLINE else TTL_LEASE
+        if self.large.count:
+            self.large.replace(data, b"")
         fx = self._fx
         fx.delete(KV, stored)
         self.count -= 1
@@ -244,6 +253,8 @@ class KvSpace:
         data = self._get(KV, stored)
         if data is not None and _unpack_from(data)[3] == lease:
             ns, _, key = stored.decode().partition("\0")
+            if self.large.count:
+                self.large.replace(data, b"")
             fx = self._fx
             fx.delete(KV, stored)
             self.count -= 1

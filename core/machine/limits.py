@@ -19,6 +19,20 @@ LOCATION_BYTES_MAX: Final = 4096
 META_BYTES_MAX: Final = 4096
 OWNER_BYTES_MAX: Final = 256
 
+LARGE_VALUE_BYTES_MAX: Final = 32 * 1024 * 1024 + 64 * 1024
+"""The encoded size of a value in chunks: 32 MiB, and room for its encoding and a record."""
+UPLOAD_ID_BYTES: Final = 16
+UPLOAD_CHUNKS_MAX: Final = 256
+CHUNK_BYTES_MAX: Final = 256 * 1024
+COMMAND_UPLOADS_MAX: Final = 1024
+UPLOAD_KEPT_MS: Final = 300_000
+RELEASED_KEPT_MS: Final = 90_000
+"""How long an upload is kept after its last chunk, and after its last holder is gone. Both count
+from the last tick, which can be a minute old.
+"""
+COLLECTED_CHUNKS_MAX: Final = 128
+"""One tick stops deleting uploads when it reaches this limit."""
+
 BATCH_COMMANDS_MAX: Final = 8192
 TXN_OPS_MAX: Final = 128
 """The number of comparisons in a transaction, and of operations in each branch."""

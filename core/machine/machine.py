@@ -104,6 +104,7 @@ class Machine(MachineReads):
         fx = self._fx = Effects(store, meta.get("revision", 0))
         hung = self._attachments = Attachments(fx)
         self._kv = KvSpace(fx, hung, meta.get("keys", 0))
+        self._kv.large.count = meta.get("large_values", 0)
         self._names = Names(fx, hung, meta.get("names", 0))
         locks = meta.get("locks", 0)
         self._locks = Queues(fx, hung, LOCKS, "lock", attached.LOCK, locks)
@@ -139,7 +140,7 @@ class Machine(MachineReads):
         self._jobs = Jobs(fx, table, self._due_jobs, self._kv)
         self.jobs = JobReads(store, table)
         self._handlers = self._handler_table()
-        self._request_ids.handlers = self._handlers
+        self._request_ids.handlers = self._kv.large.handlers = self._handlers
 
     def _build_agents(self, meta: dict[str, Any]) -> None:
         fx, hung = self._fx, self._attachments
@@ -186,6 +187,8 @@ class Machine(MachineReads):
             ops.ONCE: self._request_ids.once,
             ops.TURN_REQUESTS: self._request_ids.turn,
             ops.TICK: self._time.tick,
+            ops.PUT_CHUNK: self._kv.large.put_chunk,
+            ops.WITH_UPLOADS: self._kv.large.with_uploads,
             ops.JOBS_PUT: self._jobs.put,
             ops.JOBS_DELIVER: self._jobs.deliver,
             ops.JOBS_EXCHANGE: self._jobs.exchange,
@@ -385,6 +388,7 @@ class Machine(MachineReads):
             "revision": self._fx.revision,
             "digest": self._digest.value,
             "keys": self._kv.count,
+            "large_values": self._kv.large.count,
             "names": self._names.count,
             "locks": self._locks.count,
             "elections": self._elections.count,

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from quorate.core.machine import commands, limits, ops
 from quorate.core.machine.dict_store import DictStore
+from quorate.core.machine.large_values import has_references
 from quorate.core.machine.machine import Applied, Machine
 from quorate.core.machine.results import Result
 from quorate.core.machine.store import KV, Store
@@ -44,7 +45,8 @@ class NativeMachine(Machine):
         fx, sessions, store, worked = self._fx, self._sessions, self._store, None
         if index == self.applied_index + 1 and not self._applying:
             before = self._digest.value
-            worked = self._work_out(
+            work_out = self._work_out_unless_large if self._kv.large.count else self._work_out
+            worked = work_out(
                 batches, sessions.are_new, store.get_many, fx.revision, before, index, term
             )
         if worked is None:
@@ -65,6 +67,21 @@ class NativeMachine(Machine):
         self.native_entries += 1
         self._applying = False
         return applied
+
+    def _work_out_unless_large(
+        self, batches: list[bytes], are_new: Any, get_many: Any, *position: Any
+    ) -> Worked | None:
+        """Leave an entry to Python if it writes or overwrites a reference to a large value."""
+        if has_references(batches):
+            return None
+        present: list[bytes | None] = []
+
+        def get_and_keep(table: str, keys: list[bytes]) -> list[bytes | None]:
+            present.extend(get_many(table, keys))
+            return present
+
+        worked = self._work_out(batches, are_new, get_and_keep, *position)
+        return None if has_references(present) else worked
 
     def statistics(self) -> dict[str, object]:
         return {**super().statistics(), "native_entries_total": self.native_entries}

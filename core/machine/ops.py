@@ -61,3 +61,7 @@ JOBS_PURGE: Final = 105
 JOBS_SWEEP: Final = 106
 JOBS_EXPIRE: Final = 107
 JOBS_DELIVER: Final = 108
+
+PUT_CHUNK: Final = 110
+"""The two operations for large values were added in version 7."""
+WITH_UPLOADS: Final = 111

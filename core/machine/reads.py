@@ -17,6 +17,7 @@ from quorate.core.machine.digest import RollingDigest
 from quorate.core.machine.events import EventLog
 from quorate.core.machine.job_reads import JobReads
 from quorate.core.machine.kv import KvSpace
+from quorate.core.machine.large_values import chunk_keys
 from quorate.core.machine.leases import Leases
 from quorate.core.machine.limits import READ_RECORDS
 from quorate.core.machine.line import Line
@@ -147,6 +148,15 @@ class MachineReads(AgentReads):
         """Count the keys in all namespaces."""
         return self._kv.count
 
+    def large_chunk(self, key: bytes) -> bytes | None:
+        """Return one chunk of a large value, by one of its `chunk_keys`."""
+        return self._kv.large.chunk(key)
+
+    def large_value(self, reference: bytes) -> bytes | None:
+        """Return a whole large value, or None if it is gone. On an event loop, use `Large.load`."""
+        chunks = [self._kv.large.chunk(key) for key in chunk_keys(reference)]
+        return None if None in chunks else b"".join(filter(None, chunks))
+
     # --- leases, locks, elections -----------------------------------------------------------------
 
     def lease(self, lease: int) -> LeaseRecord | None:
@@ -247,8 +257,10 @@ class MachineReads(AgentReads):
         return self._kv.deadline_ms(ns, key)
 
     def next_deadline_ms(self) -> int | None:
-        """Return the cluster time at which the next key expires, or None if no key has a TTL."""
-        return self._kv.expiry.next_ms()
+        """Return the cluster time at which the next key or upload expires, or None."""
+        return min(
+            filter(None, (self._kv.expiry.next_ms(), self._kv.large.next_ms())), default=None
+        )
 
     # --- request IDs ------------------------------------------------------------------------------
 
@@ -318,6 +330,7 @@ class MachineReads(AgentReads):
             "digest": self._digest.value.hex(),
             "command_version": COMMAND_VERSION,
             "keys": self._kv.count,
+            "large_values": self._kv.large.count,
             "names": self._names.count,
             "agents": self._agent_rows.count,
             "agents_dying": self._agent_rows.dying,

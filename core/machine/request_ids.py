@@ -21,7 +21,7 @@ from quorate.core.machine.limits import (
 from quorate.core.machine.results import FAILED, REQUEST_REUSED, REQUESTS_FULL, Result
 from quorate.core.machine.store import REQUESTS
 
-NOT_NOW: Final = frozenset(("queue_full", "jobs_moved"))
+NOT_NOW: Final = frozenset(("queue_full", "jobs_moved", "upload_gone"))
 """Transient failures, which map to `Unavailable` and are not stored."""
 
 

@@ -59,6 +59,7 @@ REMINDERS_FULL: Final = failed("reminders_full")
 REQUEST_REUSED: Final = failed("request_reused")
 REQUESTS_FULL: Final = failed("requests_full")
 JOBS_MOVED: Final = failed("jobs_moved")
+UPLOAD_GONE: Final = failed("upload_gone")
 
 _OWNERS_AT: Final = AgentRecord._fields.index("owners")
 
@@ -115,6 +116,7 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
         "too many request IDs were used recently, and the group has no room to store more",
     ),
     "jobs_moved": (NotCommitted, "the group has just switched to its job commands: try again"),
+    "upload_gone": (NotCommitted, "the upload of a large value expired before it was used"),
     "too_large": (
         LimitExceeded,
         "the transaction's reads are too large: read less, or outside the transaction",

@@ -13,6 +13,7 @@ from typing import Any, Final, cast
 from quorate.core import codec
 from quorate.core.machine.effects import TOLD, Effects
 from quorate.core.machine.kv import HEADER, HEADER_BYTES, KvSpace
+from quorate.core.machine.large_values import has_references
 from quorate.core.machine.results import Result, failed
 from quorate.core.machine.store import KV
 
@@ -92,11 +93,14 @@ class Stamped:
     def put_many(self, commands: list[list[Any]]) -> list[Result] | None:
         """Apply `plain_puts` with one store read and one write.
 
-        Returns None, without changing anything, if a key has a lease or a TTL, or is a message.
+        Returns None, without changing anything, if a key has a lease, a TTL or a large value, or is
+        a message.
         """
         fx, pack = self._fx, HEADER.pack
         keys = [f"{command[2]}\0{command[3]}".encode() for command in commands]
         present = dict(zip(keys, fx.get_many(KV, keys), strict=True))
+        if self._kv.large.count and has_references([*present.values(), *(c[4] for c in commands)]):
+            return None
         revision, count = fx.revision, self._kv.count
         rows, events, answers = list[bytes](), list[Any](), list[Result]()
         for stored, (_, _, ns, key, value, given, _) in zip(keys, commands, strict=True):

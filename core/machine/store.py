@@ -20,10 +20,11 @@ AGENTS: Final = "agents"
 AGENT_ROWS: Final = "agent_rows"
 REQUESTS: Final = "requests"
 JOBS: Final = "jobs"
+LARGE: Final = "large"
 
 TABLES: Final = (
     *(KV, LEASES, ATTACHED, LOCKS, ELECTIONS, NAMES, SESSIONS, EVENTS, META),
-    *(AGENTS, AGENT_ROWS, REQUESTS, JOBS),
+    *(AGENTS, AGENT_ROWS, REQUESTS, JOBS, LARGE),
 )
 """The tables a store for the machine must have."""
 

@@ -57,4 +57,6 @@ class Timekeeping:
         since_ms = before.request_generation_ms if generation == before.request_generation else ms
         self.record = TimeRecord(era, ms, wall_offset_ms, generation, since_ms)
         expired = self._kv.expire(ms)
+        if self._kv.large.count:
+            self._kv.large.collect(ms)
         return [fx.revision, expired, *self.record]

@@ -25,11 +25,15 @@ from quorate.hosts.api.fields import (
     Value,
 )
 from quorate.hosts.api.operation import EVENTS, Argument, Command, Operation
-from quorate.hosts.api.pages import Page, cursor, fitting
+from quorate.hosts.api.pages import LIST_BYTES_MAX, Page, cursor, fitting
 from quorate.hosts.cli import tables
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from quorate.core.group import kv
+    from quorate.core.machine.machine import Machine
+    from quorate.core.machine.records import KvRecord
 
 SECTION = "Keys, names and locks"
 KEY = "/v1/kv/{key+}"
@@ -302,16 +306,23 @@ def _show_records(body: Any, args: object) -> str:
 )
 async def list_keys(call: Call, request: ListKeys) -> Records:
     """List the keys with a prefix, in order."""
+    from quorate.core.group import large
     from quorate.core.group.kv import record_of
 
-    machine = await call.host.group.read_point(request.level, call.timeout)
-    if request.reverse:
-        stop = request.after or None
-        found = machine.kv_rows_reverse(request.prefix, "", stop=stop, step=LIST_STEP_RECORDS)
-    else:
-        start = request.after + "\0" if request.after else ""
-        found = machine.kv_rows(request.prefix, "", start=start, step=LIST_STEP_RECORDS)
-    rows, more = fitting(found, request.limit)  # No await here, so the page is of one revision.
+    def look(machine: Machine) -> tuple[Sequence[KvRecord], bool]:
+        if request.reverse:
+            stop = request.after or None
+            found = machine.kv_rows_reverse(request.prefix, "", stop=stop, step=LIST_STEP_RECORDS)
+        else:
+            start = request.after + "\0" if request.after else ""
+            found = machine.kv_rows(request.prefix, "", start=start, step=LIST_STEP_RECORDS)
+        listed, more = fitting(found, request.limit)
+        rows = large.fitting(listed, LIST_BYTES_MAX)
+        return rows, more or len(rows) < len(listed)
+
+    group = call.host.group
+    page = await group.read(request.level, call.timeout, look)
+    (_, more), rows = await group.large.current(page, lambda page: page[0], call.timeout, look)
     records = [_shown(record_of(row)) for row in rows]
     return Records(records, **cursor(records[-1].key if more else None))
 
@@ -344,11 +355,16 @@ async def get_many(call: Call, request: GetKeys) -> Found:
     The response has the records of the keys that exist, in the order of the request. A request
     has at most 1,000 keys, and its URL at most 16 KiB.
     """
+    from quorate.core.group import large
     from quorate.core.group.kv import distinct, record_of
+    from quorate.core.machine.machine import Machine
 
-    keys = distinct(request.keys)
-    machine = await call.host.group.read_point(request.level, call.timeout)
-    return Found([_shown(record_of(row)) for row in machine.kv_many(keys, "")])
+    group, args = call.host.group, (distinct(request.keys), "")
+    found = await group.read(request.level, call.timeout, Machine.kv_many, *args)
+    _, rows = await group.large.current(
+        found, large.all_fitting, call.timeout, Machine.kv_many, *args
+    )
+    return Found([_shown(record_of(row)) for row in rows])
 
 
 class WatchKeys(Struct):

@@ -13,6 +13,7 @@ from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.errors import UsageError
 from quorate.core.group.group import ID_BITS
+from quorate.core.group.large import Large
 from quorate.core.group.lines import Losable, Place
 from quorate.core.group.once import Change, Named
 from quorate.core.group.submitter import Applied
@@ -45,6 +46,7 @@ class RemoteTransport:
         self.once = Named(self, clock=self.clock, new_id=self.new_id, chance=self.rng.random)
         self.lasting = LastingErrors(self.clock.monotonic, lambda: True)
         self.lasting.report = partial(log.warning, "%s")
+        self.large = Large(self)
         self._has_time_in = -1
         """The value of `group_changes` when a host last confirmed that there is cluster time."""
 
@@ -107,7 +109,7 @@ class RemoteTransport:
             raise
 
     def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
-        return RemoteWatch(self.link, space, prefix, namespace=namespace, first=first)
+        return RemoteWatch(self, space, prefix, namespace=namespace, first=first)
 
     async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any:
         return await self.link.read("leases.renew", timeout_s, leases)
@@ -152,8 +154,15 @@ class RemoteWatch(Watch):
     """
 
     def __init__(
-        self, link: Link, space: Space, prefix: str, *, namespace: str | None, first: int | None
+        self,
+        way: RemoteTransport,
+        space: Space,
+        prefix: str,
+        *,
+        namespace: str | None,
+        first: int | None,
     ) -> None:
+        link, self._large = way.link, way.large
         self._begin(space, prefix, first, link.revision)
         self._pages: Following = Following(
             link, "group.watch", space, prefix, namespace, cursor=self._next

@@ -164,7 +164,7 @@ SHELLS: dict[str, str] = {
         f"core/group/{name}.py": _CALLERS
         for name in (
             *("claims", "elsewhere", "group", "leases", "reads", "requests", "scope", "signal"),
-            *("own_loop", "submitter", "subscriptions", "undoing", "watch"),
+            *("large", "own_loop", "submitter", "subscriptions", "undoing", "watch"),
         )
     },
     **{f"core/group/{name}.py": _CALLERS for name in ("barriers", "followed", "rows", "sequences")},

@@ -41,6 +41,7 @@ READS = frozenset(
             "get",
             "get_entry",
             "follow",
+            "get_many",
             "get_record",
             "inspect",
         ),

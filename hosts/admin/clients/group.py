@@ -30,12 +30,14 @@ OTHERS: Final = (
     *(ops.LEASE_GRANT, ops.LEASE_REVOKE, ops.LOCK_ACQUIRE, ops.LOCK_RELEASE),
     *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM),
     *(ops.NAME_REGISTER, ops.NAME_UNREGISTER, ops.NAME_UPDATE_META),
+    ops.PUT_CHUNK,
 )
 READS: Final[dict[str, tuple[Callable[..., Any], int | None]]] = {
     "kv_get": (Machine.kv_get, 1),
     "kv_page": (Machine.kv_page, 2),
     "kv_page_reverse": (Machine.kv_page_reverse, 2),
     "kv_many": (Machine.kv_many, 1),
+    "large_chunk": (Machine.large_chunk, None),
     "name": (Machine.name, None),
     "names_page": (Machine.names_page, None),
     "names_count": (Machine.names_count, None),
@@ -58,8 +60,8 @@ def _check_namespace(name: str | None) -> None:
 def _check_allowed(command: Sequence[Any]) -> None:
     """Raise `UsageError` if a client may not propose this command, which is already validated."""
     op = command[0]
-    if op == ops.ONCE:
-        _check_allowed(command[3])
+    if op in (ops.ONCE, ops.WITH_UPLOADS):
+        _check_allowed(command[-1])
     elif op == ops.TXN:
         for compare in command[1]:
             _check_namespace(compare[0])
@@ -88,6 +90,8 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
     group = call.host.group
     if commands.is_new(command):
         await group.once.begin(call.left_s)
+    if commands.has_uploads(command):
+        await group.large.begin(call.left_s)
     if commands.has_ttl(command):
         command = commands.start_ttls(command, await require_start_ms(group, call.left_s))
     return await group.propose(command, call.size_bytes, call.left_s)

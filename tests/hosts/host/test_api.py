@@ -202,7 +202,7 @@ def test_wrong_calls_say_what_is_wrong_and_change_nothing(world: World) -> None:
         with pytest.raises(LimitExceeded, match="448"):
             await a.kv.put("k" * 449, 1)
         with pytest.raises(LimitExceeded):
-            await a.kv.put("k", b"x" * (1024 * 1024 + 1))
+            await a.kv.put("k", bytes(33 << 20))
         with pytest.raises(UsageError):
             await a.kv.put("", 1)
         with pytest.raises(UsageError):

@@ -100,7 +100,7 @@ def test_work_goes_on_through_the_switch(upgrade, hosts, seed):
                 while after_switch < 3:
                     value, count = f"{number}/{count}", count + 1
                     assert await (await rng.choice(everyone).queue("q").put(value)) == value
-                    after_switch += first.machine.log_version == JOBS_VERSION
+                    after_switch += first.machine.log_version >= JOBS_VERSION
 
             await pause(0.8)
             callers = asyncio.gather(*map(call, range(6)))

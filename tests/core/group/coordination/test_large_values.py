@@ -1,0 +1,228 @@
+"""Values in chunks through `kv`, in virtual time. Most tests lower the sizes to a few bytes."""
+
+import asyncio
+from contextlib import suppress
+from random import Random
+
+import pytest
+
+import quorate
+from quorate import Else, If, Then
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group import large
+from quorate.core.machine import limits
+from quorate.core.machine.commands import JOBS_VERSION, LARGE_VERSION
+from quorate.core.machine.large_values import LargeValues
+from quorate.core.machine.store import LARGE
+from quorate.hosts import runtime
+from tests.hosts.agents.runs.hosts import pause
+from tests.scenarios import FAST, run_scenario
+
+AGAIN = quorate.Retry(100, delay=0.05, delay_max=0.2)
+
+
+@pytest.fixture
+def small(monkeypatch):
+    monkeypatch.setattr(large, "INLINE_BYTES_MAX", 200)
+    monkeypatch.setattr(large, "CHUNK_BYTES", 100)
+    monkeypatch.setattr(limits, "UPLOAD_KEPT_MS", 12_000)
+    monkeypatch.setattr(limits, "RELEASED_KEPT_MS", 7_000)
+
+
+def big(seed, size_bytes=1000):
+    return Random(seed).randbytes(size_bytes)
+
+
+def uploads(host):
+    return host.machine.statistics()["large_values"]
+
+
+def on_hosts(count, story):
+    async def scenario():
+        async with VirtualCluster.local(count, **FAST) as cluster:
+            await story(cluster, cluster.hosts[max(cluster.hosts)])
+
+    run_scenario(scenario())
+
+
+async def nothing_is_left(cluster):
+    await pause(limits.UPLOAD_KEPT_MS / 1000 + 2)
+    for host in cluster.hosts.values():
+        assert not uploads(host) and not host.machine._store.scan(LARGE)
+
+
+async def use_every_call(kv):
+    """Also run through a client, by `tests/hosts/client/test_large_values.py`."""
+    watch, copy = kv.watch("k/"), await kv.follow("k/")
+    await kv.put("k/1", big(1))
+    await kv.put("k/2", {"data": big(2)}, ttl=600, request_id="r")
+    assert await kv.get("k/1") == big(1) == (await anext(watch)).value
+    assert (await kv.get_record("k/2")).value == {"data": big(2)} == (await anext(watch)).value
+
+    with pytest.raises(quorate.CompareFailed):
+        await kv.cas("k/1", big(3), expected=big(2))
+    await kv.cas("k/1", big(3), expected=big(1), retry=2)
+    await kv.update("k/1", lambda data: data + b"!")
+    await kv.update("k/1", lambda data: data + b"?", request_id="u")
+    done = await kv.txn(
+        If(quorate.value("k/1") == big(3) + b"!?", quorate.value("k/2") != big(2)),
+        Then(quorate.put("k/3", big(4), ttl=600), quorate.get("k/1"), quorate.get_prefix("k/")),
+        Else(quorate.put("k/3", big(5))),
+    )
+    expected = {"k/1": big(3) + b"!?", "k/2": {"data": big(2)}, "k/3": big(4)}
+    assert done.succeeded and done.results[1].value == expected["k/1"]
+    assert {row.key: row.value for row in done.results[2]} == expected
+    assert await kv.get_many(expected) == expected
+    for reverse in (False, True):
+        assert {row.key: row.value async for row in kv.range("k/", reverse=reverse)} == expected
+    while copy.copy() != expected:
+        await pause(0.01)
+    copy.close()
+    with pytest.raises(quorate.UsageError, match="== or !="):
+        await kv.txn(If(quorate.value("k/1") < big(1)))
+    await kv.delete_prefix("k/")
+
+
+@pytest.mark.parametrize("hosts", [1, 3, 5])
+def test_every_call_takes_large_values(small, hosts):
+    async def story(cluster, host):
+        await use_every_call(host.kv)
+        await nothing_is_left(cluster)
+
+    on_hosts(hosts, story)
+
+
+def test_bad_calls_upload_nothing(small):
+    async def story(_, host):
+        for call in (
+            lambda: host.kv.put("", big(1)),
+            lambda: host.kv.put("k", big(1), ttl=-1),
+            lambda: host.kv.put("k", big(1), request_id=""),
+            lambda: host.kv.put("k", bytes(limits.LARGE_VALUE_BYTES_MAX)),
+            lambda: host.kv.txn(Then(quorate.put("k", big(1)), quorate.put("", 1))),
+        ):
+            with pytest.raises(quorate.UsageError):
+                await call()
+        assert not uploads(host)
+
+    on_hosts(1, story)
+
+
+def test_a_repeated_request_is_applied_once_and_expiry_releases(small):
+    async def story(cluster, host):
+        first = await host.kv.put("k", big(1), ttl=3, request_id="r")
+        assert await cluster.hosts["a"].kv.put("k", big(1), ttl=3, request_id="r") == first
+        assert (await host.kv.get_record("k")).version == 1
+        lease = await host.leases.grant(5)
+        await host.kv.put("leased", big(2), lease=lease)
+        await lease.revoke()
+        await nothing_is_left(cluster)
+
+    on_hosts(3, story)
+
+
+def test_reads_are_limited_by_the_real_size(small, monkeypatch):
+    monkeypatch.setattr(large, "READ_BYTES_MAX", 2500)
+
+    async def story(_, host):
+        for key in "abcde":
+            await host.kv.put(key, big(key))
+        page = await host.kv.range()
+        assert (len(page), page.after) == (2, "b")
+        assert [row.value async for row in host.kv.range()] == [*map(big, "abcde")]
+        with pytest.raises(quorate.LimitExceeded, match="fewer keys"):
+            await host.kv.get_many([*"abc"])
+
+    on_hosts(1, story)
+
+
+def test_a_slow_reader_reads_again_and_a_slow_watcher_is_told(small, monkeypatch):
+    async def story(_, host):
+        watch, load = host.kv.watch("k"), large.Large.load
+        await host.kv.put("k", big(1))
+
+        async def late(self, data, timeout=None):
+            monkeypatch.setattr(large.Large, "load", load)
+            await host.kv.put("k", big(2))
+            await pause(10)
+            return await load(self, data, timeout)
+
+        monkeypatch.setattr(large.Large, "load", late)
+        assert await host.kv.get("k") == big(2)
+        assert "overwritten or deleted" in str((await anext(watch)).value)
+        assert (await anext(watch)).value == big(2)
+
+    on_hosts(1, story)
+
+
+def test_a_cluster_with_an_older_member_says_so(small, monkeypatch):
+    behind = runtime.behind
+    monkeypatch.setattr(
+        runtime, "behind", lambda *args: ["old"] if args[2] >= LARGE_VERSION else behind(*args)
+    )
+
+    async def story(_, host):
+        await pause(2)
+        with pytest.raises(quorate.NotCommitted, match="start or upgrade old"):
+            await host.kv.put("k", big(1))
+        assert host.machine.log_version == JOBS_VERSION
+        monkeypatch.setattr(runtime, "behind", behind)
+        await host.kv.put("k", big(1))
+
+    on_hosts(3, story)
+
+
+def interrupted_upload(fault, hosts):
+    async def story(cluster, _):
+        leader = await cluster.leader()
+        writer, reader = [host for host in cluster.hosts.values() if host is not leader][:2]
+        old, new = big(1), big(2, 10_000)
+        await writer.kv.put("k", old)
+        writing = asyncio.ensure_future(writer.kv.put("k", new, retry=AGAIN, timeout=30))
+        while len(leader.machine._store.scan(LARGE)) < 30:
+            await pause(0.0005)
+        assert not writing.done()
+        victim = writer if fault == "writer" else leader
+        await cluster.kill(victim)
+        while not writing.done():
+            with suppress(quorate.Unavailable):
+                assert await reader.kv.get("k") in (old, new)
+            await pause(0.01)
+        assert isinstance(writing.exception(), quorate.NotCommitted) == (fault == "writer")
+        back = await cluster.restart(victim.id)
+        await back.ready(30)
+        assert await back.kv.get("k") == (old if fault == "writer" else new)
+        await back.kv.delete("k")
+        await nothing_is_left(cluster)
+
+    on_hosts(hosts, story)
+
+
+@pytest.mark.parametrize(("fault", "hosts"), [("leader", 3), ("writer", 3), ("leader", 5)])
+def test_a_kill_during_an_upload_leaves_a_whole_value_and_no_orphans(small, fault, hosts):
+    interrupted_upload(fault, hosts)
+
+
+def test_uploads_that_never_expire_are_found(small, monkeypatch):
+    monkeypatch.setattr(LargeValues, "collect", lambda self, now_ms: None)
+    monkeypatch.setattr(LargeValues, "next_ms", lambda self: None)
+    with pytest.raises(AssertionError, match="uploads"):
+        interrupted_upload("writer", 3)
+
+
+def test_32_mib_cause_no_election_and_let_other_writes_pass():
+    async def story(cluster, _):
+        leader = await cluster.leader()
+        host = next(host for host in cluster.hosts.values() if host is not leader)
+        term, value, waits = leader.group.term, big(1, 32 << 20), []
+        writing, clock = asyncio.ensure_future(host.kv.put("k", value)), host.group.clock
+        while not writing.done():
+            began = clock.monotonic()
+            await host.kv.put("other", 1)
+            waits.append(clock.monotonic() - began)
+        await writing
+        assert await leader.kv.get("k") == value
+        assert {host.group.term for host in cluster.hosts.values()} == {term}
+        assert max(waits) < sum(waits) / 10
+
+    on_hosts(3, story)
