@@ -61,6 +61,7 @@ nav:
   - Tutorial: tutorial.md
   - How-to guides:
       - web.md
+      - langgraph.md
       - consistency.md
       - testing.md
       - experiments.md

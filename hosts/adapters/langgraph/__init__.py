@@ -1,0 +1,1 @@
+"""A checkpointer and a store for LangGraph. See `docs/langgraph.md`."""

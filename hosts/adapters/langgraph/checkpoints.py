@@ -1,0 +1,317 @@
+"""Stores serialized checkpoints in `kv`. `docs/formats.md` lists the keys.
+
+A channel value is split into chunks, and a checkpoint shares the chunks that its parent has. A list
+that grows, such as a conversation, is therefore sent and stored about once.
+
+Invariants:
+- A checkpoint is one record, which is written with or after its chunks and deleted before them.
+- A checkpoint refers only to its own chunks, and to those of a parent that exists when it is
+  written and has a lower ID. A chunk that no checkpoint refers to is thus never used again.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Any, Final, TypedDict
+
+from quorate import NotCommitted, Record, Unreadable, UsageError, delete, exists, put
+from quorate.hosts.adapters.langgraph.keys import Keys, batches, digest, segment
+
+FORMAT: Final = 1
+ID_BYTES_MAX: Final = 128
+INLINE_BYTES_MAX: Final = 512
+"""A value up to this size is part of the checkpoint's record, which saves a read."""
+CHUNK_BYTES_MIN: Final = 8 * 1024
+CHUNK_BYTES_MAX: Final = 256 * 1024
+CHUNKS_PER_SIZE: Final = 16
+CHUNKS_PER_READ: Final = 50
+DIGEST_BYTES: Final = 16
+CHUNK_NAME_BYTES: Final = DIGEST_BYTES + 6
+PARENTS_CACHED_MAX: Final = 1024
+FIRST_PAGE_RECORDS: Final = 4
+PAGE_RECORDS: Final = 256
+ATTEMPTS_MAX: Final = 8
+"""How often an operation starts again because a concurrent one deleted what it was using."""
+RECORD: Final = "~"
+"""Ends a checkpoint's key. It sorts after the keys of the checkpoint's pending writes."""
+
+Serialized = tuple[str, bytes]
+Value = tuple[Any, str, bytes, bytes]
+"""A channel's version, serializer type, first bytes, and the names of the chunks that follow."""
+Write = tuple[str, str, int, str, str, bytes]
+"""A pending write's task path, task ID, index, channel, serializer type and data."""
+
+
+class Stored(TypedDict):
+    """The record of a checkpoint."""
+
+    format: int
+    thread: str
+    ns: str
+    parent: str | None
+    depth: int
+    """The number of ancestors, including deleted ones."""
+    root: str | None
+    """In a subgraph, the checkpoint of the root graph from which it was called."""
+    replays: list[str]
+    """The delta channels whose values are rebuilt from the ancestors' writes."""
+    hidden: bool
+    """Whether the checkpoint was deleted, and remains only as such an ancestor."""
+    checkpoint: Serialized
+    metadata: Serialized
+    values: dict[str, Value]
+
+
+@dataclass
+class Group:
+    """The records that belong to one checkpoint ID. Writes can arrive before their checkpoint."""
+
+    prefix: str
+    stored: Stored | None = None
+    rows: list[Record] = field(default_factory=list[Record])
+
+    @property
+    def id(self) -> str:
+        return self.prefix.split("/", 4)[4][:-1]
+
+    @property
+    def visible(self) -> Stored | None:
+        return None if self.stored is None or self.stored["hidden"] else self.stored
+
+    def writes(self) -> list[Write]:
+        """Return the pending writes in the order in which LangGraph applies them.
+
+        A task's first write at an index counts. At a negative index, such as an interrupt's, its
+        last write counts.
+        """
+        found: dict[tuple[str, int], Write] = {}
+        for row in sorted(self.rows, key=lambda row: row.created_revision):
+            for write in row.value:
+                found.setdefault((write[1], write[2]), write)
+        for row in sorted(self.rows, key=lambda row: row.revision):
+            found.update({(write[1], write[2]): write for write in row.value if write[2] < 0})
+        return sorted(found.values(), key=lambda write: write[:3])
+
+
+def thread_prefix(thread: str) -> str:
+    return f"t/{segment(thread)}/"
+
+
+def ns_prefix(thread: str, ns: str) -> str:
+    return f"{thread_prefix(thread)}c/{segment(ns)}/"
+
+
+def group_prefix(thread: str, ns: str, checkpoint_id: str) -> str:
+    """Return the prefix of a checkpoint's keys. These prefixes sort as the IDs do."""
+    size = len(checkpoint_id.encode())
+    if not 0 < size <= ID_BYTES_MAX or min(checkpoint_id) <= " ":
+        raise UsageError(
+            f"invalid checkpoint ID {checkpoint_id!r:.60}: use 1 to {ID_BYTES_MAX} bytes without "
+            "spaces or control characters"
+        )
+    return f"{ns_prefix(thread, ns)}{checkpoint_id} "
+
+
+def expiry_keys(prefix: str) -> tuple[str, str]:
+    """Return the key that says that a thread has a TTL, and the key that expires after it."""
+    return "x" + prefix[1:], prefix + "z"
+
+
+def chunk_names(values: Iterable[Value]) -> list[bytes]:
+    names = b"".join(value[3] for value in values)
+    return [names[at : at + CHUNK_NAME_BYTES] for at in range(0, len(names), CHUNK_NAME_BYTES)]
+
+
+def chunk_key(prefix: str, name: bytes) -> str:
+    return f"{prefix}v/{name.hex()}"
+
+
+def grouped(records: Iterable[Record]) -> list[Group]:
+    """Collect records by checkpoint, in the order of the records."""
+    groups: dict[str, Group] = {}
+    for record in records:
+        prefix, _, last = record.key.rpartition(" ")
+        group = groups.get(prefix) or groups.setdefault(prefix, Group(prefix + " "))
+        if last != RECORD:
+            group.rows.append(record)
+        elif record.value["format"] == FORMAT:
+            group.stored = record.value
+        else:
+            raise Unreadable(f"checkpoint {record.key!r} has a newer format: upgrade quorate")
+    return list(groups.values())
+
+
+def _split(data: bytes) -> Iterator[bytes]:
+    """Yield a value's first bytes, then its chunks, which get larger towards the end."""
+    if len(data) <= INLINE_BYTES_MAX:
+        yield data
+        return
+    # A MessagePack list starts with its length, which is the only part that an append changes.
+    at = {0xDC: 3, 0xDD: 5}.get(data[0], 1)
+    yield data[:at]
+    for number in count():
+        if at >= len(data):
+            return
+        size = min(CHUNK_BYTES_MIN << number // CHUNKS_PER_SIZE, CHUNK_BYTES_MAX)
+        yield data[at : at + size]
+        at += size
+
+
+class Checkpoints:
+    """Reads and writes the checkpoints of all threads. `ttl` is in seconds."""
+
+    def __init__(self, keys: Keys, ttl: float | None) -> None:
+        self.keys = keys
+        self.ttl = ttl
+        self._parents: dict[str, Stored] = {}
+        self._lock = threading.Lock()
+
+    def remember(self, prefix: str, stored: Stored) -> None:
+        """Cache a checkpoint that is likely to become a parent."""
+        with self._lock:
+            self._parents[prefix] = stored
+            if len(self._parents) > PARENTS_CACHED_MAX:
+                del self._parents[next(iter(self._parents))]
+
+    async def parent(self, prefix: str) -> Stored | None:
+        """Return a checkpoint's record. It may come from the cache, and have been deleted."""
+        with self._lock:
+            cached = self._parents.pop(prefix, None)
+        return cached or await self.keys.call("get", prefix + RECORD)
+
+    def renewal(self, prefix: str) -> list[Any]:
+        """Return the operations that restart a thread's TTL, or remove it."""
+        index, alive = expiry_keys(prefix)
+        if self.ttl is None:
+            return [delete(index)]
+        return [put(index, None), put(alive, None, ttl=self.ttl)]
+
+    async def put(
+        self,
+        checkpoint_id: str,
+        stored: Stored,
+        parent: Stored | None,
+        versions: Mapping[str, Any],
+        changed: Iterable[str],
+        serialize: Callable[[str], Serialized],
+    ) -> None:
+        """Write a checkpoint atomically, with the values of the channels in `versions`."""
+        thread, ns, parent_id = stored["thread"], stored["ns"], stored["parent"]
+        home, prefix = thread_prefix(thread), group_prefix(thread, ns, checkpoint_id)
+        owner = digest(prefix.encode())[: CHUNK_NAME_BYTES - DIGEST_BYTES]
+        for _ in range(ATTEMPTS_MAX):
+            inherited: dict[str, Value] = {}
+            conditions: list[Any] = []
+            if parent is not None and parent_id is not None and parent_id < checkpoint_id:
+                inherited = parent["values"]
+            known = {name[:DIGEST_BYTES]: name for name in chunk_names(inherited.values())}
+            if known and parent_id is not None:
+                conditions.append(exists(group_prefix(thread, ns, parent_id) + RECORD))
+            chunks: dict[str, bytes] = {}
+            for channel, version in versions.items():
+                old = inherited.get(channel)
+                if old and version is not None and old[0] == version and channel not in changed:
+                    stored["values"][channel] = old
+                    continue
+                kind, data = serialize(channel)
+                first, *rest = _split(data)
+                names: list[bytes] = []
+                for chunk in rest:
+                    if (hashed := digest(chunk)) not in known:
+                        known[hashed] = hashed + owner
+                        chunks[chunk_key(home, known[hashed])] = chunk
+                    names.append(known[hashed])
+                stored["values"][channel] = (version, kind, first, b"".join(names))
+            puts = [(put(key, chunks[key]), len(chunks[key])) for key in sorted(chunks)]
+            *earlier, last = list(batches(puts)) or [[]]
+            for batch in earlier:
+                await self.keys.write(batch)
+            if earlier:  # a concurrent deletion of the thread would take this chunk first
+                conditions.append(exists(min(chunks)))
+            last += [put(prefix + RECORD, stored), *self.renewal(home)]
+            if await self.keys.write(last, *conditions):
+                self.remember(prefix, stored)
+                return
+            parent = None
+        raise NotCommitted(f"thread {thread!r:.60} was deleted again and again during a checkpoint")
+
+    async def put_writes(self, prefix: str, writes: list[Write]) -> None:
+        """Store a task's writes as one record, whose key makes a repetition harmless."""
+        name = digest(repr([(*write[:5], digest(write[5])) for write in writes]).encode())
+        await self.keys.call("put", prefix + name.hex(), writes)
+
+    async def group(self, prefix: str) -> Group:
+        """Read a checkpoint and its writes. The checkpoint is read last and deleted first."""
+        found = grouped([record async for record in self.keys.scan(prefix)])
+        return found[0] if found else Group(prefix)
+
+    async def newest_first(self, prefix: str, below: str = "") -> AsyncIterator[Group]:
+        """Yield the groups of a namespace, starting below a key."""
+        limit = FIRST_PAGE_RECORDS
+        while True:
+            page = await self.keys.page(prefix, after=below, limit=limit, reverse=True)
+            groups = grouped(page)
+            for group in groups[: None if page.after is None else -1]:
+                yield group
+            if page.after is None:
+                return
+            below, limit = groups[-1].prefix, PAGE_RECORDS
+            yield await self.group(below)  # the page may have ended within this group
+
+    async def threads(self) -> AsyncIterator[str]:
+        """Yield the prefix of every thread."""
+        after = ""
+        while page := await self.keys.page("t/", after=after, limit=1):
+            prefix = f"t/{page[0].key.split('/')[1]}/"
+            yield prefix
+            after = prefix + "~"
+
+    async def chunks(self, prefix: str, names: Iterable[bytes]) -> dict[str, bytes]:
+        """Read those of a thread's chunks that exist."""
+        keys = [chunk_key(prefix, name) for name in dict.fromkeys(names)]
+        found: dict[str, bytes] = {}
+        for at in range(0, len(keys), CHUNKS_PER_READ):
+            found |= await self.keys.call("get_many", keys[at : at + CHUNKS_PER_READ])
+        return found
+
+    async def values(
+        self, group: Group, stored: Stored, channels: Iterable[str]
+    ) -> dict[str, Serialized] | None:
+        """Read channel values. Return None if the checkpoint has been deleted in the meantime."""
+        home = thread_prefix(stored["thread"])
+        values = {channel: stored["values"][channel] for channel in channels}
+        chunks = await self.chunks(home, chunk_names(values.values()))
+        found: dict[str, Serialized] = {}
+        for channel, value in values.items():
+            keys = [chunk_key(home, name) for name in chunk_names([value])]
+            if not all(key in chunks for key in keys):
+                if await self.keys.call("get", group.prefix + RECORD) is None:
+                    return None
+                raise Unreadable(f"checkpoint {group.id} has lost a part of channel {channel!r}")
+            found[channel] = value[1], b"".join([value[2], *(chunks[key] for key in keys)])
+        return found
+
+    async def copy(self, source: str, target: str) -> None:
+        """Copy a thread: its chunks first, then its checkpoints from the oldest to the newest."""
+        old, new = thread_prefix(source), thread_prefix(target)
+        for _ in range(ATTEMPTS_MAX):
+            groups = grouped([record async for record in self.keys.scan(old + "c/")])
+            records = [group.stored for group in groups if group.stored]
+            names = {name for one in records for name in chunk_names(one["values"].values())}
+            chunks = await self.chunks(old, names)
+            if len(chunks) == len(names):
+                break
+        else:
+            raise NotCommitted(f"thread {source!r:.60} kept changing while it was copied")
+        rows: dict[str, Any] = dict(chunks)
+        for group in groups:
+            if group.stored:
+                if writes := group.writes():
+                    rows[group.prefix + "copied"] = writes
+                rows[group.prefix + RECORD] = {**group.stored, "thread": target}
+        puts = [put(new + key.removeprefix(old), value) for key, value in rows.items()]
+        for batch in batches([(one, len(one.encoded)) for one in puts]):
+            await self.keys.write([*batch, *self.renewal(new)])

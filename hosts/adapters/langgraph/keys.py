@@ -1,0 +1,170 @@
+"""Gives the adapter one async interface to `kv`, whether the client and the caller block or not.
+
+With a blocking client the coroutines of this package never suspend, so they need no event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from contextlib import suppress
+from hashlib import blake2b
+from typing import Any, Final, TypeVar
+from urllib.parse import quote
+
+import quorate
+import quorate.sync
+from quorate import If, Page, Record, Retry, Then, Unavailable, UsageError
+
+T = TypeVar("T")
+RETRY: Final = Retry(6, delay=0.1)
+"""Each attempt waits for the client's timeout, so together they outlast several elections."""
+NAME_CHARS_MAX: Final = 64
+TXN_OPERATIONS_MAX: Final = 120
+TXN_BYTES_MAX: Final = 768 * 1024
+TTL_MIN_S: Final = 0.5
+TTL_MAX_S: Final = 100 * 365 * 24 * 3600
+
+
+def digest(data: bytes) -> bytes:
+    """Return a 16-byte hash that identifies `data`."""
+    return blake2b(data, digest_size=16).digest()
+
+
+def segment(name: str) -> str:
+    """Turn any string into a short part of a key, without slashes or spaces."""
+    data = name.encode()
+    quoted = quote(data, safe=":|")
+    return quoted if len(quoted) <= NAME_CHARS_MAX else "#" + digest(data).hex()
+
+
+def check_ttl(ttl: object, unit_s: int, unit: str) -> None:
+    """Raise `UsageError` unless `ttl` is None or a duration that `kv` accepts."""
+    if ttl is None:
+        return
+    number = isinstance(ttl, int | float) and not isinstance(ttl, bool)
+    if not number or not TTL_MIN_S <= ttl * unit_s <= TTL_MAX_S:  # pyright: ignore
+        raise UsageError(f"ttl must be a number of {unit}, from 0.5 s to 100 years, not {ttl!r}")
+
+
+def batches(sized: Sequence[tuple[T, int]]) -> Iterator[list[T]]:
+    """Split (operation, bytes) pairs into lists that each fit in a transaction, in order."""
+    batch: list[T] = []
+    total = 0
+    for operation, size in sized:
+        if batch and (len(batch) == TXN_OPERATIONS_MAX or total + size > TXN_BYTES_MAX):
+            yield batch
+            batch, total = [], 0
+        batch.append(operation)
+        total += size
+    if batch:
+        yield batch
+
+
+class Keys:
+    """One namespace of `kv`, on an async or a blocking host or client."""
+
+    def __init__(self, cluster: quorate.Client | quorate.sync.Client, namespace: str) -> None:
+        given: object = cluster
+        if not isinstance(given, quorate.Client | quorate.sync.Client):  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise UsageError(
+                "cluster must be a Host or the result of connect(), from quorate or quorate.sync, "
+                f"not {given!r:.60}"
+            )
+        self._cluster = cluster
+        self._namespace = namespace
+        self._blocking = isinstance(cluster, quorate.sync.Client)
+        self._kv: Any = None  # opened on first use, so a graph can be compiled at import time
+        self._loop = _running_loop()
+
+    # --- entry points -----------------------------------------------------------------------------
+
+    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine of this package for an async caller."""
+        if self._blocking:
+            return await asyncio.to_thread(_finish, work)
+        result = await work
+        self._loop = asyncio.get_running_loop()
+        return result
+
+    def block(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine of this package for a blocking caller."""
+        if self._blocking:
+            return _finish(work)
+        loop = self._loop
+        if loop is None or not loop.is_running() or loop is _running_loop():
+            work.close()
+            raise UsageError(
+                "a blocking call cannot use an async host or client here: use the async methods, "
+                "such as `await graph.ainvoke(...)`, or pass a host or client from quorate.sync"
+            )
+        return asyncio.run_coroutine_threadsafe(work, loop).result()
+
+    # --- operations -------------------------------------------------------------------------------
+
+    async def once(self, method: str, *args: Any, **options: Any) -> Any:
+        """Call a method of `kv` that changes something, with retries under one request ID."""
+        return await self._call(method, *args, retry=RETRY, **options)
+
+    async def call(self, method: str, *args: Any, **options: Any) -> Any:
+        """Call a method of `kv` that is safe to repeat, and retry while the cluster is unavailable.
+
+        This uses no request ID, because the cluster would keep one for every step of a graph.
+        """
+        for failures in range(RETRY.tries - 1):
+            with suppress(Unavailable):
+                return await self._call(method, *args, **options)
+            wait_s = RETRY.delay * 2**failures
+            if self._blocking:
+                time.sleep(wait_s)  # noqa: ASYNC251  # tidy-ok: a blocking caller's thread
+            else:
+                await asyncio.sleep(wait_s)
+        return await self._call(method, *args, **options)
+
+    async def _call(self, method: str, *args: Any, **options: Any) -> Any:
+        if self._kv is None:
+            self._kv = self._cluster.kv.namespace(self._namespace)
+        result = getattr(self._kv, method)(*args, **options)
+        if not self._blocking:
+            return await result
+        return result.result() if method == "range" else result
+
+    async def page(self, prefix: str, **options: Any) -> Page[Record]:
+        """Read one page of `kv.range`."""
+        return await self.call("range", prefix, **options)
+
+    async def scan(self, prefix: str) -> AsyncIterator[Record]:
+        """Yield every record with a prefix, in key order."""
+        after: str | None = ""
+        while after is not None:
+            page = await self.page(prefix, after=after)
+            for record in page:
+                yield record
+            after = page.after
+
+    async def write(self, operations: Sequence[Any], *conditions: Any) -> bool:
+        """Run a transaction that is safe to repeat, and return whether its conditions held."""
+        return (await self.call("txn", If(*conditions), Then(*operations))).succeeded
+
+    async def delete(self, keys: Sequence[str], *conditions: Any) -> bool:
+        """Delete keys in order, in several transactions. Stop if a condition is false."""
+        for batch in batches([(quorate.delete(key), 0) for key in keys]):
+            if not await self.write(batch, *conditions):
+                return False
+        return True
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+def _finish(work: Coroutine[Any, Any, T]) -> T:
+    try:
+        work.send(None)
+    except StopIteration as done:
+        return done.value
+    raise quorate.InvariantBroken("a call on a blocking client was suspended")

@@ -1,0 +1,513 @@
+"""The LangGraph checkpointer."""
+
+from __future__ import annotations
+
+import builtins
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final, cast
+from zlib import crc32
+
+from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.base import (
+    WRITES_IDX_MAP,
+    BaseCheckpointSaver,
+    ChannelVersions,
+    Checkpoint,
+    CheckpointMetadata,
+    CheckpointTuple,
+    DeltaChannelHistory,
+    get_checkpoint_metadata,
+)
+from langgraph.checkpoint.serde.base import SerializerProtocol
+
+import quorate
+import quorate.sync
+from quorate import NotCommitted, NotFound, Unavailable, UsageError
+from quorate.hosts.adapters.langgraph import retention
+from quorate.hosts.adapters.langgraph.checkpoints import (
+    ATTEMPTS_MAX,
+    FORMAT,
+    Checkpoints,
+    Group,
+    Stored,
+    expiry_keys,
+    group_prefix,
+    grouped,
+    ns_prefix,
+    thread_prefix,
+)
+from quorate.hosts.adapters.langgraph.keys import Keys, check_ttl
+
+KEEP_CHECKPOINTS: Final = 100
+SWEEP_EVERY_CHECKPOINTS: Final = 50
+
+
+class QuorateSaver(BaseCheckpointSaver[int]):
+    """A LangGraph checkpointer that keeps threads in a quorate cluster.
+
+    It has the blocking and the async methods of `BaseCheckpointSaver`. A write returns when a
+    majority of the hosts has it on disk. Calls are retried while the cluster elects a leader.
+
+    Args:
+        cluster: A host or a client, from `quorate` or `quorate.sync`.
+        namespace: The `kv` namespace that holds the threads.
+        keep: How many of the newest checkpoints to keep for each thread and subgraph. Older ones
+            are deleted in batches. None keeps all of them.
+        ttl: Seconds after its last checkpoint at which a thread expires. By default, never.
+        serde: The serializer. Defaults to LangGraph's.
+
+    Raises:
+        UsageError: `cluster`, `keep` or `ttl` is invalid.
+
+    Example:
+        ```python
+        graph = builder.compile(checkpointer=QuorateSaver(cluster))
+        ```
+    """
+
+    def __init__(
+        self,
+        cluster: quorate.Client | quorate.sync.Client,
+        *,
+        namespace: str = "langgraph",
+        keep: int | None = KEEP_CHECKPOINTS,
+        ttl: float | None = None,
+        serde: SerializerProtocol | None = None,
+    ) -> None:
+        super().__init__(serde=serde)
+        if keep is not None and (type(keep) is not int or keep < 1):
+            raise UsageError(f"keep must be an integer of at least 1, or None, not {keep!r}")
+        check_ttl(ttl, 1, "seconds")
+        self._keys = Keys(cluster, namespace)
+        self._checkpoints = Checkpoints(self._keys, ttl)
+        self._keep = keep
+        self._sweeping = _Sweeping()
+
+    # --- reads ------------------------------------------------------------------------------------
+
+    def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """Return the checkpoint that `config` names, or the thread's latest, or None."""
+        return self._keys.block(self._get(config))
+
+    async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """The async form of `get_tuple`."""
+        return await self._keys.run(self._get(config))
+
+    async def _get(self, config: RunnableConfig) -> CheckpointTuple | None:
+        thread, ns, checkpoint_id = _address(config)
+        if await self._has_expired(thread_prefix(thread)):
+            return None
+        for _ in range(ATTEMPTS_MAX):
+            group = await self._find(thread, ns, checkpoint_id)
+            if group is None or group.visible is None:
+                return None
+            if found := await self._load(group):
+                self._checkpoints.remember(group.prefix, group.visible)
+                return found
+        raise NotCommitted(f"thread {thread!r:.60} kept changing while it was read: raise keep=")
+
+    async def _find(self, thread: str, ns: str, checkpoint_id: str | None) -> Group | None:
+        if checkpoint_id:
+            return await self._checkpoints.group(group_prefix(thread, ns, checkpoint_id))
+        for _ in range(ATTEMPTS_MAX):
+            seen = False
+            async for group in self._checkpoints.newest_first(ns_prefix(thread, ns)):
+                if group.visible:
+                    return group
+                seen = True
+            if not seen:  # otherwise a newer checkpoint may have replaced the ones being read
+                break
+        return None
+
+    async def _load(self, group: Group) -> CheckpointTuple | None:
+        stored = group.visible
+        values = stored and await self._checkpoints.values(group, stored, stored["values"])
+        if stored is None or values is None:
+            return None
+        loads = self._loads
+        checkpoint = loads(stored["checkpoint"])
+        checkpoint["channel_values"] = {channel: loads(one) for channel, one in values.items()}
+        thread, ns, parent = stored["thread"], stored["ns"], stored["parent"]
+        return CheckpointTuple(
+            _config(thread, ns, group.id),
+            checkpoint,
+            loads(stored["metadata"]),
+            _config(thread, ns, parent) if parent else None,
+            [(write[1], write[3], loads(write[4:])) for write in group.writes()],
+        )
+
+    def _loads(self, serialized: Sequence[Any]) -> Any:
+        return self.serde.loads_typed((serialized[0], serialized[1]))
+
+    def list(
+        self,
+        config: RunnableConfig | None,
+        *,
+        filter: dict[str, Any] | None = None,
+        before: RunnableConfig | None = None,
+        limit: int | None = None,
+    ) -> Iterator[CheckpointTuple]:
+        """Yield the checkpoints that match, newest first. Without `config`, read every thread."""
+        found = self._list(config, filter or {}, before, limit)
+        while one := self._keys.block(_next(found)):
+            yield one
+
+    async def alist(
+        self,
+        config: RunnableConfig | None,
+        *,
+        filter: dict[str, Any] | None = None,
+        before: RunnableConfig | None = None,
+        limit: int | None = None,
+    ) -> AsyncIterator[CheckpointTuple]:
+        """The async form of `list`."""
+        found = self._list(config, filter or {}, before, limit)
+        while one := await self._keys.run(_next(found)):
+            yield one
+
+    async def _list(
+        self,
+        config: RunnableConfig | None,
+        wanted: dict[str, Any],
+        before: RunnableConfig | None,
+        limit: int | None,
+    ) -> AsyncGenerator[CheckpointTuple]:
+        given = (config or {}).get("configurable", {})
+        only = given.get("checkpoint_id")
+        below = (before or {}).get("configurable", {}).get("checkpoint_id")
+
+        def matches(group: Group) -> bool:
+            if not group.visible or (only and group.id != only) or (below and group.id >= below):
+                return False
+            if given.get("checkpoint_ns") not in (None, group.visible["ns"]):
+                return False
+            return not wanted or _contains(self._loads(group.visible["metadata"]), wanted)
+
+        async def candidates() -> AsyncIterator[Group]:
+            if given.get("thread_id") is None:
+                homes = [home async for home in self._checkpoints.threads()]
+            else:
+                homes = [thread_prefix(str(given["thread_id"]))]
+            homes = [home for home in homes if not await self._has_expired(home)]
+            if (
+                config
+                and homes
+                and None not in (given.get("thread_id"), given.get("checkpoint_ns"))
+            ):
+                prefix = ns_prefix(*_address(config)[:2])
+                start = group_prefix(*_address(config)[:2], below) if below else ""
+                async for group in self._checkpoints.newest_first(prefix, start):
+                    yield group
+                return
+            found: builtins.list[tuple[str, str]] = []
+            for home in homes:
+                groups = grouped([row async for row in self._keys.scan(home + "c/")])
+                found += [(group.id, group.prefix) for group in groups if matches(group)]
+            for _, prefix in sorted(found, reverse=True):
+                yield await self._checkpoints.group(prefix)
+
+        if limit is not None and limit <= 0:
+            return
+        listed = 0
+        async for group in candidates():
+            if matches(group) and (one := await self._load(group)):
+                yield one
+                if (listed := listed + 1) == limit:
+                    return
+
+    def get_delta_channel_history(
+        self, *, config: RunnableConfig, channels: Sequence[str]
+    ) -> Mapping[str, DeltaChannelHistory]:
+        """Return the last snapshot of each delta channel, and the writes since then.
+
+        Raises:
+            NotFound: The checkpoint or an ancestor that it needs has been deleted.
+        """
+        return self._keys.block(self._history(config, channels))
+
+    async def aget_delta_channel_history(
+        self, *, config: RunnableConfig, channels: Sequence[str]
+    ) -> Mapping[str, DeltaChannelHistory]:
+        """The async form of `get_delta_channel_history`."""
+        return await self._keys.run(self._history(config, channels))
+
+    async def _history(
+        self, config: RunnableConfig, channels: Sequence[str]
+    ) -> dict[str, DeltaChannelHistory]:
+        thread, ns, checkpoint_id = _address(config)
+        found: dict[str, DeltaChannelHistory] = {channel: {"writes": []} for channel in channels}
+        target = await self._find(thread, ns, checkpoint_id)
+        stored, remaining = target and target.stored, set(channels)
+        deleted = NotFound(f"the history of checkpoint {checkpoint_id} has been deleted")
+        if target is None or stored is None:
+            if checkpoint_id and remaining:
+                raise deleted
+            return found
+        older = self._checkpoints.newest_first(ns_prefix(thread, ns), target.prefix)
+        while remaining and (parent := stored["parent"]):
+            while (group := await anext(older, None)) and group.id > parent:
+                pass
+            if group is None or group.id != parent:  # IDs from different clocks can be out of order
+                group = await self._checkpoints.group(group_prefix(thread, ns, parent))
+            if group.stored is None:
+                if remaining.intersection(stored["replays"]):
+                    raise deleted
+                break
+            stored = group.stored
+            for write in reversed(group.writes()):
+                if write[3] in remaining:
+                    found[write[3]]["writes"].append((write[1], write[3], self._loads(write[4:])))
+            seeds = await self._checkpoints.values(group, stored, remaining & set(stored["values"]))
+            if seeds is None:
+                raise deleted
+            for channel, seed in seeds.items():
+                found[channel]["seed"] = self._loads(seed)
+                remaining.remove(channel)
+        for history in found.values():
+            history["writes"].reverse()
+        return found
+
+    # --- writes -----------------------------------------------------------------------------------
+
+    def put(
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        new_versions: ChannelVersions,
+    ) -> RunnableConfig:
+        """Store a checkpoint atomically, and return the config that names it."""
+        return self._keys.block(self._put(config, checkpoint, metadata, new_versions))
+
+    async def aput(
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        new_versions: ChannelVersions,
+    ) -> RunnableConfig:
+        """The async form of `put`."""
+        return await self._keys.run(self._put(config, checkpoint, metadata, new_versions))
+
+    async def _put(
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        new_versions: ChannelVersions,
+    ) -> RunnableConfig:
+        thread, ns, parent_id = _address(config)
+        parent = None
+        if parent_id:
+            parent = await self._checkpoints.parent(group_prefix(thread, ns, parent_id))
+        dumps = self.serde.dumps_typed
+        values, versions = checkpoint["channel_values"], checkpoint["channel_versions"]
+        delta = set(metadata.get("counters_since_delta_snapshot") or ())
+        if parent and metadata.get("source") != "loop":  # a manual update can lack the counters
+            delta.update(parent["replays"])
+        stored = Stored(
+            format=FORMAT,
+            thread=thread,
+            ns=ns,
+            parent=parent_id,
+            depth=parent["depth"] + 1 if parent else 0,
+            root=(metadata.get("parents") or {}).get(""),
+            replays=sorted(one for one in delta if one in versions and one not in values),
+            hidden=False,
+            checkpoint=dumps({**checkpoint, "channel_values": {}}),
+            metadata=dumps(get_checkpoint_metadata(config, metadata)),
+            values={},
+        )
+        await self._checkpoints.put(
+            checkpoint["id"],
+            stored,
+            parent,
+            {channel: versions.get(channel) for channel in values},
+            new_versions,
+            lambda channel: dumps(values[channel]),
+        )
+        with suppress(Unavailable):  # the checkpoint is stored, and a later one does this work
+            await self._maintain(checkpoint["id"], stored)
+        return _config(thread, ns, checkpoint["id"])
+
+    async def _maintain(self, checkpoint_id: str, stored: Stored) -> None:
+        if (keep := self._keep) is not None:
+            excess, batch = stored["depth"] + 1 - keep, max(1, keep // 2)
+            # Forks make a thread larger but not deeper, so some other checkpoints trim it too.
+            if (excess > 0 and excess % batch == 0) or crc32(checkpoint_id.encode()) % (
+                2 * keep
+            ) == 0:
+                home, ns = thread_prefix(stored["thread"]), stored["ns"]
+                prefix = ns_prefix(stored["thread"], ns) if ns else home + "c/"
+                await retention.trim(self._keys, home, prefix, retention.newest(keep, keep + batch))
+        if self._checkpoints.ttl is not None and self._sweeping.is_due():
+            _, self._sweeping.after = await retention.sweep(self._keys, self._sweeping.after)
+
+    def put_writes(
+        self,
+        config: RunnableConfig,
+        writes: Sequence[tuple[str, Any]],
+        task_id: str,
+        task_path: str = "",
+    ) -> None:
+        """Store a task's writes atomically, as pending writes of the checkpoint in `config`."""
+        self._keys.block(self._put_writes(config, writes, task_id, task_path))
+
+    async def aput_writes(
+        self,
+        config: RunnableConfig,
+        writes: Sequence[tuple[str, Any]],
+        task_id: str,
+        task_path: str = "",
+    ) -> None:
+        """The async form of `put_writes`."""
+        await self._keys.run(self._put_writes(config, writes, task_id, task_path))
+
+    async def _put_writes(
+        self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str
+    ) -> None:
+        thread, ns, checkpoint_id = _address(config)
+        rows = [
+            (
+                path,
+                task,
+                WRITES_IDX_MAP.get(channel, index),
+                channel,
+                *self.serde.dumps_typed(value),
+            )
+            for index, (channel, value) in enumerate(writes)
+        ]
+        if rows:
+            await self._checkpoints.put_writes(group_prefix(thread, ns, checkpoint_id or ""), rows)
+
+    def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
+        """Copy a thread's checkpoints and writes to another thread."""
+        self._keys.block(self._copy(str(source_thread_id), str(target_thread_id)))
+
+    async def acopy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
+        """The async form of `copy_thread`."""
+        await self._keys.run(self._copy(str(source_thread_id), str(target_thread_id)))
+
+    async def _copy(self, source: str, target: str) -> None:
+        await self._has_expired(thread_prefix(target))
+        if source != target and not await self._has_expired(thread_prefix(source)):
+            await self._checkpoints.copy(source, target)
+
+    # --- deletion ---------------------------------------------------------------------------------
+
+    def delete_thread(self, thread_id: str) -> None:
+        """Delete a thread with all its checkpoints and writes."""
+        self.prune([thread_id], strategy="delete")
+
+    async def adelete_thread(self, thread_id: str) -> None:
+        """The async form of `delete_thread`."""
+        await self.aprune([thread_id], strategy="delete")
+
+    def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
+        """Delete all but the latest checkpoint of each namespace, or with `"delete"`, all."""
+        self._keys.block(self._prune(thread_ids, strategy))
+
+    async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
+        """The async form of `prune`."""
+        await self._keys.run(self._prune(thread_ids, strategy))
+
+    async def _prune(self, threads: Sequence[str], strategy: str) -> None:
+        if strategy not in ("keep_latest", "delete"):
+            raise UsageError(f"strategy must be 'keep_latest' or 'delete', not {strategy!r}")
+        for home in map(thread_prefix, _ids(threads)):
+            if strategy == "delete":
+                await self._keys.once("delete_prefix", home)
+                index, alive = expiry_keys(home)
+                await self._keys.delete([index], ~quorate.exists(alive))
+            else:
+                await retention.trim(self._keys, home, home + "c/", retention.newest(1))
+
+    def delete_for_runs(self, run_ids: Sequence[str]) -> None:
+        """Delete the checkpoints and writes of these runs. This reads every thread."""
+        self._keys.block(self._delete_runs(run_ids))
+
+    async def adelete_for_runs(self, run_ids: Sequence[str]) -> None:
+        """The async form of `delete_for_runs`."""
+        await self._keys.run(self._delete_runs(run_ids))
+
+    async def _delete_runs(self, run_ids: Sequence[str]) -> None:
+        def is_kept(group: Group) -> bool:
+            run = group.stored and self._loads(group.stored["metadata"]).get("run_id")
+            return run is None or str(run) not in runs
+
+        if runs := set(_ids(run_ids)):
+            async for home in self._checkpoints.threads():
+                await retention.trim(
+                    self._keys, home, home + "c/", lambda all: filter(is_kept, all)
+                )
+
+    def sweep(self) -> int:
+        """Delete every thread whose TTL has passed. A saver also does this gradually as it writes.
+
+        Returns:
+            The number of threads that were deleted.
+        """
+        return self._keys.block(self._sweep())
+
+    async def asweep(self) -> int:
+        """The async form of `sweep`."""
+        return await self._keys.run(self._sweep())
+
+    async def _sweep(self) -> int:
+        total, after = await retention.sweep(self._keys, "")
+        while after:
+            deleted, after = await retention.sweep(self._keys, after)
+            total += deleted
+        return total
+
+    async def _has_expired(self, home: str) -> bool:
+        return self._checkpoints.ttl is not None and await retention.has_expired(self._keys, home)
+
+
+class _Sweeping:
+    """The progress of the gradual sweep, which the copies that LangGraph makes of a saver share."""
+
+    def __init__(self) -> None:
+        self.after = ""
+        self._checkpoints = -1
+
+    def is_due(self) -> bool:
+        self._checkpoints += 1
+        return self._checkpoints % SWEEP_EVERY_CHECKPOINTS == 0
+
+
+def _address(config: RunnableConfig) -> tuple[str, str, str | None]:
+    given = config.get("configurable", {})
+    if given.get("thread_id") is None:
+        raise UsageError('the config needs a thread: {"configurable": {"thread_id": ...}}')
+    checkpoint_id = given.get("checkpoint_id")
+    ns = given.get("checkpoint_ns") or ""
+    return str(given["thread_id"]), ns, str(checkpoint_id) if checkpoint_id else None
+
+
+def _config(thread: str, ns: str, checkpoint_id: str) -> RunnableConfig:
+    return {
+        "configurable": {"thread_id": thread, "checkpoint_ns": ns, "checkpoint_id": checkpoint_id}
+    }
+
+
+def _ids(given: Sequence[str]) -> list[str]:
+    if isinstance(given, str):
+        raise UsageError(f"expected a list of IDs, not the string {given!r:.60}")
+    return [str(one) for one in given]
+
+
+def _contains(found: Any, wanted: Any) -> bool:
+    """Match metadata as PostgreSQL's `@>` does: dicts and lists may hold more than is wanted."""
+    if isinstance(wanted, dict) and isinstance(found, dict):
+        fields = cast("dict[Any, Any]", wanted).items()
+        return all(key in found and _contains(found[key], one) for key, one in fields)
+    if isinstance(wanted, list | tuple) and isinstance(found, list):
+        items, needles = cast("list[Any]", found), cast("Sequence[Any]", wanted)
+        return all(any(_contains(item, one) for item in items) for one in needles)
+    return bool(cast(object, found) == cast(object, wanted))
+
+
+async def _next(found: AsyncIterator[CheckpointTuple]) -> CheckpointTuple | None:
+    return await anext(found, None)

@@ -1,0 +1,14 @@
+"""A checkpointer and a store for LangGraph.
+
+Install `quorate-cluster[langgraph]` to use this module. See `docs/langgraph.md`.
+"""
+
+from quorate.hosts.adapters import requires_extra
+
+with requires_extra(
+    "quorate.langgraph", extra="langgraph", packages=("langgraph", "langchain_core")
+):
+    from quorate.hosts.adapters.langgraph.saver import QuorateSaver
+    from quorate.hosts.adapters.langgraph.store import QuorateStore
+
+__all__ = ["QuorateSaver", "QuorateStore"]

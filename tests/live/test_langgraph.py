@@ -1,0 +1,74 @@
+"""The LangGraph adapter through clients of three host processes, and on a blocking host."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+from langgraph.types import Command
+
+import quorate
+import quorate.sync
+from quorate.langgraph import QuorateSaver, QuorateStore
+from tests.hosts.adapters.graphs import blocks_and_asks, chain, check_conformance, thread
+
+
+def remembers(state, *, store):
+    store.put(("notes",), "last", {"log": state["log"]})
+    return {"log": ["noted" * 200]}
+
+
+def test_conformance_through_an_async_client(three_hosts):
+    async def main():
+        async with quorate.connect(three_hosts.address, **three_hosts.options) as cluster:
+            await check_conformance(QuorateSaver(cluster, namespace="async"))
+
+    asyncio.run(main())
+
+
+def test_conformance_through_a_blocking_client(three_hosts):
+    with quorate.sync.connect(three_hosts.address, **three_hosts.options) as cluster:
+        asyncio.run(check_conformance(QuorateSaver(cluster, namespace="blocking")))
+
+
+def test_blocking_calls_from_other_threads_use_an_async_client(three_hosts):
+    async def main():
+        async with quorate.connect(three_hosts.address, **three_hosts.options) as cluster:
+            graph = chain(remembers).compile(QuorateSaver(cluster), store=QuorateStore(cluster))
+            await graph.ainvoke({"log": [1]}, thread("mixed"))
+            done = await asyncio.to_thread(graph.invoke, {"log": [2]}, thread("mixed"))
+            assert done["log"][::2] == [1, 2]
+
+    asyncio.run(main())
+
+
+def test_values_over_1_mib_on_a_blocking_host(tmp_path):
+    large = random.Random(0).randbytes(1_500_000)
+    with quorate.sync.Host("a", data=tmp_path, timeout_s=60) as host:
+        builder = chain(lambda state: {"log": [large]}, remembers)
+        graph = builder.compile(QuorateSaver(host), store=QuorateStore(host))
+        graph.invoke({"log": []}, thread())
+        graph.checkpointer.copy_thread("t", "copy")
+        history = list(graph.get_state_history(thread("copy")))
+        assert history[0].values["log"][0] == history[2].tasks[0].result["log"][0] == large
+        assert graph.store.search(("notes",))[0].value == {"log": [large]}
+
+
+def test_an_interrupted_graph_resumes_after_the_leader_is_killed(three_hosts):
+    def compiled(cluster):
+        builder = chain(remembers, blocks_and_asks)
+        return builder.compile(QuorateSaver(cluster), store=QuorateStore(cluster))
+
+    def connect():
+        return quorate.sync.connect(three_hosts.address, **three_hosts.options)
+
+    with connect() as cluster:
+        graph = compiled(cluster)
+        for name in ("same", "other"):
+            assert graph.invoke({"log": [name]}, thread(name))["__interrupt__"]
+        with three_hosts.leader_killed(), connect() as other:
+            for name, resumer in (("same", graph), ("other", compiled(other))):
+                done = resumer.invoke(Command(resume="yes"), thread(name))
+                assert done == {"log": [name, "noted" * 200, "yes"]}
+                assert len(list(resumer.get_state_history(thread(name)))) == 4
+            assert QuorateStore(other).get(("notes",), "last").value == {"log": ["other"]}
