@@ -13,33 +13,25 @@ from pydantic_ai.exceptions import ModelHTTPError
 from pydantic_ai.models import ModelRequestContext
 
 from quorate.core.group.guards.limit import Limit
+from quorate.hosts.ai.files import chars_of
 
 CHARS_PER_TOKEN: Final = 3
 """Lower than the figure for English, because an overestimate is refunded."""
 OUTPUT_TOKENS: Final = 1000
 """The estimated output if `max_tokens` is not set."""
-FILE_TOKENS: Final = 1500
 
 
 def guess(request: ModelRequestContext) -> int:
     """Estimate the input and output tokens of a request."""
     asked, messages = request.model_request_parameters, request.messages
-    chars = _chars(getattr(messages[-1], "instructions", "")) if messages else 0
+    chars = chars_of(getattr(messages[-1], "instructions", "")) if messages else 0
     for tool in (*asked.function_tools, *asked.output_tools):
-        chars += _chars([tool.name, tool.description, tool.parameters_json_schema])
+        chars += chars_of([tool.name, tool.description, tool.parameters_json_schema])
     for message in messages:
         for part in message.parts:
-            chars += _chars([getattr(part, "content", ""), getattr(part, "args", "")])
+            chars += chars_of([getattr(part, "content", ""), getattr(part, "args", "")])
     settings: dict[str, Any] = {**(request.model.settings or {}), **(request.model_settings or {})}
     return chars // CHARS_PER_TOKEN + (settings.get("max_tokens") or OUTPUT_TOKENS)
-
-
-def _chars(content: Any) -> int:
-    if type(content) in (list, tuple):
-        return sum(map(_chars, content))
-    if hasattr(content, "vendor_metadata"):  # an image or a document
-        return FILE_TOKENS * CHARS_PER_TOKEN
-    return 0 if content is None else len(str(content))
 
 
 async def within(limit: Limit, tokens: int, request: Callable[[], Awaitable[Any]]) -> object:

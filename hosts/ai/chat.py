@@ -10,15 +10,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property, partial
-from itertools import islice
+from itertools import count, islice
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 import pydantic_ai
 from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolDenied
+from pydantic_ai.messages import ModelMessage, ModelRequest, UserContent, UserPromptPart
 from pydantic_ai.models import Model
 from pydantic_ai.usage import RunUsage, UsageLimits
 
+from quorate.core import typed
 from quorate.core.errors import (
     LimitExceeded,
     NotFound,
@@ -30,15 +33,18 @@ from quorate.core.errors import (
 )
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.rows import OVER
-from quorate.hosts.agents.runs.steps import current_run, emit, receive, step
-from quorate.hosts.ai import durability
+from quorate.hosts.agents.runs.steps import current_run, emit, patched, receive, step
+from quorate.hosts.ai import durability, files
 from quorate.hosts.ai.ask_first import AskFirst
-from quorate.hosts.ai.conversation import Conversation, Event, entry_of, exchange
+from quorate.hosts.ai.conversation import Conversation, Event, fitting, settings_event
 from quorate.hosts.ai.draft import Draft
+from quorate.hosts.ai.exporting import exported, imported, pages
 from quorate.hosts.ai.replies import reply_reader
-from quorate.hosts.ai.settings import Settings, agent_of, model_of, settings_of
+from quorate.hosts.ai.room import Room
+from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
+from quorate.hosts.ai.shortening import Shortener
 from quorate.hosts.ai.tools import AGAIN, CALL_S
-from quorate.hosts.ai.transcript import PAGE_EVENTS, PATIENT, Transcript
+from quorate.hosts.ai.transcript import PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
 from quorate.hosts.model.durable import Manner, durable, fitting_id, request_id
 from quorate.hosts.model.hooks import options, shared
@@ -48,11 +54,8 @@ ASKING: Final = "chat.approvals"
 ASKED: Final = "chat.approvals.step"
 QUESTIONS_MAX: Final = 100
 SHOWN_CHARS: Final = 1000
-PAGE_CHARS: Final = 200_000
-SUMMARISE: Final = (
-    "Summarise this conversation for the assistant who goes on with it. Keep names, figures, "
-    "decisions and open questions. Use at most {} characters."
-)
+NO_RUN: Final = "chat.room"
+"""Stands among the runs that an answer waits for, if room must be made first."""
 
 
 def _this_run() -> str:
@@ -128,7 +131,10 @@ class Chat(Agent):
     """The maximum number of model requests for one answer."""
     budget: ClassVar[str | Mapping[str, Any] | None] = None
     """A rate limit on tokens: its name, or a dictionary of the arguments of `host.limit`."""
+    deps_type: ClassVar[Any] = None
+    """The type as which tools get the `deps` of a question. By default they get plain values."""
 
+    _args_advice = "change the settings of a chat with configure()"
     kind = "quorate.ai:Chat"
     consistency = "strong"
 
@@ -148,11 +154,60 @@ class Chat(Agent):
     def _transcript(self) -> Transcript:
         return Transcript(self._activation, self._pending_runs)
 
+    @cached_property
+    def _room(self) -> Room:
+        return Room(self._activation, self._transcript)
+
+    # --- settings ---------------------------------------------------------------------------------
+
+    @options(timeout=CALL_S)
+    async def configure(self, *, reset: Sequence[str] = (), **settings: Any) -> dict[str, Any]:
+        """Change settings, and keep the conversation. An answer that has begun keeps the old ones.
+
+        Args:
+            reset: The names of settings that return to their values from `args` or the class.
+            **settings: The new values, in the form that `args` takes.
+
+        Returns:
+            All settings that this method has changed so far.
+
+        Raises:
+            UsageError: A setting is unknown or invalid, or the model or a tool cannot be used.
+            LimitExceeded: The settings and `args` together exceed 64 KiB.
+        """
+        if isinstance(reset, str) or not all(name in NAMES for name in reset):
+            raise UsageError(f"reset= must be a list of names of settings, not {reset!r:.60}")
+        before = (await self._transcript.read()).settings
+        changed = {name: one for name, one in before.items() if name not in reset} | settings
+        if changed != before:
+            replace(self._activation.spec, args={**self.args, **changed}).encoded()  # for `fork`
+            await agent_of(self, self._services, settings_of(self, changed), self._approved, ())
+            await self._append(settings_event(changed))
+        return changed
+
+    @shared
+    async def unused_args(self, args: dict[str, Any]) -> list[str]:
+        """Compare `args` with what this chat uses.
+
+        Args:
+            args: The values that a caller would start the chat with.
+
+        Returns:
+            The keys whose values the chat was neither started nor configured with.
+
+        Raises:
+            Unavailable: The chat cannot be reached.
+        """
+        started = {name: getattr(self, name) for name in NAMES} | dict(self.args)
+        unused = [key for key in args if key not in started or started[key] != args[key]]
+        changed = (await self._transcript.read()).settings if unused else {}
+        return [key for key in unused if key not in changed or changed[key] != args[key]]
+
     # --- an answer --------------------------------------------------------------------------------
 
     if TYPE_CHECKING:  # the signatures that callers of the proxy see
 
-        def say(self, text: str) -> Answer: ...
+        def say(self, text: str | Sequence[UserContent], *, deps: Any = None) -> Answer: ...
         async def fork(self, name: str) -> Self: ...
 
     else:
@@ -160,11 +215,13 @@ class Chat(Agent):
         @Manner(own_ids=True, reader_of=reply_reader)
         @options(timeout=CALL_S)
         @durable
-        async def say(self, text: str) -> Reply:
+        async def say(self, text: Any, *, deps: Any = None) -> Reply:
             """Ask a question.
 
             Args:
-                text: The user's message.
+                text: The user's message: a string, or a list of strings and Pydantic AI's content
+                    types, such as `BinaryContent` and `ImageUrl`.
+                deps: A serializable value that tools get as `ctx.deps`, in place of the chat.
 
             Returns:
                 The answer. Iterate over it with `async for` to stream its tokens, or await it for
@@ -172,11 +229,12 @@ class Chat(Agent):
 
             Raises:
                 UsageError: The text is empty, or the model or a tool cannot be used.
-                LimitExceeded: The question is longer than `context_chars_max`, or the conversation
-                    is and `when_long` is "refuse".
+                LimitExceeded: The question alone exceeds a limit, or the conversation does and
+                    `when_long` is "refuse".
+                WrongType: `deps` does not fit `deps_type`.
                 Overloaded: 100 questions are already pending.
             """
-            return await self._answer(text)
+            return await self._answer(text, deps)
 
         @Manner(own_ids=True, gives_agent=True)
         @durable
@@ -194,79 +252,145 @@ class Chat(Agent):
             """
             return await self._fork(name)
 
-    async def _answer(self, text: object) -> Reply:
-        settings, usage = settings_of(self), RunUsage()
-        if not isinstance(text, str) or not text.strip():
-            raise UsageError(f"say() takes a non-empty string, not {text!r:.60}")
-        if len(text) > settings.context_chars_max:
-            raise LimitExceeded(
-                f"the question has {len(text)} characters, but the limit is "
-                f"{settings.context_chars_max} (context_chars_max)"
-            )
-        ahead, version = await step("line up", self._line_up, _this_run(), text[:SHOWN_CHARS])
-        if ahead:
-            version = await step("wait", lambda: self._version_behind(ahead), retry=AGAIN)
+    async def _answer(self, text: object, deps: object = None) -> Reply:
+        prompt, usage = files.prompt_of(text), RunUsage()
+        if deps is not None and self.deps_type is not None:
+            deps = typed.read(deps, self.deps_type, "deps=")
+        parts = files.parts_of([ModelRequest([UserPromptPart(prompt)])])
+        chars, files_bytes = files.chars_of(prompt), sum(map(len, parts.values()))
+        conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
+        settings = settings_of(self, conversation.settings)
+        if parts:
+            await step("files", self._store_parts, parts, retry=PATIENT)
+
+        def event_of(messages: list[ModelMessage]) -> Event:
+            return fitting(files.detached(messages, parts), self._room.exchange_bytes_max)
+
+        shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
         gate = AskFirst(self.name, settings.ask_first)
-        draft = Draft(partial(self._transcript.save_draft, _this_run()))
-        agent = await agent_of(self, self._services, settings, self._approved, (draft, gate))
-        conversation = await self._transcript.read(version)
-        if covers := conversation.too_many(len(text), settings.context_chars_max):
-            note = await self._shorten(conversation, covers, settings, usage)
-            conversation = await self._transcript.read(
-                await step("shorten", self._append, note, retry=PATIENT)
-            )
+        draft = Draft(partial(self._transcript.save_draft, _this_run()), event_of)
+        agent = await agent_of(
+            self,
+            self._services,
+            settings,
+            partial(self._approved, settings),
+            (draft, gate, shortener),
+        )
+        context = await self._context(conversation, chars, settings, shortener)
         result = await durability.DurableAgent(
             agent, durability.TRIES, stream=True, budget=settings.budget, gate=gate, observer=draft
         ).run(
-            text,
-            message_history=conversation.context(),
-            deps=self,
+            prompt,
+            message_history=context,
+            deps=self if deps is None else deps,
             usage=usage,
-            usage_limits=UsageLimits(request_limit=settings.requests_max + usage.requests),
+            usage_limits=UsageLimits(request_limit=settings.requests_max),
         )
-        await step("keep", self._keep, _this_run(), exchange(result.new_messages()), retry=PATIENT)
+        if shortener.note is not None:
+            await step("shortened", self._append, shortener.note, retry=PATIENT)
+        await step("keep", self._keep, _this_run(), event_of(result.new_messages()), retry=PATIENT)
+        usage.incr(shortener.usage)
         return Reply(result.output, Usage(usage.input_tokens, usage.output_tokens))
 
-    async def _line_up(self, run: str, text: str) -> tuple[list[str], int]:
+    async def _wait_in_line(self, text: str, chars: int, files_bytes: int) -> Conversation:
+        """Wait for the earlier answers and for room, and return the conversation at that time."""
+        ahead, version = await step(
+            "line up", self._line_up, _this_run(), text[:SHOWN_CHARS], chars, files_bytes
+        )
+        if ahead:
+            version = await step(
+                "wait", lambda: self._version_behind(ahead, files_bytes), retry=AGAIN
+            )
+        return await self._transcript.read(version)
+
+    async def _context(
+        self, conversation: Conversation, chars: int, settings: Settings, shortener: Shortener
+    ) -> list[ModelMessage]:
+        """Return the earlier messages for the model, shortened if they exceed the chat's limits."""
+        covers = conversation.too_many(chars, settings.context_chars_max)
+        if settings.when_long != "refuse":
+            # The context must stay in the state, whatever is deleted to make room.
+            by_size = conversation.too_large(self._room.context_bytes_max)
+            covers = by_size if by_size > covers and patched("context size") else covers
+        shortener.follow(conversation)
+        if covers:
+            limit = f"{settings.context_chars_max} characters (context_chars_max)"
+            note = await shortener.shorten(covers, limit)
+            conversation = await self._transcript.read(
+                await step("shorten", self._append, note, retry=PATIENT)
+            )
+            shortener.follow(conversation)
+        context = conversation.context()
+        return files.attached(context, await self._transcript.parts(context))
+
+    async def _store_parts(self, parts: Mapping[str, bytes]) -> None:
+        await self._transcript.store_parts(parts)
+
+    async def _check_fits(self, chars: int, files_bytes: int) -> None:
+        settings = settings_of(self, (await self._transcript.read()).settings)
+        if chars > settings.context_chars_max:
+            raise LimitExceeded(
+                f"the question has {chars} characters, but the limit is "
+                f"{settings.context_chars_max} (context_chars_max)"
+            )
+        if files_bytes > (bytes_max := self._room.usable_bytes):
+            raise LimitExceeded(
+                f"the files of the question have {files_bytes} bytes, but chat {self.name!r} can "
+                f"store {bytes_max} (state_bytes_max)"
+            )
+
+    async def _line_up(
+        self, run: str, text: str, chars: int, files_bytes: int
+    ) -> tuple[list[str], int]:
+        await self._check_fits(chars, files_bytes)
         line = await self.pending()
         if len(line) >= QUESTIONS_MAX:
             raise Overloaded(f"chat {self.name!r}: {QUESTIONS_MAX} questions are already pending")
         await self.state.put(LINE, [*line, Question(run, text)], consistency="strong")
-        return [one.run for one in line if one.run != run], await self._transcript.settle()
+        ahead = [one.run for one in line if one.run != run]
+        if await self._room.missing_bytes(files_bytes):
+            # An answer that was stored may still be replayed, until its run has ended.
+            last = (await self._transcript.read()).last_run
+            if not ahead and not (last and self._is_open(last)):
+                await self._free(files_bytes)  # a full state has no room even for this turn
+            return [*ahead, NO_RUN], 0
+        return ahead, await self._transcript.settle()
 
-    async def _version_behind(self, runs: list[str]) -> int:
-        for run in runs:
+    async def _version_behind(self, runs: list[str], files_bytes: int) -> int:
+        for run in filter(None, [(await self._transcript.read()).last_run, *runs]):
             try:
                 await self._services.all_runs.get(run)
             except QuorateError:
                 if self._is_open(run):
                     raise
-        return await self._transcript.settle_from_step()
+        await self._transcript.settle_from_step()
+        more, missing = True, 0
 
-    async def _shorten(
-        self, conversation: Conversation, covers: int, settings: Settings, usage: RunUsage
-    ) -> Event:
-        if settings.when_long == "refuse":
+        async def free() -> None:
+            nonlocal more, missing
+            more = await self._free(files_bytes)
+            missing = await self._room.missing_bytes(files_bytes)
+
+        while more:  # each turn deletes something
+            if error := await in_turn(self._activation, "make room", free):
+                raise error
+        conversation = await self._transcript.read()
+        if missing and conversation.entries:
             raise LimitExceeded(
-                f"chat {self.name!r} would be longer than {settings.context_chars_max} characters "
-                "(context_chars_max): cut it, or set when_long to 'summarise' or 'cut'"
+                f"chat {self.name!r} would be larger than {self._room.bytes_max} bytes "
+                "(state_bytes_max): cut it, or set when_long to 'summarise' or 'cut'"
             )
-        if settings.when_long == "cut":
-            return conversation.note(covers, "")
-        writer = pydantic_ai.Agent(
-            await model_of(settings, self.agents),
-            name="summary",
-            instructions=SUMMARISE.format(settings.context_chars_max // 20),
-        )
-        kept = durability.durable(writer, budget=settings.budget)
-        told = await kept.run(conversation.text_before(covers), usage=usage)
-        return conversation.note(covers, told.output)
+        return conversation.version
+
+    async def _free(self, files_bytes: int) -> bool:
+        settings = settings_of(self, (await self._transcript.read()).settings)
+        return await self._room.free(files_bytes, may_forget=settings.when_long != "refuse")
 
     async def _keep(self, run: str, event: Event) -> None:
         line = [one for one in await self.pending() if one.run != run]
         await self.state.put(LINE, line, consistency="strong")
         await self._transcript.clear_draft(event)
-        await self._append(event)
+        await self._append({**event, "run": run})
 
     def _is_open(self, run: str) -> bool:
         with suppress(NotFound):
@@ -304,9 +428,9 @@ class Chat(Agent):
     # --- tool approvals ---------------------------------------------------------------------------
 
     async def _approved(
-        self, ctx: pydantic_ai.RunContext[Any], requests: DeferredToolRequests
+        self, settings: Settings, ctx: pydantic_ai.RunContext[Any], requests: DeferredToolRequests
     ) -> DeferredToolResults:
-        run, within_s = _this_run(), settings_of(self).approve_within_s
+        run, within_s = _this_run(), settings.approve_within_s
         asks = [
             Approval(c.tool_call_id, c.tool_name, c.args_as_dict(), run) for c in requests.approvals
         ]
@@ -388,8 +512,9 @@ class Chat(Agent):
         Raises:
             UsageError: `after` or `limit` is not a non-negative integer.
         """
-        stop = _number("after", after) + _number("limit", limit)
-        return list(islice((await self._transcript.visible()).history(), after, stop))
+        after, limit = _number("after", after), _number("limit", limit)
+        messages = (await self._transcript.visible()).history()
+        return list(islice((one for one in messages if one.number > after), limit))
 
     async def cut(self, after: int) -> None:
         """Remove the end of the conversation.
@@ -415,8 +540,8 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached.
         """
-        for entry in (await self._transcript.visible()).entries:
-            yield entry.event
+        async for event in exported(self._transcript, await self._transcript.visible()):
+            yield event
 
     async def load(self, entries: list[dict[str, Any]]) -> None:
         """Append exported entries to the conversation.
@@ -429,10 +554,14 @@ class Chat(Agent):
             UsageError: An entry is invalid.
         """
         await self._check_quiet()
-        first = len((await self._transcript.visible()).entries)
+        place = len((await self._transcript.visible()).entries)
         await self._transcript.clear_draft()
-        for place, one in enumerate(entries, first):
-            await self._append(entry_of(one, place).event)
+        for one in entries:
+            event, parts = imported(one, place)
+            await self._store_parts(parts)
+            if event is not None:
+                await self._append(event)
+                place += 1
 
     async def _check_quiet(self) -> None:
         if await self._pending_runs():
@@ -446,19 +575,17 @@ class Chat(Agent):
             record = self._activation.host.world.group.machine.agent(self.name)
             kin = [one.partition(":") for one in (record.owners if record else ())]
             owners = [int(who) if kind == "lease" else who for kind, _, who in kin]
-            await self.agents.start(
-                type(self), name, args=self.args, owner=owners or None, **once()
-            )
+            args = {**self.args, **(await self._transcript.read()).settings}
+            await self.agents.start(type(self), name, args=args, owner=owners or None, **once())
             return await self._transcript.settle_from_step()
 
         async def copy(page: list[Event]) -> None:
             await self.agents.get(name).options(**once()).load(page)
 
         version = await step("start", start, undo=lambda _: self.agents.stop(name))
-        for number, page in enumerate(
-            (await self._transcript.read(version)).pages(PAGE_EVENTS, PAGE_CHARS)
-        ):
-            await step(f"copy/{number}", copy, page)
+        numbers = count()
+        async for page in pages(exported(self._transcript, await self._transcript.read(version))):
+            await step(f"copy/{next(numbers)}", copy, page)
         return name
 
 

@@ -1,17 +1,21 @@
 """Rebuilds a conversation from its append-only event log, without I/O.
 
 There are three kinds of event. An exchange is a question with its answer, as Pydantic AI messages.
-A note hides a number of the first entries from the model. A cut removes the last messages.
+A note hides a number of the first entries from the model. A cut removes the last messages. A change
+of settings is stored as a cut that removes nothing, so that earlier releases skip it.
 
 Invariant: the model never gets a tool call without its result, whatever is cut or hidden.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from copy import copy
 from dataclasses import replace
 from datetime import datetime
-from typing import Any, NamedTuple
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
 
 from pydantic_ai.messages import (
     BaseToolCallPart,
@@ -19,6 +23,7 @@ from pydantic_ai.messages import (
     ModelMessagesTypeAdapter,
     ModelRequest,
     ModelResponse,
+    RetryPromptPart,
     TextPart,
     ToolCallPart,
     ToolReturnPart,
@@ -26,12 +31,17 @@ from pydantic_ai.messages import (
 )
 
 from quorate.core.errors import UsageError
+from quorate.hosts.ai import files
 from quorate.hosts.ai.values import ChatMessage, Role
 
 Event = dict[str, Any]
 """{"exchange": JSON} | {"note": text, "covers": entries, "summary": text} | {"cut": number}
 
 An exchange with `"unfinished": True` is replaced by a later one that has all its tool calls."""
+SUMMARY_PREFIX: Final = "Our conversation so far, in short: "
+CLIPPED_CHARS: Final = (100_000, 10_000, 1000, 100, 10)
+NO_CUT: Final = 1 << 60
+WHOLE: Final = -1
 Line = tuple[Role, str]
 Calls = frozenset[tuple[str | None, datetime, str]]
 """Identifies tool calls across replays. A call's ID alone does not: some models reuse IDs."""
@@ -45,6 +55,12 @@ class Entry(NamedTuple):
     chars: int
     """The number of characters that the entry adds to the model's context."""
     calls: Calls = frozenset()
+    files: tuple[files.File, ...] = ()
+    size_bytes: int = 0
+    source: int = 0
+    """The number of its event in the log, or 0 if it needs none."""
+    said: int = WHOLE
+    """How many user and assistant messages of that event a cut has left."""
 
 
 def exchange(messages: Sequence[ModelMessage]) -> Event:
@@ -56,7 +72,50 @@ def exchange(messages: Sequence[ModelMessage]) -> Event:
     return {"exchange": ModelMessagesTypeAdapter.dump_json(bare).decode()}
 
 
-def _messages(event: Event) -> list[ModelMessage]:
+def fitting(messages: Sequence[ModelMessage], bytes_max: int) -> Event:
+    """Return the exchange, with its longest texts clipped if it is too large."""
+    with suppress(ValueError):  # a result that cannot be serialized
+        if len((event := exchange(messages))["exchange"].encode()) <= bytes_max:
+            return event
+    event = {}
+    for chars in CLIPPED_CHARS:
+        event = exchange(list(_clipped(messages, chars)))
+        if len(event["exchange"].encode()) <= bytes_max:
+            break
+    return event
+
+
+def clip(content: object, chars: int) -> str:
+    """Return content as a text of about this length at most."""
+    text = files.shown(content)
+    return text if len(text) <= chars else f"{text[:chars]}... (clipped)"
+
+
+def _clipped(messages: Sequence[ModelMessage], chars: int) -> Iterator[ModelMessage]:
+    """Yield only the texts, the tool calls and their results, each of bounded length."""
+    for message in messages:
+        parts: list[Any] = []
+        for part in message.parts:
+            if isinstance(part, UserPromptPart) and not isinstance(part.content, str):
+                items = [one if files.reference(one) else clip(one, chars) for one in part.content]
+                parts.append(replace(part, content=[one for one in items if one]))
+            elif isinstance(part, UserPromptPart | ToolReturnPart | TextPart | RetryPromptPart):
+                parts.append(replace(part, content=clip(part.content, chars)))
+            elif isinstance(part, ToolCallPart):
+                args = part.args_as_json_str()
+                short = replace(part, args={"args": clip(args, chars)})
+                parts.append(short if args[chars:] else part)
+        if parts:
+            yield replace(message, parts=parts)
+
+
+def settings_event(settings: Mapping[str, Any]) -> Event:
+    """Return the event that replaces the settings which `Chat.configure` has changed."""
+    return {"cut": NO_CUT, "settings": settings}
+
+
+def messages_of(event: Event) -> list[ModelMessage]:
+    """Return the messages of an exchange, or none for another event."""
     return ModelMessagesTypeAdapter.validate_json(event.get("exchange", "[]"))
 
 
@@ -72,7 +131,7 @@ def _calls(messages: Sequence[ModelMessage]) -> Calls:
 
 def replaces(event: Event, unfinished: Event) -> bool:
     """Return whether an exchange contains every tool call of an unfinished one."""
-    return _calls(_messages(event)) >= _calls(_messages(unfinished))
+    return _calls(messages_of(event)) >= _calls(messages_of(unfinished))
 
 
 def _lines(messages: Sequence[ModelMessage]) -> Iterator[Line]:
@@ -82,7 +141,7 @@ def _lines(messages: Sequence[ModelMessage]) -> Iterator[Line]:
             yield "assistant", message.text
         for part in message.parts:
             if isinstance(part, UserPromptPart):
-                yield "user", str(part.content)
+                yield "user", files.shown(part.content)
             elif isinstance(part, ToolCallPart):
                 asked[part.tool_call_id] = part.args_as_json_str()
             elif isinstance(part, ToolReturnPart):
@@ -99,16 +158,21 @@ def entry_of(event: Any, place: int) -> Entry:
     match event:
         case {"exchange": str(text)}:
             try:
-                messages = _messages(event)
+                messages = messages_of(event)
                 lines = list(_lines(messages))
             except ValueError as error:
                 raise UsageError(f"an exchange cannot be read: {error!s:.300}") from error
             chars = sum(len(said) for _, said in lines)
-            return Entry({"exchange": text}, lines, chars, _calls(messages))
+            for part in (part for message in messages for part in message.parts):
+                if isinstance(part, UserPromptPart):
+                    chars += files.chars_of(part.content) - len(files.shown(part.content))
+            stored, size_bytes = files.references(messages), len(text.encode())
+            return Entry({"exchange": text}, lines, chars, _calls(messages), stored, size_bytes)
         case {"note": str(note), "covers": int(covers), "summary": str(summary)} if (
             0 <= covers <= place
         ):
-            return Entry({"note": note, "covers": covers, "summary": summary}, [("note", note)], 0)
+            event = {"note": note, "covers": covers, "summary": summary}
+            return Entry(event, [("note", note)], 0, size_bytes=len(f"{note}{summary}".encode()))
         case _:
             raise UsageError(
                 f"{event!r:.100} is not a valid entry at this position: load what export() of a "
@@ -124,20 +188,79 @@ class Conversation:
         self.entries: list[Entry] = []
         self._unfinished: dict[int, Entry] = {}
         """The exchanges that `run.retry()` may still complete, by their position."""
+        self.settings: Mapping[str, Any] = {}
+        """What `Chat.configure` has changed."""
+        self.forgotten = 0
+        """The number of messages before the first entry, which were deleted to make room."""
+        self.stored: set[int] = set()
+        """The numbers of the events that the log still has."""
+        self.last_run = ""
+        """The run of the last complete answer."""
+
+    @classmethod
+    def of(cls, base: Mapping[str, Any], events: Mapping[int, Event]) -> Conversation:
+        """Return the conversation that `base` describes, given the events that it lists."""
+        made = cls()
+        made.version, made.stored = base["version"], set(events)
+        made.settings, made.forgotten = base["settings"], base["forgotten"]
+        for first, last, detail in base["kept"]:
+            for number in range(first, last + 1):
+                event, place = events[number] if number else exchange([]), len(made.entries)
+                if "note" in event:
+                    event, detail = {**event, "covers": detail}, WHOLE
+                entry = entry_of(event, place)._replace(source=number)
+                if detail != WHOLE:
+                    entry = _partial(entry, detail)
+                elif "unfinished" in event:
+                    made._unfinished[place] = entry
+                made.entries.append(entry)
+        return made
+
+    def base(self, forget: int) -> dict[str, Any]:
+        """Describe this conversation, without its first `forget` entries, by event numbers.
+
+        Each item of "kept" is [first, last, detail]. The detail is `covers` for a note, and
+        `Entry.said` for an exchange.
+        """
+        kept: list[list[int]] = []
+        for entry in self.entries[forget:]:
+            is_note = "note" in entry.event
+            detail = max(0, entry.event["covers"] - forget) if is_note else entry.said
+            if kept and detail == WHOLE and kept[-1][1:] == [entry.source - 1, WHOLE]:
+                kept[-1][1] = entry.source
+            else:
+                kept.append([entry.source, entry.source, detail])
+        forgotten = self.forgotten + sum(len(entry.lines) for entry in self.entries[:forget])
+        return {
+            "version": self.version,
+            "kept": kept,
+            "forgotten": forgotten,
+            "settings": self.settings,
+        }
+
+    def has_garbage(self) -> bool:
+        """Return whether the log has events that no entry needs."""
+        return bool(self.stored - {entry.source for entry in self.entries})
 
     def copy(self) -> Conversation:
-        other = Conversation()
-        other.version, other.entries = self.version, list(self.entries)
+        other = copy(self)
+        other.entries, other.stored = list(self.entries), set(self.stored)
         other._unfinished = dict(self._unfinished)
         return other
 
     def apply(self, event: Event) -> None:
         """Apply the next event. All changes go through this method."""
-        if "cut" in event:
-            self._cut(event["cut"])
+        if "settings" in event:
+            self.settings = event["settings"]
+        elif "cut" in event:
+            self.forgotten = min(self.forgotten, event["cut"])
+            self._cut(event["cut"] - self.forgotten)
         else:
-            self._add(entry_of(event, len(self.entries)), unfinished="unfinished" in event)
+            entry = entry_of(event, len(self.entries))._replace(source=self.version + 1)
+            self._add(entry, unfinished="unfinished" in event)
+        self.last_run = event.get("run", self.last_run)
         self.version += 1
+        self.stored.add(self.version)
 
     def _add(self, entry: Entry, *, unfinished: bool) -> None:
         for place, earlier in list(self._unfinished.items()):
@@ -167,33 +290,18 @@ class Conversation:
             if left < len(entry.lines):
                 del self.entries[place:]
                 self._unfinished = {at: one for at, one in self._unfinished.items() if at < place}
-                said = [_plain(*line) for line in entry.lines[:left] if line[0] != "tool"]
-                if said:
-                    self.entries.append(entry_of(exchange(said), place))
+                if said := sum(role != "tool" for role, _ in entry.lines[:left]):
+                    self.entries.append(_partial(entry, said))
                 return
             left -= len(entry.lines)
 
     def history(self) -> Iterator[ChatMessage]:
         lines = (line for entry in self.entries for line in entry.lines)
-        return (ChatMessage(number, *line) for number, line in enumerate(lines, 1))
-
-    def pages(self, events_max: int, chars_max: int) -> Iterator[list[Event]]:
-        """Yield the entries in batches that one turn can write."""
-        page: list[Event] = []
-        chars = 0
-        for event, *_ in self.entries:
-            more = sum(len(str(value)) for value in event.values())
-            if page and (len(page) == events_max or chars + more > chars_max):
-                yield page
-                page, chars = [], 0
-            page.append(event)
-            chars += more
-        if page:
-            yield page
+        return (ChatMessage(number, *line) for number, line in enumerate(lines, self.forgotten + 1))
 
     # --- the model's context ----------------------------------------------------------------------
 
-    def _window(self) -> tuple[int, str]:
+    def window(self) -> tuple[int, str]:
         """Return the index of the first entry in the context, and the summary of earlier
         entries.
         """
@@ -201,36 +309,62 @@ class Conversation:
         return (0, "") if note is None else (note["covers"], note["summary"])
 
     def context(self) -> list[ModelMessage]:
-        first, summary = self._window()
-        told = [_plain("user", f"Our conversation so far, in short: {summary}")] if summary else []
-        return told + [one for entry in self.entries[first:] for one in _messages(entry.event)]
+        first, summary = self.window()
+        told = [_plain("user", SUMMARY_PREFIX + summary)] if summary else []
+        return told + [one for entry in self.entries[first:] for one in messages_of(entry.event)]
+
+    def context_chars(self) -> int:
+        first, summary = self.window()
+        return len(summary) + sum(entry.chars for entry in self.entries[first:])
+
+    def covers_for(self, size_max: int, size: Callable[[Entry], int] = attrgetter("chars")) -> int:
+        """Return how many of the first entries to hide, so that the rest is at most this large."""
+        first = self.window()[0]
+        total = sum(map(size, self.entries[first:]))
+        while first < len(self.entries) and total > size_max:
+            total -= size(self.entries[first])
+            first += 1
+        return first
 
     def too_many(self, more_chars: int, chars_max: int) -> int:
         """Return how many of the first entries to drop from the context, or 0 if all fit.
 
         The context is reduced to half of `chars_max`, so that this is rarely needed.
         """
-        first, summary = self._window()
-        chars = more_chars + sum(entry.chars for entry in self.entries[first:])
-        if chars + len(summary) <= chars_max:
-            return 0
-        while first < len(self.entries) and chars > chars_max // 2:
-            chars -= self.entries[first].chars
-            first += 1
-        return first
+        fits = more_chars + self.context_chars() <= chars_max
+        return 0 if fits else self.covers_for(chars_max // 2 - more_chars)
+
+    def too_large(self, bytes_max: int) -> int:
+        """Like `too_many`, for the stored size of the context."""
+        size = attrgetter("size_bytes")
+        fits = self.covers_for(bytes_max, size) == self.window()[0]
+        return 0 if fits else self.covers_for(bytes_max // 2, size)
 
     def text_before(self, covers: int) -> str:
         """Return the text to summarise for the first `covers` entries."""
-        first, summary = self._window()
+        first, summary = self.window()
         lines = [line for entry in self.entries[first:covers] for line in entry.lines]
         said = [f"{role}: {text}" for role, text in lines if role != "note"]
         return "\n".join([f"earlier: {summary}", *said] if summary else said)
 
     def note(self, covers: int, summary: str) -> Event:
-        count = sum(len(entry.lines) for entry in self.entries[:covers])
+        count = self.forgotten + sum(len(entry.lines) for entry in self.entries[:covers])
         how = f"as this summary: {summary}" if summary else "no more."
         text = f"The model gets messages 1 to {count} {how}"
         return {"note": text, "covers": covers, "summary": summary}
+
+
+def _partial(entry: Entry, said: int) -> Entry:
+    """Return the first user and assistant messages of an entry, with their files."""
+    prompts = (
+        ModelRequest([part])
+        for message in messages_of(entry.event)
+        for part in message.parts
+        if isinstance(part, UserPromptPart)
+    )
+    lines = [line for line in entry.lines if line[0] != "tool"][:said]
+    kept = [next(prompts) if role == "user" else _plain(role, text) for role, text in lines]
+    return entry_of(exchange(kept), 0)._replace(source=entry.source, said=said)
 
 
 def _plain(role: Role, text: str) -> ModelMessage:

@@ -9,9 +9,7 @@ draft has a result, as providers require.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, Literal, NamedTuple
 
 from pydantic_ai import ApprovalRequired, CallDeferred, ModelRetry, RunContext, ToolReturn
@@ -25,17 +23,12 @@ from pydantic_ai.messages import (
     NativeToolReturnPart,
     ToolCallPart,
     ToolReturnPart,
-    UserPromptPart,
 )
 from pydantic_ai.models import ModelRequestContext
 
-from quorate.hosts.ai.conversation import Event, exchange
+from quorate.hosts.ai.conversation import Event
 from quorate.hosts.ai.durability import Durability, is_cancelled, tool_result
 from quorate.hosts.ai.toolsets import custom_wrappers
-
-DRAFT_BYTES_MAX: Final = 900_000
-"""Leaves room below the size limit of a value."""
-CLIPPED_CHARS: Final = (100_000, 10_000, 1000, 100, 10)
 
 
 class _Result(NamedTuple):
@@ -58,8 +51,9 @@ Save = Callable[[Callable[[], Event], bool], Awaitable[BaseException | None]]
 class Draft(AbstractCapability[Any]):
     """The unfinished exchange of one answer: a capability, and the `Observer` of its steps."""
 
-    def __init__(self, save: Save) -> None:
+    def __init__(self, save: Save, event_of: Callable[[list[ModelMessage]], Event]) -> None:
         self._save = save
+        self._event_of = event_of
         self._messages: list[ModelMessage] = []
         self._results: dict[tuple[int, str], _Result] = {}
         """By the number of the model request and the ID of the call."""
@@ -145,7 +139,7 @@ class Draft(AbstractCapability[Any]):
                     ToolReturnPart(call.tool_name, content, call.tool_call_id, outcome=outcome)
                 )
             messages.append(ModelRequest(returns, run_id=last.run_id))
-        return {**_fitting(messages), "unfinished": True}
+        return {**self._event_of(messages), "unfinished": True}
 
 
 def _returned(result: Any) -> _Result:
@@ -168,35 +162,3 @@ def _may_edit_results(ctx: RunContext[Any]) -> bool:
 def _overrides_hooks(capability: object, base: type = AbstractCapability) -> bool:
     hooks = ("after_tool_execute", "wrap_tool_execute")
     return any(getattr(type(capability), name) is not getattr(base, name) for name in hooks)
-
-
-def _fitting(messages: Sequence[ModelMessage]) -> Event:
-    """Return the exchange, clipped if necessary: its size may be the reason why it failed."""
-    with suppress(ValueError):  # a result that cannot be serialized
-        if len((event := exchange(messages))["exchange"].encode()) <= DRAFT_BYTES_MAX:
-            return event
-    event = {}
-    for chars in CLIPPED_CHARS:
-        event = exchange(list(_clipped(messages, chars)))
-        if len(event["exchange"].encode()) <= DRAFT_BYTES_MAX:
-            break
-    return event
-
-
-def _clipped(messages: Sequence[ModelMessage], chars: int) -> Iterator[ModelMessage]:
-    """Yield only the question, the tool calls and their results, each of bounded length."""
-
-    def clip(value: object) -> str:
-        text = str(value)
-        return text if len(text) <= chars else f"{text[:chars]}... (clipped)"
-
-    for message in messages:
-        parts: list[Any] = []
-        for part in message.parts:
-            if isinstance(part, UserPromptPart | ToolReturnPart):
-                parts.append(replace(part, content=clip(part.content)))
-            elif isinstance(part, ToolCallPart):
-                args = part.args_as_json_str()
-                parts.append(replace(part, args={"args": clip(args)}) if args[chars:] else part)
-        if parts:
-            yield replace(message, parts=parts)

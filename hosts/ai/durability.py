@@ -21,7 +21,7 @@ from pydantic_ai import RunContext
 from pydantic_ai import durable_exec as engine
 from pydantic_ai.agent import AbstractAgent, WrapperAgent
 from pydantic_ai.durable_exec._toolset import unwrap_tool_call_result, wrap_tool_call_result
-from pydantic_ai.exceptions import ModelHTTPError, UserError
+from pydantic_ai.exceptions import ModelEmptyResponseError, ModelHTTPError, UserError
 from pydantic_ai.messages import (
     AgentStreamEvent,
     PartDeltaEvent,
@@ -30,7 +30,7 @@ from pydantic_ai.messages import (
     TextPartDelta,
     ToolCallPart,
 )
-from pydantic_ai.models import ModelRequestContext
+from pydantic_ai.models import Model, ModelRequestContext
 from pydantic_ai.toolsets import FunctionToolset
 
 from quorate.core.errors import StepsChanged, UsageError
@@ -38,6 +38,7 @@ from quorate.core.group.guards.limit import Limit
 from quorate.core.retry import Retry, retry_of
 from quorate.hosts.agents.runs.steps import current_run, emit, last_step, sleep, step
 from quorate.hosts.ai.budget import guess, within
+from quorate.hosts.ai.endings import is_too_large, whole
 from quorate.hosts.ai.toolsets import Gate, Layers, Toolset
 from quorate.hosts.model.durable import fitting_id
 
@@ -73,6 +74,8 @@ class _Place:
     budget: Limit | None = None
     tokens: int = 0
     """The estimated tokens of the next request."""
+    model: Model | None = None
+    """The model of the next request."""
     observer: Observer | None = None
     call: ToolCallPart | None = None
 
@@ -147,6 +150,10 @@ class _Again(Exception):
 
 
 def _may_pass(error: Exception) -> bool:
+    if is_too_large(error):
+        return False
+    if isinstance(error, ModelEmptyResponseError):  # a stream that ended before its first event
+        return True
     if isinstance(error, ModelHTTPError) and 400 <= error.status_code < 500:
         return error.status_code in PASSING_STATUSES
     return not engine.is_non_retryable(error) and not isinstance(error, UsageError)
@@ -169,6 +176,8 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
         what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
         place, asks = _place.get(), isinstance(operation_id, engine.ModelRequestId)
         own = place.next("model" if asks else what)
+        if isinstance(operation_id, engine.ModelRequestId) and operation_id.streaming:
+            body = partial(whole, place.model, body)
         # Charge inside the step, so that a replay takes no tokens.
         if asks and place.budget is not None:
             body = partial(within, place.budget, place.tokens, body)
@@ -280,9 +289,23 @@ class Durability(engine.BaseDurabilityCapability[Any]):
         key = {"Idempotency-Key": f"{self._key}-{ctx.run_step}"}
         settings["extra_headers"] = {**key, **settings.get("extra_headers", {})}
         request_context.model_settings = settings
-        if (place := _place.get()).budget is not None:
-            place.tokens = guess(request_context)
         return await super().before_model_request(ctx, request_context)
+
+    async def prepare_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        settings: Any = request_context.model_settings or {}
+        key, headers = f"{self._key}-{ctx.run_step}", settings.get("extra_headers", {})
+        if request_context.attempt > 1 and headers.get("Idempotency-Key") == key:
+            # A hook has asked for this attempt, so it is a different request.
+            headers = {**headers, "Idempotency-Key": f"{key}-{request_context.attempt}"}
+            settings = {**settings, "extra_headers": headers}
+            request_context.model_settings = settings
+        place = _place.get()
+        place.model = request_context.model
+        if place.budget is not None:
+            place.tokens = guess(request_context)
+        return await super().prepare_model_request(ctx, request_context)
 
 
 class DurableAgent(WrapperAgent[D, R]):

@@ -1,7 +1,7 @@
 """Validates a chat's options, and builds its Pydantic AI agent.
 
-`args` override class attributes. Loading a provider's client takes seconds, so it happens in a
-thread, and all chats on a host share the result.
+`Chat.configure` overrides `args`, which override class attributes. Loading a provider's client
+takes seconds, so it happens in a thread, and all chats on a host share the result.
 """
 
 from __future__ import annotations
@@ -46,13 +46,21 @@ class Settings:
     budget: Limit | None
 
 
-def settings_of(chat: Agent) -> Settings:
-    """Return a chat's options. Raises `UsageError` if one is invalid."""
-    names = [one.name for one in fields(Settings)]
+NAMES: Final = tuple(one.name for one in fields(Settings))
+
+
+def settings_of(chat: Agent, changed: Mapping[str, Any] | None = None) -> Settings:
+    """Return a chat's options, with those that were changed. Raises `UsageError`."""
+    names, args = NAMES, {**chat.args, **(changed or {})}
+    for key in changed or ():
+        if key not in names:
+            raise UsageError(
+                f"chat {chat.name!r} has no setting {key!r:.60}; it has {', '.join(names)}"
+            )
     for key in chat.args:
         if key not in names and (near := difflib.get_close_matches(key, names, 1, 0.85)):
             raise UsageError(f"chat {chat.name!r}: args has {key!r}; did you mean {near[0]!r}?")
-    given: dict[str, Any] = {name: chat.args.get(name, getattr(chat, name)) for name in names}
+    given: dict[str, Any] = {name: args.get(name, getattr(chat, name)) for name in names}
 
     def need(name: str, kinds: Any, what: str, fits: Callable[[Any], object] | None = None) -> None:
         value = given[name]

@@ -7,18 +7,23 @@ draft is written, unless that one contains all its tool calls.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.errors import Fenced, Unavailable
+from pydantic_ai.messages import ModelMessage
+
+from quorate.core.errors import Fenced, Unavailable, Unreadable
 from quorate.core.retry import Retry
+from quorate.hosts.ai import files
 from quorate.hosts.ai.conversation import Conversation, Event, replaces
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
 
 LOG: Final = "conversation"
+BASE: Final = "chat.base"
+"""Holds `Conversation.base`, once the log has been compacted."""
 DRAFT: Final = "chat.draft"
 """Holds [run ID, event]."""
 PAGE_EVENTS: Final = 20
@@ -37,25 +42,67 @@ class Transcript:
         self._activation = activation
         self._pending_runs = pending_runs
         self._known = Conversation()
+        self._base: Any = None
+        """The base from which `_known` was built."""
 
     async def read(self, version: int | None = None) -> Conversation:
-        """Return the log at a version, by default the latest. Do not call it after `append` in
-        the same turn, which may yet be rolled back."""
-        known = self._known
+        """Return the log at a version, by default the latest, but not before its base.
+
+        Do not call it after `append` in the same turn, which may yet be rolled back.
+        """
+        state = self._activation.state
+        while True:
+            base = await PATIENT.call(state.get, BASE)
+            known = self._known
+            if base != self._base or (version is not None and known.version > version):
+                known = await self._start(base)
+            if known is not None and (version is None or known.version < version):
+                async for number, event in self._events(known.version + 1, version):
+                    if number == known.version + 1:
+                        known.apply(event)
+                if version is not None and known.version > version:  # another reader went on
+                    continue
+            if base != await PATIENT.call(state.get, BASE):
+                continue  # compacted meanwhile
+            if known is None:
+                raise Unreadable(f"chat {self._activation.name!r}: events are missing", b"")
+            if base != self._base:
+                self._known, self._base = known, base
+            return known.copy()
+
+    async def _start(self, base: Any) -> Conversation | None:
+        """Return the conversation at the base, or None if events of it have been deleted."""
+        if base is None:
+            return Conversation()
+        ranges = [(first, last) for first, last, _ in base["kept"] if last]
+        events = {n: one for a, b in ranges async for n, one in self._events(a or 1, b)}
+        try:
+            return Conversation.of(base, events)
+        except KeyError:
+            return None
+
+    async def _events(self, first: int, last: int | None) -> AsyncIterator[tuple[int, Event]]:
         log = self._activation.state.events(LOG, consistency="strong")
         read = partial(log.read, level="linearizable", limit=PAGE_EVENTS)
-        while version is None or known.version != version:
-            if version is not None and known.version > version:
-                known = Conversation()
-                continue
-            events = await PATIENT.call(read, known.version + 1, version)
+        while last is None or first <= last:
+            events = await PATIENT.call(read, first, last)
             for event in events:
-                if event.number == known.version + 1:
-                    known.apply(event.value)
+                yield event.number, event.value
             if len(events) < PAGE_EVENTS:
                 break
+            first = events[-1].number + 1
             await asyncio.sleep(0)
-        return known.copy()
+
+    async def parts(self, messages: Sequence[ModelMessage]) -> dict[str, bytes]:
+        """Return the stored parts of the files that the messages refer to, by key."""
+        keys = {key for file in files.references(messages) for key in file.part_keys()}
+        found = {key: await PATIENT.call(self._activation.state.get, key) for key in sorted(keys)}
+        return {key: data for key, data in found.items() if data is not None}
+
+    async def store_parts(self, parts: Mapping[str, bytes]) -> None:
+        """In a turn: store parts of files."""
+        for key, data in parts.items():
+            await self._activation.state.put(key, data, consistency="strong")
 
     async def visible(self) -> Conversation:
         """Return the latest conversation, including the draft of an answer that has ended."""

@@ -17,6 +17,7 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents, Start
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
+from quorate.hosts.agents.api.given_args import GivenArgs
 from quorate.hosts.agents.api.pages import AgentInfo, AgentPages, fill, filter_of
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.messaging.calls import Calls
@@ -54,6 +55,7 @@ class RemoteAgents(Agents):
         self._calls = cast(Calls, calls)  # it has the methods that proxies use
         self._classes = Classes(Base(Agent, AgentProxy))
         self._proxies = {}
+        self._given_args = GivenArgs(way.own_loop, self.get)
         self._queue = partial(Queue[Any], way, cast(Any, jobs))
 
     def _kind(self, cls: Any) -> tuple[str, dict[str, Method]]:
@@ -88,6 +90,8 @@ class RemoteAgents(Agents):
         words = await Starting(self._kind(what)[0], start, self._owners).words(until)
         change = Change(timeout=max(0.0, until - now()), request_id=request_id, retry=retry)
         await self._way.order("agents.start", name, words, on_conflict, **change)
+        if on_conflict == "use_existing":
+            self._check_args(cls, name, start.get("args"))
         return self._known(cls, name, None)
 
     async def stop(self, name: str, reason: str = "stopped", **change: Unpack[Change]) -> bool:

@@ -40,6 +40,7 @@ from quorate.core.retry import Retry
 from quorate.core.typed import V
 from quorate.hosts.agents.api import pages
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
+from quorate.hosts.agents.api.given_args import GivenArgs
 from quorate.hosts.agents.api.pages import AgentInfo, AgentPages
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.directory.history import AgentHistory
@@ -169,6 +170,7 @@ class Agents:
         self._queue = partial(Queue[Any], world.group, jobs)
         self._statistics = statistics
         self._proxies: dict[str, AgentProxy] = {}
+        self._given_args = GivenArgs(world.group.own_loop, self.get)
         self._history = AgentHistory(world.group)
 
     def _until(self, timeout: float | None) -> float:
@@ -390,6 +392,8 @@ class Agents:
 
         left_s = max(0.0, until - self._now())
         await once.again(attempt, timeout=left_s, request_id=request, retry=retry)
+        if on_conflict == "use_existing":
+            self._check_args(cls, name, args)
         return cast(A, self._known(cls, name, None))
 
     async def _class_now(self, cls: type[AgentHooks] | str, until: float) -> tuple[str, int, bool]:
@@ -741,7 +745,9 @@ class Agents:
             UsageError: The name or the class definition is invalid.
         """
         if cls and name:
-            return self._known(cls, check_name(name), start)
+            proxy = self._known(cls, check_name(name), start)
+            self._check_args(cls, name, start.get("args"))
+            return proxy
         name = cls or name
         found = self._proxies.get(name)
         if found is None:
@@ -756,6 +762,11 @@ class Agents:
                 self._proxies.clear()
             self._proxies[name] = found
         return found
+
+    def _check_args(self, cls: Any, name: str, args: Mapping[str, Any] | None) -> None:
+        if args and not isinstance(cls, Blueprint):
+            found = self._classes.get(cls) if isinstance(cls, str) else self._classes.of(cls)
+            self._given_args.check(found, name, args)
 
     def _known(self, cls: Any, name: str, start: Start | None) -> Any:
         """Return a typed proxy. If `start` is None, the proxy never starts the agent."""

@@ -142,8 +142,7 @@ def test_a_failed_answer_keeps_its_payment(text, args, error, expected):
 def test_an_answer_that_is_too_large_keeps_clipped_results():
     async def scenario():
         async with asked("pay,huge,huge") as (_, chat, run):
-            with pytest.raises(quorate.QuorateError, match="bytes"):
-                await run
+            assert (await run).output == (await chat.history())[-1].text
             paid, *clipped = await results(chat)
             assert (paid, [one[-9:] for one in clipped]) == ("receipt-5", ["(clipped)"] * 2)
 

@@ -1,0 +1,114 @@
+"""Keeps a chat's state below `state_bytes_max`, by deleting what the chat needs least.
+
+The log is compacted by reference: a base lists the events that are still entries, and replaces all
+events up to its version. The other events are then deleted, a batch in each turn.
+
+Invariant: room is made only before an answer reads the log, while no other answer has read it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.hosts.agents.state.reclaiming import delete_events, size_after_turn
+from quorate.hosts.ai.conversation import Conversation, Entry
+from quorate.hosts.ai.files import FILES, File
+from quorate.hosts.ai.transcript import BASE, LOG, Transcript
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.activation.activation import Activation
+
+UNSWEPT: Final = "chat.unswept"
+"""Holds the ranges [first, last] of events that the base has replaced, until they are deleted."""
+DELETES_MAX: Final = 100
+"""For one turn."""
+EXCHANGE_BYTES_MAX: Final = 995_000
+SPARE_BYTES_MAX: Final = 1 << 20
+"""For the pending questions, the approvals and the notes."""
+
+
+class Room:
+    """The free space in the state of one chat."""
+
+    def __init__(self, activation: Activation, transcript: Transcript) -> None:
+        self._state = activation.state
+        self._transcript = transcript
+        self.bytes_max: int = activation.cls.cls.state_bytes_max
+        self.context_bytes_max = self.bytes_max // 4
+        self.exchange_bytes_max = min(EXCHANGE_BYTES_MAX, self.bytes_max // 4)
+        reserved = self.exchange_bytes_max + min(SPARE_BYTES_MAX, self.bytes_max // 8)
+        self.usable_bytes = self.bytes_max - reserved
+
+    async def missing_bytes(self, files_bytes: int) -> int:
+        """In a turn: return what must be freed for an answer whose question has such files."""
+        return max(0, await size_after_turn(self._state) + files_bytes - self.usable_bytes)
+
+    async def free(self, files_bytes: int, *, may_forget: bool) -> bool:
+        """In a turn: take one step towards enough room. Return False if none is needed or left.
+
+        Args:
+            may_forget: Whether messages and their files may go, besides those that were cut.
+        """
+        if await self._sweep():
+            return True
+        if not (missing := await self.missing_bytes(files_bytes)):
+            return False
+        conversation = await self._transcript.read()
+        stored = {key async for key in self._state.keys(FILES)}
+        used = {key for file in _files(conversation.entries) for key in file.part_keys()}
+        if stored - used:
+            return await self._delete(sorted(stored - used))
+        if conversation.has_garbage():
+            return await self._rebase(conversation, 0)
+        if not may_forget:
+            return False
+        hidden = conversation.entries[: conversation.window()[0]]
+        needed = {file.digest for file in _files(conversation.entries[len(hidden) :])}
+        present = [one for one in _files(conversation.entries) if one.part_keys()[0] in stored]
+        present.sort(key=lambda file: file.digest in needed)
+        text_suffices = sum(one.size_bytes for one in hidden) >= missing
+        if present and (present[0].digest not in needed or not text_suffices):
+            return await self._delete(present[0].part_keys())
+        # Free more than is missing, so that this is rarely needed.
+        count, left = 0, missing + self.bytes_max // 16
+        for entry in hidden or conversation.entries:
+            if left > 0:
+                count, left = count + 1, left - entry.size_bytes
+        return count > 0 and await self._rebase(conversation, count)
+
+    async def _delete(self, keys: list[str]) -> bool:
+        for key in keys[:DELETES_MAX]:
+            await self._state.delete(key, consistency="strong")
+        return True
+
+    async def _rebase(self, conversation: Conversation, forgotten: int) -> bool:
+        base = conversation.base(forgotten)
+        kept = {number for first, last, _ in base["kept"] for number in range(first, last + 1)}
+        unswept: list[list[int]] = []
+        for number in sorted(conversation.stored - kept):
+            if unswept and unswept[-1][1] == number - 1:
+                unswept[-1][1] = number
+            else:
+                unswept.append([number, number])
+        await self._state.put(BASE, base, consistency="strong")
+        await self._state.put(UNSWEPT, unswept, consistency="strong")
+        await self._sweep()  # in this turn, because a full state cannot grow
+        return True
+
+    async def _sweep(self) -> bool:
+        ranges: list[Any] = [list(one) for one in await self._state.get(UNSWEPT, default=[])]
+        numbers: list[int] = []
+        while ranges and len(numbers) < DELETES_MAX:
+            numbers.append(ranges[0][0])
+            ranges[0][0] += 1
+            if ranges[0][0] > ranges[0][1]:
+                del ranges[0]
+        if numbers:
+            delete_events(self._state, LOG, numbers)
+            await self._state.put(UNSWEPT, ranges, consistency="strong")
+        return bool(numbers)
+
+
+def _files(entries: Iterable[Entry]) -> list[File]:
+    return [file for entry in entries for file in entry.files]

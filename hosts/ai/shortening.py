@@ -1,0 +1,219 @@
+"""Shortens what the model gets, by the chat's `when_long` rule.
+
+This code runs in the body of an answer. It decides only on the log and on recorded results and
+errors, so a replay decides the same.
+
+Invariant: what a rejected request leads to is stored only with the answer, so a question that can
+never fit leaves the conversation as it was.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+import pydantic_ai
+from pydantic_ai import RetryModelRequest, RunContext
+from pydantic_ai.capabilities import AbstractCapability
+from pydantic_ai.exceptions import UnexpectedModelBehavior
+from pydantic_ai.messages import (
+    ModelMessage,
+    ModelRequest,
+    ModelResponse,
+    RetryPromptPart,
+    ToolReturnPart,
+    UserPromptPart,
+)
+from pydantic_ai.models import Model, ModelRequestContext
+from pydantic_ai.usage import RunUsage
+
+from quorate.core.errors import LimitExceeded
+from quorate.hosts.ai import durability, files
+from quorate.hosts.ai.conversation import SUMMARY_PREFIX, Conversation, Event, clip
+from quorate.hosts.ai.endings import is_too_large
+from quorate.hosts.ai.settings import Settings
+
+SUMMARISE: Final = (
+    "Summarise this conversation for the assistant who goes on with it. Keep names, figures, "
+    "decisions and open questions. Use at most {} characters."
+)
+SUMMARY_REQUESTS_MAX: Final = 16
+"""For the pieces of a text that does not fit one request. Older pieces are left out."""
+CLIPPED_CHARS_MIN: Final = 100
+"""Tool results, summaries and pieces are not made shorter than this."""
+
+
+class Shortener(AbstractCapability[Any]):
+    """Shortens the context of one answer, and repeats a request that was too large.
+
+    Attributes:
+        usage: The tokens of the summaries.
+        note: The event to store with the answer, if a rejected request led to one.
+    """
+
+    def __init__(self, chat: str, settings: Settings, model: Model) -> None:
+        self._chat = chat
+        self._settings = settings
+        self._model = model
+        self._conversation = Conversation()
+        self._result_chars_max: int | None = None
+        self.usage = RunUsage()
+        self.note: Event | None = None
+
+    def follow(self, conversation: Conversation) -> None:
+        """Set the conversation whose context the answer starts with."""
+        self._conversation = conversation.copy()
+
+    async def shorten(self, covers: int, limit: str, chars_max: int | None = None) -> Event:
+        """Return the note that hides the first `covers` entries, because of `limit`.
+
+        Raises:
+            LimitExceeded: The rule is "refuse".
+        """
+        self._check_allowed(limit)
+        summary = ""
+        if self._settings.when_long == "summarise":
+            summary = await self._summary(self._conversation.text_before(covers), chars_max)
+        return self._conversation.note(covers, summary)
+
+    def _check_allowed(self, limit: str) -> None:
+        if self._settings.when_long == "refuse":
+            raise LimitExceeded(
+                f"chat {self._chat!r} would be longer than {limit}: cut it, or set when_long to "
+                "'summarise' or 'cut'"
+            )
+
+    async def _summary(self, text: str, chars_max: int | None) -> str:
+        """Summarise the text, piece by piece if it does not fit one request."""
+        summary, piece_chars = "", len(text)
+        while text:
+            earlier = f"earlier: {summary}\n" if summary else ""
+            try:
+                summary = await self._ask(earlier + text[:piece_chars], chars_max)
+                text = text[piece_chars:]
+            except Exception as error:
+                if not is_too_large(error):
+                    if isinstance(error, UnexpectedModelBehavior):
+                        break  # a model that writes no summary must not block every question
+                    raise
+                piece_chars //= 2
+                if piece_chars < CLIPPED_CHARS_MIN:
+                    break
+                chars_max = min(chars_max or piece_chars, piece_chars // 2)
+                summary, text = summary[:chars_max], text[-piece_chars * SUMMARY_REQUESTS_MAX :]
+        return summary
+
+    async def _ask(self, text: str, chars_max: int | None) -> str:
+        settings, usage = self._settings, RunUsage()
+        wanted = settings.context_chars_max // 20
+        # The window or the budget is known to be small, and the output counts towards it.
+        output: Any = chars_max and {"max_tokens": min(chars_max // 2, self._output_tokens_max())}
+        writer = pydantic_ai.Agent(
+            self._model,
+            name="summary",
+            instructions=SUMMARISE.format(min(wanted, chars_max or wanted)),
+            model_settings=output,
+        )
+        told = await durability.durable(writer, budget=settings.budget).run(text, usage=usage)
+        self.usage.incr(usage)
+        return told.output[:chars_max]
+
+    def _output_tokens_max(self) -> int:
+        return (self._settings.model_settings or {}).get("max_tokens") or 4000
+
+    async def on_model_request_error(
+        self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception
+    ) -> ModelResponse:
+        """Halve the earlier messages or this answer's tool results, whichever take more room."""
+        if not is_too_large(error):
+            raise error
+        conversation, limit = self._conversation, f"one request can be ({error!s:.300})"
+        earlier = conversation.context_chars()
+        results = [
+            min(chars, self._result_chars_max or chars)
+            for message in _own(ctx)
+            for part in message.parts
+            if (chars := _result_chars(part, message is _own(ctx)[0])) > CLIPPED_CHARS_MIN
+        ]
+        longest = max(results, default=0)
+        if longest > CLIPPED_CHARS_MIN and sum(results) > earlier:
+            self._check_allowed(limit)
+            self._result_chars_max = max(longest // 2, CLIPPED_CHARS_MIN)
+        elif earlier:
+            covers = conversation.covers_for(earlier // 2)
+            if covers > conversation.window()[0]:
+                chars_max = max(earlier // 4, CLIPPED_CHARS_MIN)
+                self.note = await self.shorten(covers, limit, chars_max)
+            else:  # the summary takes most of the room
+                self._check_allowed(limit)
+                first, summary = conversation.window()
+                half = len(summary) // 2
+                self.note = conversation.note(first, summary[: half * (half >= CLIPPED_CHARS_MIN)])
+            conversation.apply(self.note)
+        else:
+            raise LimitExceeded(
+                f"chat {self._chat!r}: the question does not fit one request, even without the "
+                f"earlier messages: {error!s:.500}"
+            ) from error
+        raise RetryModelRequest
+
+    async def prepare_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        messages = list(request_context.messages)
+        if self.note is not None:
+            context = self._conversation.context()
+            responses = sum(one.kind == "response" for one in (*context, *_own(ctx)))
+            messages = _last(messages, responses)
+            if self.note["summary"]:
+                messages.insert(0, context[0])
+        if self._result_chars_max is not None:
+            messages = _with_clipped_results(messages, ctx.run_id, self._result_chars_max)
+        request_context.messages = messages
+        return request_context
+
+
+def _own(ctx: RunContext[Any]) -> list[ModelMessage]:
+    return [one for one in ctx.messages if one.run_id == ctx.run_id]
+
+
+def _result_chars(part: object, in_question: bool) -> int:
+    """Return the size of a tool's result, or of the content that a tool added to it."""
+    if isinstance(part, ToolReturnPart) or (isinstance(part, UserPromptPart) and not in_question):
+        return files.chars_of(part.content)
+    return 0
+
+
+def _with_clipped_results(
+    messages: Sequence[ModelMessage], run_id: str | None, chars_max: int
+) -> list[ModelMessage]:
+    def clipped(part: Any) -> Any:
+        too_long = _result_chars(part, in_question=False) > chars_max
+        return replace(part, content=clip(part.content, chars_max)) if too_long else part
+
+    found: list[ModelMessage] = []
+    answering = False
+    for one in messages:
+        answering = answering or (one.kind == "response" and one.run_id == run_id)
+        is_result = answering and isinstance(one, ModelRequest)
+        found.append(replace(one, parts=[*map(clipped, one.parts)]) if is_result else one)
+    return found
+
+
+def _last(messages: Sequence[ModelMessage], responses: int) -> list[ModelMessage]:
+    """Return the end of the messages that has so many responses, without an earlier summary.
+
+    They are counted, not matched, because the program's capabilities may have edited them.
+    """
+    places = [at for at, one in enumerate(messages) if one.kind == "response"]
+    start = places[-responses - 1] + 1 if len(places) > responses else 0
+    stop = next((at for at in places if at >= start), len(messages))
+
+    def stays(part: object) -> bool:
+        if isinstance(part, UserPromptPart):
+            return not (isinstance(part.content, str) and part.content.startswith(SUMMARY_PREFIX))
+        return not isinstance(part, ToolReturnPart | RetryPromptPart)  # its call was dropped
+
+    first = [replace(one, parts=[*filter(stays, one.parts)]) for one in messages[start:stop]]
+    return [*(one for one in first if one.parts), *messages[stop:]]

@@ -1,0 +1,240 @@
+"""A conversation goes on whichever limit it reaches, and a question that never fits fails alone."""
+
+import asyncio
+import random
+
+import pytest
+from pydantic_ai.exceptions import ModelHTTPError
+from pydantic_ai.messages import ModelRequest, ModelResponse, TextPart, UserPromptPart
+from pydantic_ai.models.function import DeltaToolCall, FunctionModel
+
+import quorate
+from quorate.ai import Chat
+from quorate.hosts.ai import endings, shortening
+from quorate.hosts.ai.conversation import Conversation, exchange
+from quorate.hosts.ai.room import Room
+from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.ai.models import ASKED, PAID, pay
+from tests.scenarios import run_scenario
+
+WINDOW_CHARS = 1000
+LLAMA_CPP = "request (300 tokens) exceeds the available context size (256 tokens)"
+
+
+def admit(messages):
+    parts = [part for message in messages for part in message.parts]
+    texts = [str(getattr(part, "content", "call")) for part in parts]
+    kinds = [part.part_kind for part in parts]
+    assert kinds.count("tool-call") == kinds.count("tool-return"), "a call has no result"
+    if sum(map(len, texts)) > WINDOW_CHARS:
+        raise ModelHTTPError(400, "small", {"message": LLAMA_CPP})
+    ASKED.append(texts)
+    return parts
+
+
+async def summary(messages, info):
+    admit(messages)
+    return ModelResponse([TextPart("in short")])
+
+
+async def streamed(messages, info):
+    last = admit(messages)[-1]
+    await pause(1)
+    if last.part_kind == "user-prompt" and last.content.startswith("read "):
+        yield {0: DeltaToolCall("pay", '{"cents": 5}')}
+        yield {1: DeltaToolCall("read", f'{{"chars": {last.content[5:]}}}')}
+    else:
+        yield "ok"
+
+
+async def read(chars: int) -> str:
+    return "r" * chars
+
+
+class Small(Chat):
+    model = FunctionModel(summary, stream_function=streamed)
+    tools = (pay, read)
+
+
+class Cramped(Small):
+    state_bytes_max = 20_000
+
+
+async def outgrow(rule):
+    async with one_on_b(Small, args={"when_long": rule}) as (_, chat):
+        for letter in "abcdefg":
+            assert (await chat.say(letter * 300)).output == "ok"
+        assert ("in short" in ASKED[-1][0]) == (rule == "summarise")
+        history = await chat.history()
+        assert [one.text[0] for one in history if one.role == "user"] == list("abcdefg")
+        context = ASKED[-1]
+        with pytest.raises(quorate.LimitExceeded, match="does not fit one request"):
+            await chat.say("x" * 2000)
+        assert await chat.history() == history
+        await chat.say("?")
+        assert ASKED[-1] == [*context, "ok", "?"]
+
+
+@pytest.mark.parametrize("rule", ["summarise", "cut"])
+def test_a_conversation_outgrows_the_window(rule):
+    run_scenario(outgrow(rule))
+
+
+def test_injected_bug_a_full_window_is_not_recognised(monkeypatch):
+    monkeypatch.setattr(shortening, "is_too_large", lambda _: False)
+    with pytest.raises(quorate.AgentError, match="context size"):
+        run_scenario(outgrow("cut"))
+
+
+def test_the_rule_refuse_holds_for_the_window():
+    async def scenario():
+        async with one_on_b(Small, args={"when_long": "refuse"}) as (_, chat):
+            await chat.say("a" * 600)
+            with pytest.raises(quorate.LimitExceeded, match="cut it, or set when_long"):
+                await chat.say("b" * 600)
+            await chat.configure(when_long="cut")
+            await chat.say("b" * 600)
+
+    run_scenario(scenario())
+
+
+def test_a_summary_that_does_not_fit_is_written_in_pieces():
+    async def scenario():
+        async with one_on_b(Small) as (_, chat):
+            await chat.load([said(letter * 900) for letter in "abc"])
+            await chat.say("?")
+            assert ASKED[0][0].startswith("user: aaa") and ASKED[1][0].startswith("earlier: in")
+            assert "in short" in ASKED[-1][0]
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("chars", [400, 5000])
+def test_a_tool_loop_outgrows_the_window_and_is_replayed(chars):
+    async def scenario():
+        async with one_on_b(Small) as (cluster, chat):
+            await chat.say("a" * 700)
+            answer = asyncio.ensure_future(chat.say(f"read {chars}"))
+            while not any("receipt-5" in texts for texts in ASKED):
+                await pause(0.05)
+            before = list(ASKED)
+            await cluster.kill("b")
+            assert (await answer).output == "ok"
+            assert ([*before, before[-1]], PAID) == (ASKED, [5])
+            assert any("r" * chars in one.text for one in await chat.history())
+            assert (await chat.say("?")).output == "ok"
+
+    run_scenario(scenario())
+
+
+def test_a_conversation_outgrows_its_budget():
+    args = {"budget": {"name": "b", "amount": 300, "per": 1}, "model_settings": {"max_tokens": 20}}
+
+    async def scenario():
+        async with one_on_b(Small, args={**args, "tools": []}) as (_, chat):
+            for letter in "abcd":
+                await chat.say(letter * 300)
+            assert "in short" in ASKED[-1][0]
+
+    run_scenario(scenario())
+
+
+async def fill(rule):
+    async with one_on_b(Cramped, args={"when_long": rule}) as (cluster, chat):
+        await chat.configure(instructions="kept")
+        for number in range(0, 24, 2):
+            await asyncio.gather(chat.say(f"q{number}"), chat.say(f"q{number + 1}"))
+        history = await chat.history()
+        assert history[0].number > 1 and history[-2].text == "q23"
+        assert ("in short" in ASKED[-1][0]) == (rule == "summarise")
+        await cluster.kill("b")
+        chat = chat.options(timeout=30, retry=30)
+        assert await chat.history() == history
+        assert await chat.history(after=history[-2].number) == history[-1:]
+        assert await chat.configure() == {"instructions": "kept"}
+        await chat.cut(history[-3].number)
+        assert await chat.history() == history[:-2]
+        assert (await chat.say("?")).output == "ok"
+
+
+@pytest.mark.parametrize("rule", ["summarise", "cut"])
+def test_a_full_state_forgets_its_oldest_messages(rule):
+    run_scenario(fill(rule))
+
+
+def test_a_state_that_an_earlier_release_filled_is_freed(monkeypatch):
+    async def nothing_missing(*_):
+        return 0
+
+    async def scenario():
+        async with one_on_b(Cramped) as (_, chat):
+            monkeypatch.setattr(Room, "missing_bytes", nothing_missing)
+            with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
+                for _ in range(100):
+                    await chat.load([said("a")])
+            with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
+                await chat.say("b" * 900)
+            monkeypatch.undo()
+            assert (await chat.say("b" * 900)).output == "ok"
+
+    run_scenario(scenario())
+
+
+def test_a_full_chat_that_refuses_loses_nothing_until_it_is_cut():
+    async def scenario():
+        async with one_on_b(Cramped, args={"when_long": "refuse"}) as (_, chat):
+            with pytest.raises(quorate.LimitExceeded, match=r"state_bytes_max\): cut it"):
+                for _ in range(30):
+                    await chat.say("a")
+            assert (await chat.history())[0].number == 1
+            await chat.cut(3)
+            await chat.say("b")
+            assert ASKED[-1] == ["a", "ok", "a", "b"]
+
+    run_scenario(scenario())
+
+
+def said(text):
+    return exchange([ModelRequest([UserPromptPart(text)]), ModelResponse([TextPart("ok")])])
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_base_gives_the_same_conversation_as_the_events_it_replaces(seed):
+    rng, log, conversation = random.Random(seed), {}, Conversation()
+    for number in range(1, 60):
+        history, entries = list(conversation.history()), len(conversation.entries)
+        log[number] = rng.choices(
+            [
+                said(str(number)),
+                conversation.note(rng.randint(conversation.window()[0], entries), str(number)),
+                {"cut": max(0, conversation.forgotten + len(history) - rng.randint(0, 5))},
+            ],
+            [5, 1, 1],
+        )[0]
+        conversation.apply(log[number])
+        if rng.random() < 0.2:
+            base = conversation.base(rng.randint(0, conversation.window()[0]))
+            kept = {n: log[n] for a, b, _ in base["kept"] for n in range(a, b + 1)}
+            rebuilt = Conversation.of(base, kept)
+            assert list(rebuilt.history()) == [
+                one for one in conversation.history() if one.number > rebuilt.forgotten
+            ]
+            assert rebuilt.context_chars() == conversation.context_chars()
+            conversation = rebuilt
+
+
+@pytest.mark.parametrize(
+    ("status", "message", "expected"),
+    [
+        (400, "This model's maximum context length is 8192 tokens", True),
+        (400, "prompt is too long: 210000 tokens > 200000 maximum", True),
+        (400, "input length and `max_tokens` exceed context limit: 199759 + 8192 > 200000", True),
+        (400, "Your input exceeds the context window of this model", True),
+        (500, "Context size has been exceeded.", True),
+        (413, "", True),
+        (429, "Rate limit exceeded", False),
+        (504, "context deadline exceeded", False),
+    ],
+)
+def test_the_errors_that_mean_too_large(status, message, expected):
+    assert endings.is_too_large(ModelHTTPError(status, "m", {"message": message})) == expected

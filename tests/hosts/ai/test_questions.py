@@ -1,0 +1,165 @@
+"""Files and dependencies in questions, and settings that change."""
+
+import asyncio
+import json
+from dataclasses import dataclass
+
+import pytest
+from pydantic_ai import BinaryContent, ImageUrl, RunContext
+from pydantic_ai.messages import ModelMessagesTypeAdapter
+from pydantic_ai.models.function import DeltaToolCall, FunctionModel
+
+import quorate
+from quorate.ai import Chat
+from quorate.hosts.ai import files
+from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.ai.models import ASKED
+from tests.hosts.ai.test_chat import Till, texts
+from tests.scenarios import run_scenario
+
+
+def picture(size_bytes, fill=b"\xff"):
+    return BinaryContent(fill * size_bytes, media_type="image/png")
+
+
+async def streamed(messages, info):
+    parts = [part for message in messages for part in message.parts]
+    lists = [part.content for part in parts if isinstance(getattr(part, "content", ""), list)]
+    ASKED.append([one.data for items in lists for one in items if isinstance(one, BinaryContent)])
+    await pause(1)
+    if parts[-1].content == "who":
+        yield {0: DeltaToolCall("who", "{}")}
+    else:
+        yield parts[-1].content if parts[-1].part_kind == "tool-return" else str(info.instructions)
+
+
+@dataclass
+class User:
+    name: str
+
+
+async def who(ctx: RunContext) -> str:
+    await pause(1)
+    return f"{type(ctx.deps).__name__} {ctx.deps.name}"
+
+
+class Eye(Chat):
+    model = FunctionModel(stream_function=streamed)
+    tools = (who,)
+    deps_type = User
+
+
+class Album(Eye):
+    state_bytes_max = 400_000
+
+
+@pytest.mark.parametrize("part_bytes", [files.PART_BYTES, 40])
+def test_files_reach_the_model_and_survive_failover_export_fork_and_cut(part_bytes, monkeypatch):
+    monkeypatch.setattr(files, "PART_BYTES", part_bytes)
+    question = ["What?", picture(100), ImageUrl("https://example.com/a.png")]
+    shown = "What?\n[image/png, 100 bytes]\n[https://example.com/a.png]"
+
+    async def scenario():
+        async with one_on_b(Eye) as (cluster, chat):
+            answer = asyncio.ensure_future(chat.say(question))
+            await pause(0.5)
+            assert [one.text for one in await chat.pending()] == [shown]
+            await cluster.kill("b")
+            await answer
+            saved = json.loads(json.dumps([entry async for entry in chat.export()]))
+            if len(saved) == 1:
+                request, _ = ModelMessagesTypeAdapter.validate_json(saved[0]["exchange"])
+                assert request.parts[0].content[1].data == picture(100).data
+            loaded = cluster.hosts["a"].agents.get(Eye, "loaded")
+            await loaded.load(saved)
+            twin = await chat.fork("twin")
+            await chat.cut(1)
+            for one in (chat, loaded, twin):
+                await one.say("And?")
+                assert (await texts(one))[0] == shown
+            assert [[picture(100).data]] * 5 == ASKED
+
+    run_scenario(scenario())
+
+
+def test_the_oldest_files_make_room_and_their_messages_stay():
+    async def scenario():
+        async with one_on_b(Album) as (_, chat):
+            for fill in (b"a", b"b", b"c"):
+                await chat.say([picture(100_000, fill)])
+            with pytest.raises(quorate.LimitExceeded, match="the files of the question"):
+                await chat.say([picture(400_000)])
+            await chat.say("And?")
+            assert [data[:1] for data in ASKED[-1]] == [b"b", b"c"]
+            assert (await texts(chat)).count("[image/png, 100000 bytes]") == 3
+
+    run_scenario(scenario())
+
+
+def test_a_file_counts_towards_the_context_by_its_kind():
+    async def scenario():
+        args = {"context_chars_max": 10_000, "when_long": "cut"}
+        async with one_on_b(Eye, args=args) as (_, chat):
+            for _ in range(3):
+                await chat.say([picture(50_000)])
+            assert list(map(len, ASKED)) == [1, 2, 1]
+            with pytest.raises(quorate.LimitExceeded, match="context_chars_max"):
+                await chat.say([BinaryContent(b"a" * 50_000, media_type="text/plain")])
+            await chat.say([{"kind": "binary", "data": "/w==", "media_type": "image/png"}])
+            assert ASKED[-1][-1] == b"\xff"
+            for bad in ([], [" "], [5], None, b"raw", [{"kind": "binary"}]):
+                with pytest.raises(quorate.UsageError, match="non-empty"):
+                    await chat.say(bad)
+
+    run_scenario(scenario())
+
+
+def test_dependencies_belong_to_one_question_and_survive_a_failover():
+    async def scenario():
+        async with one_on_b(Eye) as (cluster, chat):
+            answers = asyncio.gather(chat.say("who", deps=User("ann")), chat.say("who"))
+            await pause(1.5)
+            await cluster.kill("b")
+            assert [one.output for one in await answers] == ["User ann", "Eye one"]
+            with pytest.raises(quorate.WrongType, match="deps="):
+                await chat.say("who", deps=5)
+
+    run_scenario(scenario())
+
+
+def test_settings_change_for_later_answers_only():
+    async def scenario():
+        async with one_on_b(Eye, args={"instructions": "old"}) as (cluster, chat):
+            answers = asyncio.gather(chat.say("who"), chat.say("next"))
+            await pause(1.5)
+            await chat.configure(instructions="new", tools=[])
+            await cluster.kill("b")
+            assert [one.output for one in await answers] == ["Eye one", "new"]
+            assert (await (await chat.fork("twin")).say("?")).output == "new"
+            for bad in ({"modle": "test"}, {"model": "no:such"}, {"tools": ["a.b"]}):
+                with pytest.raises(quorate.UsageError):
+                    await chat.configure(**bad)
+            assert await chat.configure(reset=["instructions"]) == {"tools": []}
+            assert (await chat.say("?")).output == "old"
+            await chat.configure(model="test", tools=[])
+            assert (await chat.say("?")).output != "old"
+            assert (await texts(chat))[0] == "who"
+
+    run_scenario(scenario())
+
+
+def test_args_that_are_not_applied_are_reported_once(caplog):
+    async def scenario():
+        async with one_on_b(Till, Eye) as (cluster, _):
+            agents = cluster.hosts["a"].agents
+            for instructions in ("old", "old", "new", "new"):
+                chat = agents.get(Eye, "chat", args={"instructions": instructions, "user": 1})
+                assert (await chat.say("?")).output == "old"
+            await chat.configure(instructions="newer")
+            for args in ({"instructions": "newer"}, {"user": 2}):
+                await agents.start(Eye, "chat", args=args, on_conflict="use_existing")
+            await pause(1)
+
+    run_scenario(scenario())
+    told = [one.args[1] for one in caplog.records if "were not applied" in one.getMessage()]
+    assert told == ["instructions", "user"]
