@@ -6,6 +6,7 @@ request keeps its estimate unless the provider rejected it.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
@@ -32,6 +33,12 @@ def guess(request: ModelRequestContext) -> int:
             chars += chars_of([getattr(part, "content", ""), getattr(part, "args", "")])
     settings: dict[str, Any] = {**(request.model.settings or {}), **(request.model_settings or {})}
     return chars // CHARS_PER_TOKEN + (settings.get("max_tokens") or OUTPUT_TOKENS)
+
+
+def never_fits(request: ModelRequestContext, error: Exception) -> bool:
+    """Return whether the error is from a limit whose whole amount is too little for the request."""
+    allowed = re.search(r"allows ([\d.]+) in .* can never be taken", str(error))
+    return allowed is not None and guess(request) > float(allowed[1])
 
 
 async def within(limit: Limit, tokens: int, request: Callable[[], Awaitable[Any]]) -> object:

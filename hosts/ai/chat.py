@@ -200,7 +200,7 @@ class Chat(Agent):
         """
         started = {name: getattr(self, name) for name in NAMES} | dict(self.args)
         unused = [key for key in args if key not in started or started[key] != args[key]]
-        changed = (await self._transcript.read()).settings if unused else {}
+        changed = (await self._transcript.read()).settings
         return [key for key in unused if key not in changed or changed[key] != args[key]]
 
     # --- an answer --------------------------------------------------------------------------------

@@ -23,7 +23,6 @@ from pydantic_ai.messages import (
     ModelMessagesTypeAdapter,
     ModelRequest,
     ModelResponse,
-    RetryPromptPart,
     TextPart,
     ToolCallPart,
     ToolReturnPart,
@@ -99,7 +98,7 @@ def _clipped(messages: Sequence[ModelMessage], chars: int) -> Iterator[ModelMess
             if isinstance(part, UserPromptPart) and not isinstance(part.content, str):
                 items = [one if files.reference(one) else clip(one, chars) for one in part.content]
                 parts.append(replace(part, content=[one for one in items if one]))
-            elif isinstance(part, UserPromptPart | ToolReturnPart | TextPart | RetryPromptPart):
+            elif isinstance(part, UserPromptPart | ToolReturnPart | TextPart):
                 parts.append(replace(part, content=clip(part.content, chars)))
             elif isinstance(part, ToolCallPart):
                 args = part.args_as_json_str()

@@ -21,7 +21,6 @@ from pydantic_ai.messages import (
     ModelMessage,
     ModelRequest,
     ModelResponse,
-    RetryPromptPart,
     ToolReturnPart,
     UserPromptPart,
 )
@@ -30,6 +29,7 @@ from pydantic_ai.usage import RunUsage
 
 from quorate.core.errors import LimitExceeded
 from quorate.hosts.ai import durability, files
+from quorate.hosts.ai.budget import never_fits
 from quorate.hosts.ai.conversation import SUMMARY_PREFIX, Conversation, Event, clip
 from quorate.hosts.ai.endings import is_too_large
 from quorate.hosts.ai.settings import Settings
@@ -140,7 +140,7 @@ class Shortener(AbstractCapability[Any]):
         if longest > CLIPPED_CHARS_MIN and sum(results) > earlier:
             self._check_allowed(limit)
             self._result_chars_max = max(longest // 2, CLIPPED_CHARS_MIN)
-        elif earlier:
+        elif earlier and not never_fits(replace(request_context, messages=_own(ctx)[:1]), error):
             covers = conversation.covers_for(earlier // 2)
             if covers > conversation.window()[0]:
                 chars_max = max(earlier // 4, CLIPPED_CHARS_MIN)
@@ -213,7 +213,7 @@ def _last(messages: Sequence[ModelMessage], responses: int) -> list[ModelMessage
     def stays(part: object) -> bool:
         if isinstance(part, UserPromptPart):
             return not (isinstance(part.content, str) and part.content.startswith(SUMMARY_PREFIX))
-        return not isinstance(part, ToolReturnPart | RetryPromptPart)  # its call was dropped
+        return not hasattr(part, "tool_call_id")  # its call was dropped
 
     first = [replace(one, parts=[*filter(stays, one.parts)]) for one in messages[start:stop]]
     return [*(one for one in first if one.parts), *messages[stop:]]

@@ -123,7 +123,12 @@ def test_an_interrupted_answer_keeps_its_payment(hosts):
         ("pay", {}, "the model is down", ["receipt-5"]),
         ("pay,pay", {"requests_max": 2}, "request_limit", ["receipt-5"] * 2),
         ("pay,crash", {}, "the tool is down", ["receipt-5", draft.UNKNOWN.content]),
-        ("pay,huge", {"budget": {"name": "b", "amount": 9000}}, "allows 9000", ["receipt-5", "x"]),
+        (
+            "pay,huge",
+            {"when_long": "refuse", "budget": {"name": "b", "amount": 9000}},
+            "allows 9000",
+            ["receipt-5", "x"],
+        ),
     ],
 )
 def test_a_failed_answer_keeps_its_payment(text, args, error, expected):
