@@ -62,6 +62,8 @@ nav:
   - How-to guides:
       - web.md
       - langgraph.md
+      - openai-agents.md
+      - key-value.md
       - consistency.md
       - testing.md
       - experiments.md

@@ -1,0 +1,119 @@
+"""Keys for arbitrary names, and access to a namespace that outlasts a change of leader."""
+
+from __future__ import annotations
+
+import hashlib
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from typing import Any, TypeVar
+from urllib.parse import quote
+
+import quorate
+
+T = TypeVar("T")
+
+TIMEOUT_S = 30.0
+"""The default time for one request to the cluster, including its retries."""
+TTL_S_MIN = 0.5
+TTL_S_MAX = 100 * 365 * 24 * 3600
+SEGMENT_BYTES_MAX = 200
+"""Two segments fit into a key."""
+TXN_WRITES_MAX = 128
+TXN_BYTES_MAX = 1 << 20
+RETRY = quorate.Retry(10_000, delay=0.05, delay_max=1)
+"""The timeout ends the retries."""
+
+
+def segment(name: str) -> str:
+    """Return a part of a key that stands for `name` alone, and contains no slash."""
+    text = quote(name, safe="", errors="surrogatepass")
+    if len(text) <= SEGMENT_BYTES_MAX:
+        return text
+    digest = hashlib.sha256(text.encode()).hexdigest()
+    return f"{text[: SEGMENT_BYTES_MAX - len(digest) - 1]}#{digest}"
+
+
+def transactions(rows: Iterable[T], size_bytes: Callable[[T], int]) -> Iterator[list[T]]:
+    """Split rows into groups that one transaction can write. A large row is a group of its own."""
+    group: list[T] = []
+    total = 0
+    for row in rows:
+        if group and (len(group) == TXN_WRITES_MAX or total + size_bytes(row) > TXN_BYTES_MAX):
+            yield group
+            group, total = [], 0
+        group.append(row)
+        total += size_bytes(row)
+    if group:
+        yield group
+
+
+class Rows:
+    """A namespace whose reads are retried, and whose writes are retried under a request ID."""
+
+    def __init__(
+        self, cluster: quorate.Host | quorate.Client, namespace: str, timeout: float
+    ) -> None:
+        if not namespace:
+            raise quorate.UsageError("the namespace must not be empty: it is the adapter's own")
+        kv: object = getattr(cluster, "kv", None)
+        if not isinstance(kv, quorate.KV):
+            raise quorate.UsageError(
+                f"expected a quorate.Host or the result of quorate.connect, not {cluster!r:.60}; "
+                "the objects of quorate.sync cannot be used here"
+            )
+        self._kv = kv.namespace(namespace)
+        self._timeout = timeout
+
+    async def _read(self, read: Callable[[float], Awaitable[T]]) -> T:
+        return await RETRY.request(
+            read, request_id="", timeout_s=self._timeout, chance=random.random
+        )
+
+    async def record(self, key: str) -> quorate.Record | None:
+        """Read one record."""
+        return await self._read(lambda left: self._kv.get_record(key, timeout=left))
+
+    async def values(self, keys: list[str]) -> dict[str, Any]:
+        """Read any number of keys, in as few requests as the limits allow."""
+        try:
+            return await self._read(lambda left: self._kv.get_many(keys, timeout=left))
+        except quorate.LimitExceeded:
+            if len(keys) == 1:
+                raise
+        half = len(keys) // 2
+        return await self.values(keys[:half]) | await self.values(keys[half:])
+
+    async def page(
+        self, prefix: str, after: str, limit: int, *, reverse: bool = False
+    ) -> quorate.Page[quorate.Record]:
+        """Read one page of `KV.range`."""
+        return await self._read(
+            lambda left: self._kv.range(
+                prefix, after=after, limit=limit, reverse=reverse, timeout=left
+            )
+        )
+
+    async def scan(self, prefix: str, step: int = 1000) -> AsyncIterator[quorate.Record]:
+        """Yield every record with a prefix, reading `step` at a time."""
+        after: str | None = ""
+        while after is not None:
+            page = await self.page(prefix, after, step)
+            for record in page:
+                yield record
+            after = page.after
+
+    async def folders(self, prefix: str) -> AsyncIterator[tuple[str, quorate.Record]]:
+        """Yield each segment that follows `prefix` in a key, with its first record."""
+        after = ""
+        while page := await self.page(prefix, after, 1):
+            name = page[0].key.removeprefix(prefix).partition("/")[0]
+            yield name, page[0]
+            after = f"{prefix}{name}/\x7f"  # segments are printable ASCII
+
+    async def txn(self, *parts: quorate.If | quorate.Then) -> quorate.TxnResult:
+        """Run a transaction once."""
+        return await self._kv.txn(*parts, timeout=self._timeout, retry=RETRY)
+
+    async def delete_prefix(self, prefix: str) -> int:
+        """Delete the keys with a prefix, and return their number."""
+        return (await self._kv.delete_prefix(prefix, timeout=self._timeout, retry=RETRY)).deleted

@@ -1,0 +1,11 @@
+"""A store for py-key-value, and so for FastMCP.
+
+Install `quorate-cluster[key-value]` to use this module. See `docs/key-value.md`.
+"""
+
+from quorate.hosts.adapters import requires_extra
+
+with requires_extra("quorate.key_value", extra="key-value", packages=("key_value",)):
+    from quorate.hosts.adapters.key_value import QuorateStore
+
+__all__ = ["QuorateStore"]

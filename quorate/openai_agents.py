@@ -1,0 +1,11 @@
+"""A session for the OpenAI Agents SDK.
+
+Install `quorate-cluster[openai-agents]` to use this module. See `docs/openai-agents.md`.
+"""
+
+from quorate.hosts.adapters import requires_extra
+
+with requires_extra("quorate.openai_agents", extra="openai-agents", packages=("agents",)):
+    from quorate.hosts.adapters.openai_agents import QuorateSession
+
+__all__ = ["QuorateSession"]

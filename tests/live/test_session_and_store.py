@@ -1,0 +1,50 @@
+"""The Agents SDK session and the py-key-value store, through clients of three host processes."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import ExitStack
+
+import quorate
+from quorate.key_value import QuorateStore
+from tests.hosts.adapters import stories
+from tests.hosts.client.world import scenario
+from tests.live.three_hosts import ThreeHosts
+
+
+def client(hosts: ThreeHosts) -> quorate.Client:
+    return quorate.connect(hosts.address, **hosts.options)
+
+
+@scenario
+async def test_the_session(three_hosts: ThreeHosts) -> None:
+    async with client(three_hosts) as first, client(three_hosts) as second:
+        await stories.session_agrees_with_a_list(first, 0, 30, timeout=120)
+        await stories.a_runner_remembers(first, second)
+        await stories.large_values_fit(first, 2 << 20)
+
+
+@scenario
+async def test_the_store_connects_by_itself(three_hosts: ThreeHosts) -> None:
+    async with QuorateStore(three_hosts.address, timeout=120) as store:
+        await stories.store_agrees_with_a_dict(store, 0, 20)
+        await stories.store_takes_large_batches(store)
+
+
+@scenario
+async def test_callers_outlast_the_leader(three_hosts: ThreeHosts) -> None:
+    async with client(three_hosts) as first, client(three_hosts) as second:
+        store = QuorateStore(first, timeout=120)
+        await store.put("before", {"kept": True})
+        with ExitStack() as killed:
+            kill = asyncio.create_task(
+                asyncio.to_thread(killed.enter_context, three_hosts.leader_killed())
+            )
+            try:
+                while not kill.done():
+                    await stories.writers_and_poppers_share_a_session([first, second], "both", 5)
+                await stories.writers_and_poppers_share_a_session([first, second], "both", 5)
+                assert await store.get("before") == {"kept": True}
+            finally:
+                await kill
+                await asyncio.to_thread(killed.close)
