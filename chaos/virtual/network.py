@@ -25,8 +25,6 @@ from quorate.core.wire.limits import Lane, WireLimits
 SIM_LIMITS = WireLimits(
     chunk_bytes=4 * 1024,
     frame_bytes_max=8 * 1024,
-    message_bytes_max=4 * 1024 * 1024,
-    reassembly_bytes_max=8 * 1024 * 1024,
     urgent_queue_bytes_max=1024 * 1024,
     normal_queue_bytes_max=1024 * 1024,
     bulk_queue_bytes_max=1024 * 1024,

@@ -18,7 +18,7 @@ from quorate.core.group.submitter import Applied
 from quorate.core.machine import agent_commands as commands
 from quorate.core.machine import results
 from quorate.core.machine.agent_commands import Mark, Mode, Write
-from quorate.core.machine.commands import Policy
+from quorate.core.machine.commands import Policy, with_uploads
 from quorate.core.machine.records import AgentRecord
 
 _WHY_FENCED: Final = {
@@ -159,8 +159,11 @@ class Bindings:
         marks: Sequence[Mark] = (),
         *,
         timeout: float | None = None,
+        uploads: Sequence[bytes] = (),
     ) -> Committed:
         """Apply `writes` and `marks` atomically, at one revision.
+
+        `uploads` are the references to new large values among the writes.
 
         Raises `Fenced` if the epoch is outdated or its lease has ended, `Refused` for a reminder
         that has already fired, or `LimitExceeded` for too many reminders.
@@ -172,6 +175,9 @@ class Bindings:
             if len(mark) == 5:
                 size_bytes += len(mark[1]) + len(mark[4])
         command = commands.agent_commit(name, epoch, writes, marks)
+        if uploads:
+            command = with_uploads(uploads, command)
+            size_bytes += sum(map(len, uploads))
         index, term, answer = await self._applied(command, size_bytes, timeout)
         if answer[0] == results.FAILED:
             _raise_refusal(name, epoch, answer)

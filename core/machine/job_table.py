@@ -19,6 +19,7 @@ from quorate.core.machine.job_queue import Queue
 from quorate.core.machine.job_records import INLINE_BYTES_MAX, RECORD, decode, encode, inline_value
 from quorate.core.machine.job_rows import JobRow, Rules
 from quorate.core.machine.kv import KvSpace
+from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX
 from quorate.core.machine.store import JOBS, Store, prefix_stop
 
@@ -43,6 +44,7 @@ class JobTable:
     def __init__(self, fx: Effects, store: Store, kv: KvSpace) -> None:
         self._fx = fx
         self._store = store
+        self._large = kv.large
         self.index = Index(store)
         data = store.get(JOBS, records.STATE)
         old, due_count, barred = ((False, 0, ""), 0, ()) if data is None else codec.loads(data)
@@ -230,6 +232,8 @@ class JobTable:
             self._leave(queue, id_, encoded_id, old)
             if new is not None and new.failures > old.failures:
                 queue.failures_total += 1
+        if self._large.count and (new is None or value is not None):
+            self._large.replace(_reference(inline), b"" if new is None else _reference(value))
         if new is None:
             queue.rows -= 1
             self.changed[queue.name].append(id_)
@@ -300,6 +304,11 @@ class JobTable:
 
 def refundable_prefix(queue: Queue, taker: int) -> bytes:
     return records.REFUNDABLE + queue.place + taker.to_bytes(8)
+
+
+def _reference(value: bytes | None) -> bytes:
+    """Return a job's value if it refers to a large value, which the job then holds."""
+    return value if value is not None and is_reference(value) else b""
 
 
 def _due_ms(row: JobRow) -> int:

@@ -30,8 +30,9 @@ class WireLimits:
     """Longer messages are sent in chunks of this size, in any lane."""
     frame_bytes_max: int = 128 * KIB
     handshake_frame_bytes_max: int = 4 * KIB
-    message_bytes_max: int = 16 * MIB
-    reassembly_bytes_max: int = 48 * MIB
+    message_bytes_max: int = 33 * MIB
+    """Room for the largest call of an agent. Hosts of earlier releases accept 16 MiB."""
+    reassembly_bytes_max: int = 65 * MIB
     reassembly_messages_max: int = 4
 
     urgent_queue_bytes_max: int = 8 * MIB

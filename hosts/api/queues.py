@@ -86,7 +86,11 @@ class Job(Struct):
 
 
 def _shown(job: handles.Job[Any]) -> Job:
-    return Job(*(getattr(job, name) for name in Job.__struct_fields__))
+    from quorate.hosts.queues.job import unloaded_value
+
+    status: Any = job.status
+    value = unloaded_value(job) or job.value
+    return Job(job.id, status, job.stage, job.token, job.attempts, job.errors, value, job.key)
 
 
 async def _job(call: Call, request: OneJob) -> handles.Job[Any]:
@@ -110,6 +114,7 @@ class ListJobs(OneQueue):
 class ListedJob(Job):
     enqueued: Time | UnsetType = UNSET
     due: Time | UnsetType = UNSET
+    value_cut: Annotated[bool, Meta(description="`value` only states the size")] | UnsetType = UNSET
 
 
 class Jobs(Page):
@@ -117,7 +122,11 @@ class Jobs(Page):
 
 
 def _listed(call: Call, request: ListJobs, job: handles.Job[Any]) -> ListedJob:
+    from quorate.hosts.queues.job import unloaded_value
+
     listed, group = ListedJob(*astuple(_shown(job))), call.host.group
+    if unloaded_value(job):
+        listed.value_cut = True
     if request.times and (row := group.machine.jobs.row(request.name, job.id)):
         listed.enqueued = group.time.to_wall_ms(row.at_us // 1000) / 1000
         if row.status == "waiting" and row.due_ms:

@@ -219,6 +219,7 @@ class Dialler:
         self._headers = {} if token is None else {"Authorization": f"Bearer {token.strip()}"}
         self._headers[frames.NOTICES_HEADER] = self._headers[frames.HEARTBEATS_HEADER] = "1"
         name = quote(process_name(), errors="replace")
+        self._headers[frames.LARGE_FRAMES_HEADER] = "1"
         self._headers[frames.CLIENT_HEADER] = f"{VERSION} {name}"
         try:
             self._tls = True if ca is None else ssl.create_default_context(cafile=ca)

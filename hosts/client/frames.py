@@ -16,7 +16,11 @@ PATH: Final = "/v1/client"
 PROTOCOL: Final = "quorate.1"
 """The WebSocket subprotocol. An incompatible change to frames or calls needs a new one."""
 
-BODY_BYTES_MAX: Final = 16 << 20
+BODY_BYTES_MAX: Final = 33 << 20
+"""Room for the largest arguments or result of a call."""
+OLD_BODY_BYTES_MAX: Final = 16 << 20
+"""The limit for a client that does not send `LARGE_FRAMES_HEADER`."""
+LARGE_FRAMES_HEADER: Final = "Quorate-Large-Frames"
 FRAME_BYTES_MAX: Final = BODY_BYTES_MAX + (17 << 10)
 CALLS_MAX: Final = 10_000
 """The maximum number of open calls of one client, including watches and streams."""

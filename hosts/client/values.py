@@ -20,7 +20,7 @@ from quorate.hosts.agents.api.pages import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.runs.following import Progress
 from quorate.hosts.agents.runs.schedules import Schedule
-from quorate.hosts.client.frames import BODY_BYTES_MAX
+from quorate.hosts.client.frames import BODY_BYTES_MAX, OLD_BODY_BYTES_MAX
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of, error_parts
 
@@ -47,12 +47,13 @@ PARTS_DEPTH_MAX: Final = 12
 _SCALARS: Final = (type(None), bool, int, float, str, bytes)
 
 
-def pack(value: object, what: str) -> bytes:
+def pack(value: object, what: str, *, is_for_old_client: bool = False) -> bytes:
     """Encode a body. Raises `UsageError`, or `LimitExceeded` with `what` in its message."""
     body = codec.dumps(_packed(value, 0))
-    if len(body) > BODY_BYTES_MAX:
+    bytes_max = OLD_BODY_BYTES_MAX if is_for_old_client else BODY_BYTES_MAX
+    if len(body) > bytes_max:
         raise LimitExceeded(
-            f"{what}: {len(body)} bytes exceed the limit of {BODY_BYTES_MAX} for one message "
+            f"{what}: {len(body)} bytes exceed the limit of {bytes_max} for one message "
             "between a client and a host; for a list, give a smaller limit="
         )
     return body

@@ -111,7 +111,8 @@ class RunCheck:
         try:
             async with asyncio.timeout(REPLAY_TIMEOUT_S):
                 await self._prepare(offline.agent)
-                reason = await dry_run(cls, offline.agent, id_, run, snapshot.steps(id_))
+                steps = snapshot.steps(id_)
+                reason = await dry_run(cls, offline.agent, id_, run, steps, snapshot.machine)
         except TimeoutError:
             raise _NotChecked(f"the replay took more than {REPLAY_TIMEOUT_S:g} s") from None
         except (NeedsCluster, BaseExceptionGroup):

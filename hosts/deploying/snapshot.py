@@ -23,6 +23,7 @@ from quorate.hosts.agents.runs.rows import OVER, RUNS, RunRow, StepRow, agent_an
 from quorate.hosts.agents.runs.run import steps_of
 from quorate.hosts.agents.runs.schedules import SCHEDULES, read_schedule
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, scope_of
+from quorate.hosts.agents.state.reading import with_large_value
 from quorate.hosts.backup.disks import Disks
 from quorate.hosts.backup.format import Part
 from quorate.hosts.backup.new_stores import NO_LOOP
@@ -68,7 +69,8 @@ class Snapshot:
         """Return a key of an agent's state, given with the agent's prefix."""
         row = self.machine.kv_get(key, NAMESPACE)
         record = ABSENT if row is None else StrongRecord(*read_stamped(row.value), row.version)
-        return strong_view(record) if strong_only else view_of(self._states.get(key), record)
+        view = strong_view(record) if strong_only else view_of(self._states.get(key), record)
+        return with_large_value(self.machine, view)
 
 
 @contextmanager

@@ -26,6 +26,7 @@ from typing import Any, Final, cast
 from quorate.core import codec, errors
 from quorate.core.errors import AgentError, Moved, QuorateError, Unavailable, UsageError
 from quorate.core.fitting import are_simple, is_simple, writable
+from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.own_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
 
@@ -60,8 +61,10 @@ ended.
 SINCE_2: Final = frozenset(("on_cancel", "request_id", "stream"))
 """Options of ASK and TELL that hosts of the first release would ignore: see `AgentHosts.speaks`."""
 
-BODY_BYTES_MAX: Final = 4 * 1024 * 1024
+BODY_BYTES_MAX: Final = LARGE_VALUE_BYTES_MAX
 """The size limit of a message's arguments, and of a result."""
+ORDINARY_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The size limit of an item of a stream, and of a body for a host before protocol version 3."""
 CHAIN_NAMES_MAX: Final = 64
 HOPS_MAX: Final = 8
 BATCH_ENVELOPES_MAX: Final = 512
@@ -113,8 +116,10 @@ def check(envelope: Any) -> Envelope:
     return parts
 
 
-def needs(options: dict[str, Any] | None) -> int:
-    """Return the protocol version that a message with these options requires."""
+def needs(options: dict[str, Any] | None, body: bytes = b"") -> int:
+    """Return the protocol version that a message with these options and this body requires."""
+    if len(body) > ORDINARY_BODY_BYTES_MAX:
+        return 3
     return 2 if options and not SINCE_2.isdisjoint(options) else 1
 
 
@@ -168,15 +173,15 @@ def isolated_call(
     return decode_call(encode_call(args, kwargs, what))
 
 
-def encode_answer(value: object, what: str) -> bytes:
+def encode_answer(value: object, what: str, bytes_max: int = BODY_BYTES_MAX) -> bytes:
     """Encode a result. Raises `UsageError` if it cannot be encoded."""
     try:
         body = codec.encode_value(value)
     except UsageError as error:
         raise UsageError(f"{what}: the result cannot be encoded: {error}") from error
-    if len(body) > BODY_BYTES_MAX:
+    if len(body) > bytes_max:
         raise errors.LimitExceeded(
-            f"{what}: the result has {len(body)} bytes; the limit is {BODY_BYTES_MAX}"
+            f"{what}: the result has {len(body)} bytes; the limit is {bytes_max}"
         )
     return body
 

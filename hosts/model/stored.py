@@ -1,15 +1,21 @@
-"""Validates the IDs and values that runs and jobs store in the group."""
+"""Validates the IDs and values that runs and jobs store in the group, and reads large values."""
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
-from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.errors import LimitExceeded, NotCommitted, UsageError
 from quorate.core.fitting import check_text
+from quorate.core.machine.large_values import is_reference, size_of
+from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
+
+if TYPE_CHECKING:
+    from quorate.core.machine.machine import Machine
 
 ID_BYTES_MAX: Final = 160
 VALUE_BYTES_MAX: Final = 1_000_000
+"""The largest value in a row. Larger arguments, results and jobs are replaced by a reference."""
 
 
 def check_id(id_: object, what: str = "a run ID", bytes_max: int = ID_BYTES_MAX) -> str:
@@ -33,10 +39,28 @@ def check_size(data: bytes, what: str, bytes_max: int = VALUE_BYTES_MAX) -> byte
     return data
 
 
-def encoded(value: object, what: str) -> bytes:
+def encoded(value: object, what: str, bytes_max: int = LARGE_VALUE_BYTES_MAX) -> bytes:
     """Encode a value for storage in the group. Raises `UsageError`, `LimitExceeded`."""
     try:
         data = codec.encode_value(value)
     except UsageError as error:
         raise UsageError(f"{what} cannot be stored: {error}") from error
-    return check_size(data, what)
+    return check_size(data, what, bytes_max)
+
+
+def loaded(machine: Machine, data: bytes) -> bytes:
+    """Return a stored value, or the large value that it refers to.
+
+    Raises:
+        NotCommitted: The row that held the reference was deleted some time ago.
+    """
+    if not is_reference(data):
+        return data
+    if (value := machine.large_value(data)) is None:
+        raise NotCommitted("a large value was deleted while it was being read")
+    return value
+
+
+def describe_large(reference: bytes) -> str:
+    """Return what lists and timelines show in place of a large value."""
+    return f"a large value of {size_of(reference):,} bytes"

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Generator
+from collections.abc import Awaitable, Callable, Generator
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, Unpack
 
 from quorate.core import codec, typed
 from quorate.core.errors import JobFailed, UsageError
+from quorate.core.group.large import Collected
 from quorate.core.group.once import Change
-from quorate.hosts.model.stored import encoded
+from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
+from quorate.hosts.model.stored import VALUE_BYTES_MAX, describe_large, encoded
 from quorate.hosts.queues import checks
+from quorate.hosts.queues.retries import with_retries
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
@@ -27,6 +31,34 @@ class Home(NamedTuple):
     jobs: Jobs
     name: str
     type: Any
+
+    async def stored(self, data: bytes, change: Change) -> bytes:
+        """Return an encoded value as a command carries it. A large one is uploaded first."""
+        if len(data) <= VALUE_BYTES_MAX:
+            return data
+        return await self.way.large.upload(data, change.get("timeout"), change.get("retry"))
+
+    async def with_value(self, shown: Shown, timeout: float | None = None) -> Shown:
+        """Return a job with its large value, if it has one. Raises `Collected`, `Unavailable`."""
+        return shown | {"data": await self.way.large.load(shown["data"], timeout)}
+
+    async def wait_for_value(self, shown: Shown) -> Shown:
+        """Like `with_value`, but wait while the cluster is unavailable."""
+        what = f"loading a large job of queue {self.name!r}"
+        return await with_retries(self.way.lasting, what, partial(self.with_value, shown))
+
+    async def current(
+        self, read: Callable[[], Awaitable[Shown]], load: Callable[[Shown], Awaitable[Shown]]
+    ) -> Shown:
+        """Read a job and load its value. Start again if the value was replaced meanwhile."""
+        shown = await read()
+        while is_reference(reference := shown["data"]):
+            try:
+                return await load(shown)
+            except Collected:
+                if (shown := await read())["data"] == reference:
+                    raise
+        return shown
 
 
 class Job(Awaitable[Any], Generic[T]):
@@ -76,14 +108,32 @@ class Job(Awaitable[Any], Generic[T]):
 
     @property
     def value(self) -> T:
-        """The input of the job's current stage, or the result if the job is done."""
+        """The input of the job's current stage, or the result if the job is done.
+
+        Raises:
+            UsageError: The job was listed, and its value is too large for a list. Use `Queue.get`.
+        """
+        if len(self._data) == REFERENCE_BYTES and is_reference(self._data):
+            raise UsageError(
+                f"job {self.id!r} has {describe_large(self._data)}, which was not loaded: use "
+                f"queue.get({self.id!r})"
+            )
         value, kind = codec.decode_value(self._data), self._home.type
         if kind is object or self.stage or self.status == "done":
             return value
         return typed.read(value, kind, f"job {self.id!r}")
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of the encoded value, also if a list did not load it."""
+        return size_of(self._data)
+
     def __await__(self) -> Generator[Any, None, Any]:
-        shown = yield from self._home.jobs.ended(self._home.name, self.id).__await__()
+        home = self._home
+        shown = yield from home.jobs.ended(home.name, self.id).__await__()
+        if shown["status"] == "done" and is_reference(shown["data"]):
+            ended = partial(home.jobs.ended, home.name, self.id)
+            shown = yield from home.current(ended, home.wait_for_value).__await__()
         self.errors = list(shown["errors"])
         self.attempts = shown.get("failures", len(self.errors))
         if shown["status"] == "failed":
@@ -119,6 +169,8 @@ class Job(Awaitable[Any], Generic[T]):
                 have happened.
         """
         data = encoded(result, f"the result of job {self.id!r}")
+        if self._taken:
+            data = await self._home.stored(data, change)
         await self._settle("done", data, change)
 
     async def fail(self, reason: str, *, again: bool = True, **change: Unpack[Change]) -> None:
@@ -198,3 +250,9 @@ class Job(Awaitable[Any], Generic[T]):
 
     def __repr__(self) -> str:
         return f"<Job {self.id!r} of {self._home.name!r}>"
+
+
+def unloaded_value(job: Job[Any]) -> str:
+    """Return a description of a large value that was not loaded, or "" if the job has its value."""
+    data = job._data  # pyright: ignore[reportPrivateUsage]
+    return describe_large(data) if is_reference(data) else ""

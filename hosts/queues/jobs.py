@@ -17,6 +17,7 @@ from quorate.core.machine.commands import JOBS_VERSION
 from quorate.core.machine.job_checks import check_carried
 from quorate.core.machine.job_commands import OUTBOX, Cursor, NewJob, Options, Take, outbox_key
 from quorate.core.machine.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
+from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pages import Budget
 from quorate.hosts.model.stored import check_size
 from quorate.hosts.queues import checks
@@ -142,7 +143,11 @@ class Jobs:
         job = (id_, data, _options(how))
         if how.key is not None or how.expires_s is not None:
             left_s = await self._require_commands(left_s, "a job with key= or expires=")
-        if not await self._puts.add(left_s, queue, (job, how.declared), size_of_job(job)):
+        if len(data) == REFERENCE_BYTES and is_reference(data):
+            # It gets its own command, which fails if the upload is gone.
+            if await self._send_puts(left_s, queue, [(job, how.declared)]):
+                raise checks.full(queue)
+        elif not await self._puts.add(left_s, queue, (job, how.declared), size_of_job(job)):
             raise checks.full(queue)
 
     async def put_many(

@@ -18,6 +18,7 @@ from quorate.core import codec
 from quorate.core.errors import NoQuorum, QuorateError, UsageError
 from quorate.core.group.once import Change
 from quorate.core.machine.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
+from quorate.core.machine.large_values import is_reference
 from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.queues import checks
@@ -65,9 +66,18 @@ class JobOutbox(LeaderTask):
         return self._group.machine.jobs.unset(queue, given)
 
     async def add(
-        self, left_s: float, turn: Turn, home: Home, values: Sequence[bytes], how: How
+        self,
+        left_s: float,
+        turn: Turn,
+        home: Home,
+        values: Sequence[bytes],
+        stored: Sequence[bytes],
+        how: How,
     ) -> list[Job[Any]]:
-        """Add jobs to a turn's commit. After an error, none has been added."""
+        """Add jobs to a turn's commit. After an error, none has been added.
+
+        `stored` has the values, with a reference in place of each large one.
+        """
         holder: Any = turn.activation
         if home.jobs is not self._jobs:
             raise UsageError(
@@ -81,9 +91,12 @@ class JobOutbox(LeaderTask):
             raise checks.full(home.name)
         shown: list[Shown] = [{"id": self._id(), "data": one, "key": how.key} for one in values]
         rows = [
-            (outbox_key(home.name, one["id"]), codec.dumps([one["data"], options])) for one in shown
+            (outbox_key(home.name, one["id"]), codec.dumps([data, options]))
+            for one, data in zip(shown, stored, strict=True)
         ]
-        holder.state.begin(turn).tell_all(rows, OUTBOX)
+        buffer = holder.state.begin(turn)
+        buffer.tell_all(rows, OUTBOX)
+        buffer.uploads += tuple(filter(is_reference, stored))
         turn.on_closed.append(partial(self._send_soon, home.name))
         return [_TurnJob(home, one, turn) for one in shown]
 

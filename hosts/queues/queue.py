@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeVar, Unpack
 
 from quorate.core import tracing, typed
@@ -21,14 +22,15 @@ from quorate.core.errors import (
 )
 from quorate.core.group.once import Change
 from quorate.core.machine.job_commands import Cursor
+from quorate.core.machine.large_values import is_reference
 from quorate.core.pages import Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.hosts.model.durable_message import retry_fields
-from quorate.hosts.model.stored import encoded
+from quorate.hosts.model.stored import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Home, Job
 from quorate.hosts.queues.outbox import JobOutbox, committing_turn
-from quorate.hosts.queues.reports import How, chunks
+from quorate.hosts.queues.reports import How, Shown, chunks
 from quorate.hosts.queues.retries import with_retries
 from quorate.hosts.queues.working import WORKERS_MAX, Limits, Stage, Worker
 
@@ -176,11 +178,12 @@ class Queue(Generic[T]):
         if (turn := committing_turn(delivery)) is not None:
             return (await self._put_with(turn, [data], how, change))[0]
         id_ = change["request_id"] = self._id(change.get("request_id"))
+        stored = data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change)
 
         async def attempt(left_s: float) -> None:
             if self._unsaid:
                 left_s = await self._say_rules(left_s)
-            await self._jobs.put(left_s, self.name, id_, data, how)
+            await self._jobs.put(left_s, self.name, id_, stored, how)
 
         if change.keys() - {"timeout", "request_id"}:
             await self._way.once.again(attempt, **change)
@@ -236,7 +239,11 @@ class Queue(Generic[T]):
         named = change["request_id"] = self._id(change.get("request_id"))
         jobs = [(f"{named}:{at}", self._encoded(value)) for at, value in enumerate(values)]
         checks.job_id(jobs[-1][0] if jobs else named)
-        unsent, added = chunks(jobs, how), 0
+        stored = [
+            (id_, data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change))
+            for id_, data in jobs
+        ]
+        unsent, added = chunks(stored, how), 0
 
         async def attempt(left_s: float) -> None:
             nonlocal added
@@ -275,7 +282,8 @@ class Queue(Generic[T]):
         outbox: JobOutbox = holder.host.services.job_outbox
         self._unsaid = self._unsaid or outbox.unset(self.name, self._rules)
         left_s = await self._say_rules(self._way.seconds(change.get("timeout")))
-        return await outbox.add(left_s, turn, self._home, values, how)
+        stored = [await self._home.stored(data, change) for data in values]
+        return await outbox.add(left_s, turn, self._home, values, stored, how)
 
     def _encoded(self, value: T) -> bytes:
         what = f"a job of queue {self.name!r}"
@@ -318,6 +326,8 @@ class Queue(Generic[T]):
                     shown = await workers.take_by_hand(self.name, ttl_s, wait=wait)
             if shown is None:
                 raise StopAsyncIteration
+            if is_reference(shown["data"]):
+                shown = await _load_taken(self._home, shown)
             return Job[T](self._home, shown).taken_with(shown["token"])
 
         return _Taking(take)
@@ -384,10 +394,11 @@ class Queue(Generic[T]):
             NotFound: The job does not exist or has expired.
             Unavailable: The cluster did not answer in time.
         """
-        return Job(self._home, await self._jobs.get(self._way.seconds(timeout), self.name, id))
+        home, read = self._home, partial(self._jobs.get, self._way.seconds(timeout), self.name, id)
+        return Job(home, await home.current(read, partial(home.with_value, timeout=timeout)))
 
     def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[T]]:
-        """List the jobs in ID order.
+        """List the jobs in ID order. Values over 1,000,000 bytes are not loaded: see `Job.value`.
 
         Args:
             status: List only "waiting", "running", "done" or "failed" jobs. By default all are
@@ -482,6 +493,16 @@ async def declare_for_http(queue: Queue[T], timeout_s: float) -> None:
     await queue._say_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
 
+async def _load_taken(home: Home, shown: Shown) -> Shown:
+    """Load the large value of a job that was just taken. Hand the job back if that fails."""
+    try:
+        return await home.wait_for_value(shown)
+    except BaseException:
+        home.jobs.workers.on_settled(home.name, shown["id"], shown["token"], "release")
+        home.jobs.workers.hand_back(home.name, [shown])
+        raise
+
+
 async def take_for_http(
     queue: Queue[T], ttl: float | None, *, confirm: bool, wait: bool = True
 ) -> Job[T] | None:
@@ -498,6 +519,8 @@ async def take_for_http(
     if not wait and not (await queue.describe())["depth"]:
         return None
     shown = await home.jobs.workers.take_for_other(home.name, 0, ttl_s, confirm=confirm, wait=wait)
+    if shown is not None and is_reference(shown["data"]):
+        shown = await _load_taken(home, shown)
     return None if shown is None else Job[T](home, shown).taken_with(shown["token"])
 
 

@@ -13,7 +13,8 @@ CALL_S: Final = 5.0
 """The timeout of one attempt of a request that has no deadline."""
 
 Shown = dict[str, Any]
-"""id, status, stage, token, failures, errors, carried, and `data`: the encoded value or result.
+"""id, status, stage, token, failures, errors, carried, and `data`: the encoded value or result,
+or the reference to a large one.
 Hosts of this release add the key, if any, and the `on` of the job's `Rules`. For a job whose worker
 has died before they add deaths, is_suspect and revision."""
 Report = tuple[str, int, Verb, Any]

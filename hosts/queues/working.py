@@ -9,22 +9,27 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import Callable, Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from quorate.core import attempts, tracing, typed
 from quorate.core.errors import JobLost, QuorateError, Timeout, UsageError
+from quorate.core.group.large import Collected
 from quorate.core.machine.job_rows import Verb
+from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.retry import ErrorClasses, Retry, retry_of
 from quorate.core.typed.scopes import call_signature, function_hints
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.error_classes import class_name
 from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.functions import abandoned_threads, call_function
-from quorate.hosts.model.stored import encoded
+from quorate.hosts.model.stored import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Home, Job
+from quorate.hosts.queues.reports import Shown
+from quorate.hosts.queues.retries import with_retries
 
 log = logging.getLogger("quorate.queues")
 
@@ -168,7 +173,12 @@ class Worker:
                 assert taken is not None
                 job, place = _Job(self._home, taken[0]), taken[1]
                 try:
-                    how, threads = await self._do(job, stage, taken[0].get("on", ""))
+                    if len(data := taken[0]["data"]) == REFERENCE_BYTES and is_reference(data):
+                        how, threads = await self._do_large(job, stage, taken[0])
+                    else:
+                        how, threads = await self._do(job, stage, taken[0].get("on", ""))
+                    if how[0] == "finish" and len(how[1]) > VALUE_BYTES_MAX:
+                        how = await self._upload(job, stage, how[1])
                     if threads:
                         await self._outlast(job, how, threads, me)
                         place.leave()
@@ -198,6 +208,40 @@ class Worker:
             )
             await asyncio.wait(threads)
 
+    async def _do_large(
+        self, job: Job[Any], stage: Stage, shown: Shown
+    ) -> tuple[How, list[asyncio.Future[None]]]:
+        """Like `_do`, for a job whose value must be loaded first."""
+        try:
+            with self._renewing(job, stage):
+                shown = await self._home.wait_for_value(shown)
+        except Collected as error:
+            return self._decline(job, error), []
+        if self._is_stopping:
+            return ("release", None), []
+        return await self._do(_Job(self._home, shown), stage, shown.get("on", ""))
+
+    async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> How:
+        """Upload a large result, and return the report that refers to it."""
+        way, what = self._home.way, f"the upload of a result of queue {self._home.name!r}"
+        try:
+            with self._renewing(job, stage):
+                return "finish", await with_retries(
+                    way.lasting, what, partial(way.large.upload, result)
+                )
+        except UsageError as error:
+            return "give up", _text(error)
+
+    @contextmanager
+    def _renewing(self, job: Job[Any], stage: Stage) -> Generator[None]:
+        """Renew a take while its value or its result is being transferred."""
+        attempt = _Attempt(job, stage, self._loop.create_future(), 0.0)
+        renewing = self._loop.create_task(self._renew(attempt))
+        try:
+            yield
+        finally:
+            renewing.cancel()
+
     async def _do(
         self, job: Job[Any], stage: Stage, on: str
     ) -> tuple[How, list[asyncio.Future[None]]]:
@@ -226,6 +270,8 @@ class Worker:
             await asyncio.wait([work], timeout=CLEAN_UP_S)
             with suppress(QuorateError):
                 how = _interrupted(job, work)
+                if how[0] == "finish" and len(how[1]) > VALUE_BYTES_MAX:  # no time to upload it
+                    how = "release", 0
                 await self._home.jobs.settle(CLEAN_UP_S, self._home.name, job.id, job.token, how)
             raise
         finally:

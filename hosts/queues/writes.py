@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.machine import job_commands, results
-from quorate.core.machine.commands import Command
+from quorate.core.machine.commands import Command, with_uploads
 from quorate.core.machine.job_commands import Cursor, NewJob, Take
-from quorate.core.machine.job_rows import JobRow
+from quorate.core.machine.job_rows import RESULTS, JobRow
+from quorate.core.machine.large_values import MAGIC, REFERENCE_BYTES
 from quorate.core.machine.stamped import read_stamped
 from quorate.hosts.queues.reports import Report, size_of
 
@@ -25,6 +26,7 @@ Running = tuple[str, str, int]
 """A take: the queue, the job's ID, and a revision that changes when the take is renewed."""
 COMMAND_BYTES: Final = 256
 """About the size of a command without its jobs."""
+_MAGIC_BYTES: Final = len(MAGIC)
 
 
 def size_of_job(job: NewJob) -> int:
@@ -66,6 +68,9 @@ class Writes:
         """Add jobs, and return the positions of those for which the queue had no room."""
         command = job_commands.put(queue, self._group.time.now_ms(), jobs, declared)
         size_bytes = _size_of_command(declared) + sum(map(size_of_job, jobs))
+        if uploads := [job[1] for job in jobs if job[1][:_MAGIC_BYTES] == MAGIC]:
+            command = with_uploads(uploads, command)
+            size_bytes += REFERENCE_BYTES * len(uploads)
         return (await self._propose(left_s, command, size_bytes))[1]
 
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
@@ -79,7 +84,26 @@ class Writes:
         """Return the positions of the reports that came too late, and the IDs of the jobs taken."""
         command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take)
         size_bytes = _size_of_command(take.declared if take else None) + sum(map(size_of, reports))
-        _, lost, taken = await self._propose(left_s, command, size_bytes)
+        large = {
+            at: said
+            for at, (_, _, verb, said) in enumerate(reports)
+            if verb in RESULTS and said[:_MAGIC_BYTES] == MAGIC
+        }
+        if not large:
+            _, lost, taken = await self._propose(left_s, command, size_bytes)
+        else:
+            self._group.check_running()
+            command = with_uploads(list(large.values()), command)
+            size_bytes += REFERENCE_BYTES * len(large)
+            _, _, answer = await self._group.propose(command, size_bytes, left_s)
+            if results.failure_code(answer) == "upload_gone":
+                # A repeat would fail too. No job has the token 0, so these reports come too late.
+                rest: list[Report] = [
+                    (one[0], 0, "extend", None) if at in large else one
+                    for at, one in enumerate(reports)
+                ]
+                return await self.exchange(left_s, queue, rest, take)
+            _, lost, taken = results.raise_for(answer, "a job")
         late: set[int] = set(lost)
         self.reported.update(report[2] for at, report in enumerate(reports) if at not in late)
         return lost, taken

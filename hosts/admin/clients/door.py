@@ -84,6 +84,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             await ws.prepare(request)
             is_open = True
             _identify(request_handler.client, request)
+            request_handler.is_old = frames.LARGE_FRAMES_HEADER not in request.headers
             call.host.survey.presence.on_connected(request_handler.client)
             if all(
                 one in request.headers for one in (frames.NOTICES_HEADER, frames.HEARTBEATS_HEADER)

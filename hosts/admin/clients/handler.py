@@ -60,6 +60,8 @@ class CallHandler:
         self._role: Role = role
         self._on_order = on_order
         self.client = ConnectedClient(host.group.clock.monotonic, role)
+        self.is_old = False
+        """Whether the client would hang up on a frame over `OLD_BODY_BYTES_MAX`."""
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
         self._unsent: asyncio.Queue[bytes] = asyncio.Queue()
         self._open_bytes = self._unsent_bytes = 0
@@ -188,7 +190,7 @@ class CallHandler:
     ) -> int:
         """Queue a frame and return its body size, or raise the error to send instead."""
         try:
-            body = pack(value, f"the answer to {request.name}")
+            body = pack(value, f"the answer to {request.name}", is_for_old_client=self.is_old)
             if self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always:
                 raise Overloaded(
                     f"{self._unsent_bytes} bytes of responses are waiting for this client"

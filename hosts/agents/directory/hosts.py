@@ -17,10 +17,10 @@ from quorate.hosts.model.spec import spec_of
 NAMESPACE: Final = "quorate"
 PREFIX: Final = "host/"
 HOSTS_MAX: Final = 1000
-SPEAKS: Final = 2
+SPEAKS: Final = 3
 """The agent protocol version of this host. Version 1 is the first release. Version 2 adds request
-IDs, delivery levels, streams and cancellation. A message that needs these is never sent to a
-version 1 host.
+IDs, delivery levels, streams and cancellation. Version 3 adds arguments and results of over 4 MiB.
+A message is never sent to a host whose version lacks what it needs.
 """
 
 

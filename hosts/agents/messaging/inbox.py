@@ -11,7 +11,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.codec import Malformed
-from quorate.core.errors import Fenced, Moved, NotCommitted, QuorateError
+from quorate.core.errors import Fenced, LimitExceeded, Moved, NotCommitted, QuorateError
+from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.attempts import was_attempt
 from quorate.hosts.agents.messaging.forwarding import Forwards
@@ -77,6 +78,7 @@ class Incoming:
         self.on_cancel = on_cancel
         self.on_read = on_read
         self._host_id = world.host_id
+        self._group = world.group
         self._call_soon = world.loop.call_soon
         self._directory = directory
         self._here = activations.here
@@ -261,11 +263,20 @@ class Incoming:
             lambda: self._on_dead(parts[2], self._message(origin, parts, 0), lost),
         )
 
+    def _reads_large(self, host: str) -> bool:
+        """Return whether a host accepts a large result. One without agents publishes no version."""
+        return self._directory.speaks(host) >= 3 or self._group.once.may_use(LARGE_VERSION)
+
     def answer(self, host: str, id_: int, ok: bool, value: object, degraded: bool) -> None:
         """Send the outcome of an ask to the host that asked."""
         if ok:
             try:
                 body = wire.encode_answer(value, "the method")
+                if len(body) > wire.ORDINARY_BODY_BYTES_MAX and not self._reads_large(host):
+                    raise LimitExceeded(
+                        f"the method: the result has {len(body)} bytes; the limit is "
+                        f"{wire.ORDINARY_BODY_BYTES_MAX} until host {host!r} is upgraded"
+                    )
                 self._outbox.add(host, [wire.REPLY, id_, body, degraded])
                 return
             except QuorateError as error:
@@ -350,7 +361,7 @@ class Incoming:
         if hops >= wire.HOPS_MAX:
             self._give_back(origin, parts, Moved(f"agent {parts[2]!r} moved too often"))
             return
-        if parts[10] and self._directory.speaks(host) < wire.needs(parts[10]):
+        if self._directory.speaks(host) < wire.needs(parts[10], parts[5]):
             self._give_back(origin, parts, wire.too_new(parts[2], parts[4], host))
             return
         self._counts["forwarded"] += 1

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.wire.limits import Lane
-from quorate.hosts.agents.messaging.packing import FAR_S, LARGE_BYTES, packed
+from quorate.hosts.agents.messaging.packing import FAR_S, is_worth_packing, packed
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.environment import AgentWorld
 
@@ -24,7 +24,7 @@ Row = tuple[wire.Envelope, Unsent]
 SENT_AGAIN: Final = frozenset((wire.ASK, wire.TELL, wire.FORWARD, wire.FLUSH, wire.PIECE))
 """The envelope kinds whose senders handle a failed send. Other kinds are buffered."""
 KEPT_BYTES_MAX: Final = 4 * 1024 * 1024
-"""The buffer limit for one peer."""
+"""The buffer limit for one peer. An empty buffer accepts one envelope of any size."""
 ENVELOPE_BYTES: Final = 64
 """The overhead that is charged for an envelope in addition to its body."""
 AGAIN_S: Final = 0.05
@@ -102,7 +102,7 @@ class Outbox:
 
     def _leaves(self, peer: str, rows: list[Row]) -> bool:
         message: dict[str, Any] = {"type": wire.TYPE, "b": [envelope for envelope, _ in rows]}
-        if self.far and peer in self.far and sum(_size(row[0]) for row in rows) >= LARGE_BYTES:
+        if self.far and peer in self.far and is_worth_packing(sum(_size(row[0]) for row in rows)):
             data = packed(message["b"])
             if data is not None:
                 message = {"type": wire.TYPE, "z": data}
@@ -125,7 +125,7 @@ class Outbox:
             unsent()
             return
         size_bytes = self._kept_bytes.get(peer, 0) + _size(envelope) + ENVELOPE_BYTES
-        if size_bytes > KEPT_BYTES_MAX:
+        if size_bytes > KEPT_BYTES_MAX and peer in self._kept:
             if envelope[0] == wire.REPLY:
                 self._say_unsent(peer, envelope[1])
             unsent()

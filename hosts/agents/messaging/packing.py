@@ -17,7 +17,13 @@ FAR_S: Final = 0.005
 LARGE_BYTES: Final = 16 * 1024
 SAMPLE_BYTES: Final = 4096
 WORTH_RATIO: Final = 0.7
+PACKED_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Compressing a larger batch would stall the event loop."""
 UNPACKED_BYTES_MAX: Final = 16 * 1024 * 1024
+
+
+def is_worth_packing(size_bytes: int) -> bool:
+    return LARGE_BYTES <= size_bytes <= PACKED_BYTES_MAX
 
 
 def packed(batch: list[Any]) -> bytes | None:

@@ -63,7 +63,8 @@ class Pieces:
 
     async def put(self, piece: object, turn: Turn) -> None:
         """See `model.generators.Pieces`."""
-        body = wire.encode_answer(piece, f"{turn.activation.name!r}, {turn.message.method}")
+        what = f"{turn.activation.name!r}, {turn.message.method}"
+        body = wire.encode_answer(piece, what, wire.ORDINARY_BODY_BYTES_MAX)
         self.count += 1
         self._rows.append(body)
         self._bytes += len(body) + PIECE_BYTES

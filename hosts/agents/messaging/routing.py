@@ -140,9 +140,10 @@ class Finder:
     def _remote(self, target: str, route: Route, message: Message) -> None:
         """Add a message to the batch for the route's host."""
         try:
-            if message.options and self._directory.speaks(route.host) < wire.needs(message.options):
-                raise wire.too_new(target, message.method, route.host)
             parts = self._envelope(target, route.epoch, message)
+            is_special = message.options or len(parts[5]) > wire.ORDINARY_BODY_BYTES_MAX
+            if is_special and self._directory.speaks(route.host) < wire.needs(parts[10], parts[5]):
+                raise wire.too_new(target, message.method, route.host)
         except QuorateError as error:
             self.end_badly(target, message, error)
             return

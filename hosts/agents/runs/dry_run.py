@@ -4,19 +4,27 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import nullcontext
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quorate.core.shielding import shield
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.rows import CONTINUE, RunRow, StepRow
+from quorate.hosts.model.stored import loaded
 
 if TYPE_CHECKING:
+    from quorate.core.machine.machine import Machine
     from quorate.hosts.model.classes import AgentClass
 
 
 async def dry_run(
-    cls: AgentClass, agent: object, id_: str, run: RunRow, steps: dict[str, StepRow]
+    cls: AgentClass,
+    agent: object,
+    id_: str,
+    run: RunRow,
+    steps: dict[str, StepRow],
+    machine: Machine,
 ) -> str:
     """Replay the body on the running loop. No step is executed and nothing is written.
 
@@ -26,6 +34,7 @@ async def dry_run(
         id_: The id of the run.
         run: Its row.
         steps: Its journal, by name.
+        machine: Has the large values of the rows.
 
     Returns:
         Why the run would be suspended, or "" if it would go on.
@@ -34,7 +43,9 @@ async def dry_run(
         return ""  # it is undone from the journal, whatever the code is
     if CONTINUE in steps:
         run, steps = run._replace(body=steps[CONTINUE].value), {}
-    body = Body(cls, id_, run, steps, asyncio.get_running_loop().time, None)
+    body = Body(
+        cls, id_, run, steps, asyncio.get_running_loop().time, None, partial(loaded, machine)
+    )
     try:
         return (await shield(body.start(agent, nullcontext()))).mismatch
     finally:

@@ -32,6 +32,7 @@ from quorate.hosts.agents.runs.rows import (
 from quorate.hosts.agents.runs.steps import current_run, current_voice
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of
+from quorate.hosts.model.stored import loaded
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -224,7 +225,8 @@ class RunWatch(_Follower):
         if step is None or not step.ended or name[0] == OWN:
             return None
         error = None if step.error is None else error_of(step.error)
-        value = codec.decode_value(step.value) if step.value else None
+        data = loaded(self._group.machine, step.value)
+        value = codec.decode_value(data) if data else None
         at_s = self._group.time.to_wall_ms(step.at_ms) / 1000
         return Progress(name, at_s, value, error, revision)
 

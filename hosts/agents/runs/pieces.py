@@ -16,7 +16,7 @@ from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.shielding import shield
 from quorate.hosts.agents.runs.rows import OWN, PIECES, Piece, pieces_key, read_pieces
-from quorate.hosts.model.stored import encoded
+from quorate.hosts.model.stored import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
@@ -163,7 +163,7 @@ class Voice:
         """See `quorate.emit`."""
         if self.over:
             raise UsageError(f"step {self._step!r} has ended, and can emit nothing more")
-        piece = encoded(value, f"an item emitted by step {self._step!r}")
+        piece = encoded(value, f"an item emitted by step {self._step!r}", VALUE_BYTES_MAX)
         self.spoke = True
         if self._same < len(self._before) and self._before[self._same] == piece:
             self._same += 1

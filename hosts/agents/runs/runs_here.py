@@ -39,7 +39,7 @@ from quorate.hosts.agents.runs.rows import (
 from quorate.hosts.agents.runs.running import Running
 from quorate.hosts.agents.runs.timeline import ACTIVE
 from quorate.hosts.model.envelope import encode_call, error_parts
-from quorate.hosts.model.stored import check_id, check_size
+from quorate.hosts.model.stored import VALUE_BYTES_MAX, check_id
 from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
@@ -115,8 +115,12 @@ class RunsHere(Deliveries):
         """
         group = self._group
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
+        body = encode_call(args, kwargs, method)
+        if is_large := len(body) > VALUE_BYTES_MAX:
+            began = group.clock.monotonic()
+            body = await group.large.upload(body, timeout)
+            timeout = timeout and max(0.0, began + timeout - group.clock.monotonic())
         now_ms = self.now_ms()
-        body = check_size(encode_call(args, kwargs, method), f"the call of {method!r}")
         run = RunRow(name, method, body, now_ms, now_ms, carried=capture())
         new = [commands.compare(id_, "exists", "=", False, ns=RUNS)]
         # This host's time may lag that of the agent's host. 0 is due regardless of clocks.
@@ -131,6 +135,8 @@ class RunsHere(Deliveries):
             at_ms, joining = keys.QUEUED_MS, keys.joining(group.machine, id_, run, next(self._ties))
         writes = [*opening(id_, run, at_ms), *joining]
         command = commands.txn(new, writes, [commands.get(id_, ns=RUNS)])
+        if is_large:
+            command = commands.with_uploads([body], command)
         size_bytes = len(body) + 2 * len(writes) * len(id_ + name + key)
         _, _, answer = await group.propose(command, size_bytes, timeout)
         _, is_new, found = results.raise_for(answer, f"start run {id_!r}")

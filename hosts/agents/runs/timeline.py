@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from quorate.core import codec
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.effects import OPEN_RUNS
+from quorate.core.machine.large_values import is_reference
 from quorate.hosts.agents.runs.following import find_run
 from quorate.hosts.agents.runs.rows import (
     FAILED,
@@ -31,6 +32,7 @@ from quorate.hosts.agents.runs.rows import (
     wait_of,
 )
 from quorate.hosts.model.envelope import decode_call, shortened_trace
+from quorate.hosts.model.stored import describe_large
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -239,6 +241,8 @@ def _preview(value: object) -> str:
 
 def _value(data: bytes, bytes_max: int) -> tuple[Any, bool]:
     """Return a stored value and False, or a description of it and True."""
+    if is_reference(data):
+        return describe_large(data), True
     try:
         value = codec.decode_value(data) if data else None
         return (value, False) if len(data) <= bytes_max else (_preview(value), True)
@@ -248,6 +252,8 @@ def _value(data: bytes, bytes_max: int) -> tuple[Any, bool]:
 
 def _arguments(body: bytes) -> dict[str, Any]:
     """Decode a run's arguments. They are None if they were dropped to make room for the result."""
+    if is_reference(body):
+        return {"args": [describe_large(body)], "kwargs": {}, "args_cut": True}
     with suppress(QuorateError, ValueError):
         args, kwargs = decode_call(body)
         if len(body) <= CALL_BYTES_MAX:

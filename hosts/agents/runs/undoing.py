@@ -63,7 +63,7 @@ async def undo_steps(
     for name in steps_to_undo(journal, asked):
         kept = journal.steps.get(UNDO + name)
         if kept is None:
-            call = _call(activation, journal.steps[name], asked.get(name))
+            call = _call(activation, journal, journal.steps[name], asked.get(name))
             with working(activation, "", journal.run.carried):
                 job = Job(UNDO + name, call, answer_reader(call.fn), partial(_row, journal, name))
                 work.undoing = job
@@ -77,14 +77,17 @@ def _row(journal: Journal, name: str, value: bytes, error: list[Any] | None) -> 
     return journal.plain_row(value, name)._replace(error=error)
 
 
-def _call(activation: Activation, row: StepRow, asked: StepCall | None) -> StepCall:
+def _call(
+    activation: Activation, journal: Journal, row: StepRow, asked: StepCall | None
+) -> StepCall:
     if row.error is not None:
         return StepCall(_without_result)
     undo = resolve(activation, row.undo) if asked is None else asked.undo
     if undo is None:
         return StepCall(_missing, (row.undo,))
     fn = resolve(activation, row.fn) if asked is None else asked.fn
-    return StepCall(undo, (_result(row.value, fn, undo),), _retry(row, asked), ATTEMPT_MAX_S)
+    result = _result(journal.load(row.value), fn, undo)
+    return StepCall(undo, (result,), _retry(row, asked), ATTEMPT_MAX_S)
 
 
 def _retry(row: StepRow, asked: StepCall | None) -> Retry:

@@ -99,7 +99,7 @@ class AgentState(TypedKeys):
 
         Args:
             key: The key.
-            value: The new value.
+            value: The new value. A strong write takes up to 32 MiB.
             **options: `consistency`, `wait_for`, `durable`, `session` and `timeout`. See
                 `WriteOptions`.
 
@@ -149,7 +149,7 @@ class AgentState(TypedKeys):
         if not self._progress.core.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
         self._reads.refuse_crdt(full)
-        return buffer.put(full, value, wanted)
+        return buffer.put_any_size(full, value, wanted)
 
     async def update(
         self,
@@ -196,7 +196,7 @@ class AgentState(TypedKeys):
         data = codec.encode_value(applied(fn, decoded(view, default, what), what))
         if strong_only:
             self._reads.report_hidden(full, buffer, view.value, data)
-        return buffer.put(full, data, wanted)
+        return buffer.put_any_size(full, data, wanted)
 
     async def cas(self, key: str, value: Any, *, version: int) -> TurnReceipt:
         """Compare and swap: make a strong write only if the key has the given version.
@@ -235,7 +235,7 @@ class AgentState(TypedKeys):
             found = f"{self._keys.what(full)} has version {present}, not {version}"
             raise CompareFailed(f"{found}; nothing was written", present)
         self._reads.report_hidden(full, buffer, view.value, data)
-        return buffer.put(full, data, Requested("strong"))
+        return buffer.put_any_size(full, data, Requested("strong"))
 
     async def operate(
         self, key: str, kind: str, op: str, args: list[Any], **options: Unpack[WriteOptions]

@@ -13,6 +13,8 @@ from quorate.consistency.replica.states import CrdtState
 from quorate.consistency.store.session import Session
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
 from quorate.core.machine.effects import TOLD
+from quorate.core.machine.large_values import REFERENCE_BYTES
+from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.hosts.agents.state.drafts import Dots, Draft, charge_bytes
 from quorate.hosts.agents.state.options import LEVELS, Requested
 from quorate.hosts.agents.state.receipts import TurnReceipt
@@ -21,6 +23,10 @@ STRONG_WRITES_MAX: Final = 120
 """The limit for one turn. The Raft group allows a few more, for internal rows."""
 LOCAL_UPDATES_MAX: Final = 2000
 STRONG_BYTES_MAX: Final = 1 << 20
+"""The limit for one commit. Values that do not fit are uploaded before it, as large values."""
+LARGE_BYTES_MIN: Final = 4096
+LARGE_BYTES_MAX: Final = 64 << 20
+"""The limit for the large values of one turn."""
 LOCAL_BYTES_MAX: Final = 896 * 1024
 """The limit for one turn, whose local updates must fit in one batch of the replica."""
 
@@ -45,6 +51,10 @@ class TurnBuffer:
     sessions: tuple[Session, ...] = ()
     rows: tuple[Row, ...] = ()
     """Internal rows that are written in the same strong commit as the agent's keys."""
+    large: dict[str, int] | None = None
+    """The sizes of the values in `strong` that are uploaded before the commit, by key."""
+    uploads: tuple[bytes, ...] = ()
+    """The references to the new large values of the commit."""
     notes: dict[tuple[str, str], bytes | None] | None = None
     _dots: Dots | None = None
     _undo: list[Callable[[], object]] | None = None
@@ -91,11 +101,35 @@ class TurnBuffer:
             self.strong[key] = value
             self.strong_bytes += size_bytes
             self.puts.pop(key, None)
+            if self.large:
+                self.large.pop(key, None)
         else:
             self._admit_local(key not in self.puts, size_bytes)
             self.puts[key] = value
             self.local_bytes += size_bytes
         return self._asked(asked)
+
+    def put_any_size(self, key: str, value: bytes | None, asked: Requested) -> TurnReceipt:
+        """Like `put`, but a strong value that does not fit the commit becomes a large value."""
+        if (
+            value is None
+            or len(value) < LARGE_BYTES_MIN
+            or asked.level != "strong"
+            or self.strong_bytes + len(key) + len(value) <= STRONG_BYTES_MAX
+        ):
+            return self.put(key, value, asked)
+        if len(value) > LARGE_VALUE_BYTES_MAX:
+            raise LimitExceeded(
+                f"the value has {len(value)} bytes; the limit is {LARGE_VALUE_BYTES_MAX}"
+            )
+        large = {**(self.large or {}), key: len(value)}
+        if sum(large.values()) > LARGE_BYTES_MAX:
+            raise LimitExceeded(
+                f"one turn can write at most {LARGE_BYTES_MAX} bytes of large values"
+            )
+        receipt = self.put(key, bytes(REFERENCE_BYTES), asked)  # reserves the room
+        self.strong[key], self.large = value, large
+        return receipt
 
     def operate(
         self,
@@ -190,7 +224,10 @@ class TurnBuffer:
         if is_new and len(self.puts) + len(self.drafts) >= LOCAL_UPDATES_MAX:
             raise LimitExceeded(f"one turn writes at most {LOCAL_UPDATES_MAX} keys")
         if self.local_bytes + size_bytes > LOCAL_BYTES_MAX:
-            raise LimitExceeded(f"one turn writes at most {LOCAL_BYTES_MAX} bytes")
+            raise LimitExceeded(
+                f"one turn writes at most {LOCAL_BYTES_MAX} bytes; larger values need "
+                'consistency="strong"'
+            )
 
     def _asked(self, asked: Requested) -> TurnReceipt:
         receipt, level = self.receipt, asked.level
@@ -237,7 +274,7 @@ class TurnBuffer:
         """Discard the writes. This does not affect a commit whose outcome is unknown."""
         self.done = True
         self.strong.clear()
-        self.rows = ()
+        self.rows, self.large = (), None
         self.puts.clear()
         self.drafts.clear()
         while self._undo:

@@ -4,6 +4,7 @@ A commit has these stages, in this order:
 
 - Resolve any earlier commit whose outcome is unknown.
 - Check everything that could reject the turn.
+- Upload the large values.
 - Send the strong writes and the marks in one fenced Raft command.
 - Apply the local updates to the replica in one step.
 - Wait for the disks.
@@ -16,7 +17,7 @@ local part (`~redo`), which is applied before the next turn on whichever host ru
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from quorate.consistency.replica.states import GROUP
@@ -142,6 +143,8 @@ class Committer:
                 self._look_at_homes(buffer.wait_for)
             if not buffer.durable and buffer.wait_for == 1:
                 await plane.may_be_volatile(until)
+        if buffer.large:
+            await self._upload(buffer, buffer.large, until)
         if is_strong:
             await self._pause.enter(until)
         try:
@@ -200,6 +203,16 @@ class Committer:
 
     # --- the strong part --------------------------------------------------------------------------
 
+    async def _upload(self, buffer: TurnBuffer, keys: Iterable[str], until: float) -> None:
+        """Replace the large values in the buffer by references."""
+        plane, references = self._plane, dict[str, bytes]()
+        for key in keys:
+            value = buffer.strong[key]
+            assert value is not None
+            references[key] = await plane.group.large.upload(value, plane.left(until))
+        buffer.strong.update(references)
+        buffer.uploads += tuple(references.values())
+
     async def _strongly(
         self, buffer: TurnBuffer, local: LocalPart | None, marks: Sequence[Mark], until: float
     ) -> Committed:
@@ -230,7 +243,7 @@ class Committer:
         self.is_sending = True
         try:
             done = await progress.bindings.commit(
-                holder.name, holder.epoch, writes, marks, timeout=left_s
+                holder.name, holder.epoch, writes, marks, timeout=left_s, uploads=buffer.uploads
             )
         except QuorateError as error:
             if error.outcome != "not_applied":

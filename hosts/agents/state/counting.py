@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from quorate.consistency.replica.states import KeyState, RegisterState
 from quorate.core.errors import LimitExceeded
+from quorate.core.machine.large_values import size_of
 from quorate.core.machine.stamped import read_stamped
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.keys import NAMESPACE, TURN
@@ -69,7 +70,7 @@ def _after(progress: Progress, buffer: TurnBuffer) -> Used:
         before = usage.sizes.get(key)
         if before is None:
             present = core.record(key).value
-            before = 0 if present is None else len(key) - prefix + len(present)
+            before = 0 if present is None else len(key) - prefix + size_of(present)
         sizes[key] = size = 0 if value is None else len(key) - prefix + len(value)
         strong += size - before
     return Used(max(0, local), max(0, strong), sizes)
@@ -117,7 +118,7 @@ async def _count_strong(progress: Progress) -> int:
         for row in page:
             value = read_stamped(row.value)[1]
             if value is not None and not row.key.startswith(progress.keys.redo):
-                total += len(row.key) - len(prefix) + len(value)
+                total += len(row.key) - len(prefix) + size_of(value)
         if len(page) < PAGE_KEYS:
             return total
         start = page[-1].key + "\0"

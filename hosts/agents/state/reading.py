@@ -20,9 +20,12 @@ from quorate.consistency.store.views import REGISTER, View, strong_view
 from quorate.consistency.strong import StrongRecord
 from quorate.core import codec
 from quorate.core.errors import Unavailable, WrongType
+from quorate.core.machine.large_values import is_reference
+from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.settling import Settling
+from quorate.hosts.model.stored import loaded
 
 out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
 """Error -> the agent whose state was unreachable. Such an error is not the method's fault."""
@@ -57,6 +60,8 @@ class StateReads:
                 found = await self._strong(key, buffer, until)
             else:
                 found = await self._newest(key, buffer, until)
+            if found.value is not None and is_reference(found.value):
+                found = with_large_value(self._plane.group.machine, found)
             if session is not None:
                 await self._tell(session, key, found, until)
         except Unavailable as error:
@@ -155,7 +160,7 @@ class StateReads:
         record = core.record(key)
         found, newest = buffer.shown(key)
         view = written(newest, record.version + 1) if found else core.view(key)
-        if view.value != read:
+        if with_large_value(self._plane.group.machine, view).value != read:
             stamp = self._plane.replica.hlc.now(view.stamp)
             new = StrongRecord(stamp, value, record.version + 1)
             self._plane.hidden.report_ignored(core.name, key, view, new)
@@ -187,6 +192,15 @@ def written(value: bytes | None, version: int) -> View:
     """Return the view of a value that the current turn wrote."""
     siblings = () if value is None else (value,)
     return View(REGISTER, value is not None, value, Version(GROUP, version, 0), siblings, "", {}, 0)
+
+
+def with_large_value(machine: Machine, view: View) -> View:
+    """Return the view with the large value in place of its reference, if it has one."""
+    if view.value is None or not is_reference(view.value):
+        return view
+    value = loaded(machine, view.value)
+    siblings = tuple(value if one == view.value else one for one in view.siblings)
+    return view._replace(value=value, siblings=siblings)
 
 
 def decoded(view: View, default: Any, what: str) -> Any:

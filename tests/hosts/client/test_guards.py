@@ -164,7 +164,7 @@ async def test_past_a_limit_a_call_fails_and_the_connection_stays(monkeypatch) -
             await host.kv.put(f"k/{number}", bytes(1_000_000))
         assert len([record async for record in client.kv.range("k/")]) == 17
         with pytest.raises(quorate.LimitExceeded, match="the limit is"):
-            await client.agents.get("any").take(*[bytes(1_000_000)] * 17)
+            await client.agents.get("any").take(*[bytes(1_000_000)] * 34)
         monkeypatch.setattr(frames, "CALLS_MAX", 20)
         ends = await asyncio.gather(
             *(client.kv.get("x") for _ in range(21)), return_exceptions=True

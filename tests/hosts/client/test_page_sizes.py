@@ -58,6 +58,7 @@ def test_a_page_takes_what_fits_and_always_one_row():
 
 @pytest.mark.parametrize("bug", [False, True])
 def test_a_client_lists_more_than_one_message_holds(bug, monkeypatch):
+    monkeypatch.setattr(values, "BODY_BYTES_MAX", values.OLD_BODY_BYTES_MAX)  # the lower limit
     if bug:
         monkeypatch.setattr(pages, "size_of", lambda _: 0)
 

@@ -38,7 +38,7 @@ async def test_each_kind_of_error(cluster, beside):
         starts.setdefault(kind, []).append(now())
         if kind in errors and len(starts[kind]) <= 5:
             raise errors[kind]()
-        return "x" * 1_000_001 if kind == "large" else None
+        return "x" * (33 << 20) if kind == "large" else None
 
     beside(cluster.hosts["b"].queue("q").work(handle, concurrency=4))
     jobs = [await queue.put(kind, request_id=kind) for kind in (*errors, "large")]

@@ -181,7 +181,7 @@ async def test_mistakes_are_told(cluster, _):
         "must be a function": lambda: host.pipeline("p", 1),
         "high, normal, low": lambda: queue.put(1, priority=1),
         "delay= must be a number of seconds": lambda: queue.put(1, delay=float("nan")),
-        "the limit is 1000000": lambda: queue.put("x" * 1_000_001),
+        "the limit is 33619968": lambda: queue.put("x" * (33 << 20)),
         "is not a valid Page": lambda: host.queue("q", type=Page).put(1),
         "takes a function": queue.work,
         "not taken here": job.done,

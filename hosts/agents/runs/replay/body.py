@@ -16,6 +16,7 @@ from zlib import crc32
 
 from quorate.core import codec, typed
 from quorate.core.errors import LimitExceeded, Unavailable, UsageError
+from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.scopes import call_signature
 from quorate.hosts.agents.runs.replay.history import History, labels
@@ -28,7 +29,7 @@ from quorate.hosts.agents.runs.rows import PATCH, RunRow, StepRow, check_name, k
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice, last_step
 from quorate.hosts.model.envelope import decode_call, encode_call, error_of
 from quorate.hosts.model.failures import text_of
-from quorate.hosts.model.stored import check_size, encoded
+from quorate.hosts.model.stored import encoded
 
 if TYPE_CHECKING:
     from quorate.hosts.model.classes import AgentClass, Method
@@ -72,6 +73,7 @@ class Body:
         rows: Its steps.
         now: The monotonic clock.
         executor: Does new work. Without one, the execution ends where the rows end.
+        load: Returns a stored value, or the large value that it refers to.
     """
 
     def __init__(
@@ -82,12 +84,13 @@ class Body:
         rows: dict[str, StepRow],
         now: Callable[[], float],
         executor: Executor | None,
+        load: Callable[[bytes], bytes] = bytes,
     ) -> None:
         self.id = id_
         self.generation = run.generation
         self.undos: dict[str, StepCall] = {}
         """The steps with an `undo` that the body has asked for."""
-        self._cls, self._run = cls, run
+        self._cls, self._run, self._load = cls, run, load
         code = self._code = fingerprint(cls.methods.get(run.method))
         self.history = History(rows, cls.cls.version, code)
         self.sequencer = Sequencer(self.history, cls.cls.version, code, now, executor)
@@ -114,7 +117,7 @@ class Body:
         current_voice.set(None)
         current_run.set(self)
         try:
-            method, args, kwargs = self._bind(self._run.body)
+            method, args, kwargs = self._bind(self._load(self._run.body))
         except Exception as error:
             self.sequencer.end(Outcome(error=error, mismatch=text_of(error)))
             return
@@ -228,7 +231,8 @@ class Body:
             self._raised[id(error)] = error, row.number
             raise error
         try:
-            value = codec.decode_value(row.value)
+            data = row.value
+            value = codec.decode_value(self._load(data) if len(data) == REFERENCE_BYTES else data)
             return value if request.reader is None else request.reader(value)
         except Exception as error:
             if row is not request.recorded or row.misfit:
@@ -269,8 +273,7 @@ class Body:
 
     def continue_as_new(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> NoReturn:
         """See `quorate.continue_as_new`."""
-        what = f"the call of {self._run.method!r}"
-        arguments = check_size(encode_call(args, kwargs, self._run.method), what)
+        arguments = encode_call(args, kwargs, self._run.method)
         self._bind(arguments)
         raise _ContinueAsNew(arguments)
 

@@ -1,0 +1,73 @@
+"""Large runs, calls and jobs through a client and over HTTP."""
+
+import asyncio
+import os
+from types import SimpleNamespace
+
+import aiohttp
+import pytest
+
+import quorate
+from quorate.hosts.admin.clients import door
+from quorate.hosts.client import frames, values
+from tests.hosts.client.world import AGAIN, PATIENT, connected, hosts, scenario
+
+SIZE_BYTES = 32 << 20 if os.environ.get("QUORATE_SOAK") else 1_100_000
+UNKNOWN_HEADER = {"LARGE_FRAMES_HEADER": "Not-Sent"}
+
+
+async def reverse(data):
+    return data[::-1]
+
+
+class Mirror(quorate.Agent):
+    turn_timeout_s = 120
+
+    async def echo(self, data):
+        return data
+
+    @quorate.durable
+    async def reflect(self, data):
+        return await quorate.step("reverse", reverse, data)
+
+
+@scenario
+async def test_runs_and_jobs_through_a_host_that_does_not_have_the_agent():
+    data = os.urandom(SIZE_BYTES)
+    async with hosts(3) as cluster:
+        await cluster.hosts["c"].agents.start(Mirror, "mirror", hints={"host": "c"})
+        async with quorate.connect(cluster.hosts["a"].admin_address, **PATIENT) as client:
+            mirror, queue = client.agents.get("mirror"), client.queue("q")
+            assert await mirror.echo(data) == data
+            assert await mirror.reflect(data) == data[::-1]
+            assert await (await client.runs.start(mirror.reflect(data), retry=AGAIN)) == data[::-1]
+            job = await queue.put(data, retry=AGAIN)
+            assert [one.size_bytes for one in await queue.list()] == [SIZE_BYTES + 5]
+            worker = asyncio.ensure_future(queue.work(reverse, ttl=120))
+            assert await job == data[::-1]
+            worker.cancel()
+            await asyncio.wait([worker])
+
+
+@scenario
+async def test_http_lists_the_size_of_a_job_and_gives_its_value_to_a_worker():
+    async with connected() as (host, _), aiohttp.ClientSession() as http:
+        await host.queue("q").put("x" * 1_100_000)
+        url = f"http://{host.admin_address}/v1/queues/q"
+        (listed,) = (await (await http.get(f"{url}/jobs")).json())["jobs"]
+        assert (listed["value"], listed["value_cut"]) == ("a large value of 1,100,005 bytes", True)
+        taken = await (await http.post(f"{url}/jobs:take", json={})).json()
+        assert taken["job"]["value"] == "x" * 1_100_000
+
+
+@scenario
+async def test_an_old_client_gets_an_error_instead_of_a_frame_that_it_cannot_read(monkeypatch):
+    monkeypatch.setattr(values, "OLD_BODY_BYTES_MAX", 5000)
+    async with connected() as (host, client):
+        await host.kv.put("k", bytes(6000))
+        assert await client.kv.get("k") == bytes(6000)
+        old = quorate.connect(host.admin_address, **PATIENT)
+        monkeypatch.setattr(door, "frames", SimpleNamespace(**vars(frames) | UNKNOWN_HEADER))
+        async with old:
+            with pytest.raises(quorate.LimitExceeded, match="limit of 5000"):
+                await old.kv.get("k")
