@@ -6,6 +6,20 @@ Install `quorate-cluster[ai]` to use this module. See `docs/chat.md`.
 try:
     from quorate.hosts.ai.chat import Chat
     from quorate.hosts.ai.durability import durable
+    from quorate.hosts.ai.events import (
+        ApprovalDecision,
+        ApprovalRequest,
+        ChatEvent,
+        ChatEvents,
+        End,
+        PartialOutput,
+        Retraction,
+        TextDelta,
+        ThinkingDelta,
+        ToolCall,
+        ToolResult,
+        events_of,
+    )
     from quorate.hosts.ai.stand_in import StandIn
     from quorate.hosts.ai.tools import tools_of
     from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
@@ -19,12 +33,24 @@ except ModuleNotFoundError as error:
 __all__ = [
     "Answer",
     "Approval",
+    "ApprovalDecision",
+    "ApprovalRequest",
     "Chat",
+    "ChatEvent",
+    "ChatEvents",
     "ChatMessage",
+    "End",
+    "PartialOutput",
     "Question",
     "Reply",
+    "Retraction",
     "StandIn",
+    "TextDelta",
+    "ThinkingDelta",
+    "ToolCall",
+    "ToolResult",
     "Usage",
     "durable",
+    "events_of",
     "tools_of",
 ]

@@ -9,7 +9,7 @@ from aiohttp import web
 from quorate.hosts.admin.events import event_text, last_number, piece_text, send_events
 from quorate.hosts.admin.values import to_json
 from quorate.hosts.api.call import Call
-from quorate.hosts.api.runs import FollowRun, described, find
+from quorate.hosts.api.runs import FollowPieces, FollowRun, described, find
 
 
 async def watch(http: web.Request, call: Call, request: FollowRun) -> web.StreamResponse:
@@ -25,11 +25,11 @@ async def watch(http: web.Request, call: Call, request: FollowRun) -> web.Stream
     return await send_events(http, events(), "watching")
 
 
-async def pieces(http: web.Request, call: Call, request: FollowRun) -> web.StreamResponse:
+async def pieces(http: web.Request, call: Call, request: FollowPieces) -> web.StreamResponse:
     after, run = last_number(http), await find(call, request)
+    stream = run.pieces(after=after, channel=request.channel)
 
     async def events() -> AsyncGenerator[str, None]:
-        stream = run.pieces(after=after)
         async for piece in stream:
             yield piece_text(piece, stream.cursor)
         yield event_text("end", to_json(await described(run)))

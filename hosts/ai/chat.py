@@ -7,7 +7,6 @@ exists if a tool has started. The next operation that extends the log moves the 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -16,7 +15,7 @@ from itertools import count, islice
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 import pydantic_ai
-from pydantic_ai import DeferredToolRequests, DeferredToolResults, ToolDenied
+from pydantic_ai import DeferredToolRequests, DeferredToolResults
 from pydantic_ai.messages import ModelMessage, ModelRequest, UserContent, UserPromptPart
 from pydantic_ai.models import Model
 from pydantic_ai.usage import RunUsage, UsageLimits
@@ -28,18 +27,19 @@ from quorate.core.errors import (
     Overloaded,
     QuorateError,
     Refused,
-    Timeout,
     UsageError,
 )
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.rows import OVER
-from quorate.hosts.agents.runs.steps import current_run, emit, patched, receive, step
+from quorate.hosts.agents.runs.steps import current_run, patched, step
 from quorate.hosts.ai import durability, files
+from quorate.hosts.ai.approvals import Approvals
 from quorate.hosts.ai.ask_first import AskFirst
 from quorate.hosts.ai.conversation import Conversation, Event, fitting, settings_event
 from quorate.hosts.ai.draft import Draft
 from quorate.hosts.ai.exporting import exported, imported, pages
 from quorate.hosts.ai.replies import reply_reader
+from quorate.hosts.ai.reporter import Reporter
 from quorate.hosts.ai.room import Room
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.shortening import Shortener
@@ -50,8 +50,6 @@ from quorate.hosts.model.durable import Manner, durable, fitting_id, request_id
 from quorate.hosts.model.hooks import options, shared
 
 LINE: Final = "chat.questions"
-ASKING: Final = "chat.approvals"
-ASKED: Final = "chat.approvals.step"
 QUESTIONS_MAX: Final = 100
 SHOWN_CHARS: Final = 1000
 NO_RUN: Final = "chat.room"
@@ -85,6 +83,8 @@ class Chat(Agent):
         instructions: The system prompt.
         model_settings: Pydantic AI model settings, such as `max_tokens`.
         approve_within_s: Seconds after which a tool call that was not approved is denied.
+        when_unapproved: What a new question does while a tool call waits for approval: "wait" for
+            the decision, or "deny" the call.
         context_chars_max: The maximum number of characters of the conversation that the model gets.
         when_long: What happens beyond that length: "summarise" or "cut" the oldest messages, or
             "refuse" the question.
@@ -125,6 +125,7 @@ class Chat(Agent):
     ask_first: ClassVar[Sequence[str]] = ()
     """The names of tools that wait for `approve`."""
     approve_within_s: ClassVar[float] = 86_400.0
+    when_unapproved: ClassVar[str] = "wait"
     context_chars_max: ClassVar[int] = 300_000
     when_long: ClassVar[str] = "summarise"
     requests_max: ClassVar[int] = 50
@@ -269,16 +270,23 @@ class Chat(Agent):
         shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
         gate = AskFirst(self.name, settings.ask_first)
         draft = Draft(partial(self._transcript.save_draft, _this_run()), event_of)
+        reporter = Reporter()
         agent = await agent_of(
             self,
             self._services,
             settings,
-            partial(self._approved, settings),
-            (draft, gate, shortener),
+            partial(self._approved, settings, reporter),
+            (reporter, draft, gate, shortener),
         )
         context = await self._context(conversation, chars, settings, shortener)
         result = await durability.DurableAgent(
-            agent, durability.TRIES, stream=True, budget=settings.budget, gate=gate, observer=draft
+            agent,
+            durability.TRIES,
+            stream=True,
+            budget=settings.budget,
+            gate=gate,
+            observer=draft,
+            listener=reporter.listen,
         ).run(
             prompt,
             message_history=context,
@@ -347,6 +355,7 @@ class Chat(Agent):
         if len(line) >= QUESTIONS_MAX:
             raise Overloaded(f"chat {self.name!r}: {QUESTIONS_MAX} questions are already pending")
         await self.state.put(LINE, [*line, Question(run, text)], consistency="strong")
+        await self._deny_if_overtaken()
         ahead = [one.run for one in line if one.run != run]
         if await self._room.missing_bytes(files_bytes):
             # An answer that was stored may still be replayed, until its run has ended.
@@ -427,36 +436,35 @@ class Chat(Agent):
 
     # --- tool approvals ---------------------------------------------------------------------------
 
+    @cached_property
+    def _approvals(self) -> Approvals:
+        return Approvals(self._activation)
+
     async def _approved(
-        self, settings: Settings, ctx: pydantic_ai.RunContext[Any], requests: DeferredToolRequests
+        self,
+        settings: Settings,
+        reporter: Reporter,
+        ctx: pydantic_ai.RunContext[Any],
+        requests: DeferredToolRequests,
     ) -> DeferredToolResults:
-        run, within_s = _this_run(), settings.approve_within_s
-        asks = [
-            Approval(c.tool_call_id, c.tool_name, c.args_as_dict(), run) for c in requests.approvals
-        ]
-
-        async def decision(ask: Approval) -> tuple[str, bool | ToolDenied]:
-            try:
-                return ask.call_id, await receive(_letter(ask), type=bool, timeout=within_s)
-            except Timeout:
-                return ask.call_id, ToolDenied("Nobody approved this call in time.")
-
-        name = fitting_id(f"ask/{ctx.run_step}/{','.join(ask.call_id for ask in asks)}")
-        await step(name, self._set_asking, asks)
-        await step(f"{name}/told", emit, "")
-        decided = dict(await asyncio.gather(*map(decision, asks)))
-        await step(f"{name}/over", self._set_asking, ())
-        return requests.build_results(approvals=decided)
+        within_s = settings.approve_within_s
+        return await self._approvals.wait(ctx, requests, within_s, self._set_asking, reporter)
 
     async def _set_asking(self, asks: Sequence[Approval]) -> None:
-        await self.state.put(ASKING, asks, consistency="strong")
-        await self.state.put(ASKED, request_id.get(), consistency="strong")
+        await self._approvals.store(asks)
+        await self._deny_if_overtaken()
+
+    async def _deny_if_overtaken(self) -> None:
+        if len(await self.pending()) > 1:
+            settings = settings_of(self, (await self._transcript.read()).settings)
+            if settings.when_unapproved == "deny":
+                await self._approvals.overtake()
 
     @shared
     async def approvals(self) -> list[Approval]:
         """List the tool calls that wait for approval.
 
-        An answer streams an empty token when it starts to wait.
+        When an answer starts to wait, it streams an empty token and `ApprovalRequest` events.
 
         Returns:
             The calls, each with the `call_id` to pass to `approve`.
@@ -464,34 +472,24 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached.
         """
-        asks = [Approval(*one) for one in await self.state.get(ASKING, default=[])]
-        return [ask for ask in asks if self._is_open(ask.run)]
+        return await self._approvals.waiting()
 
-    async def approve(self, call_id: str, ok: bool = True) -> None:
-        """Approve or deny a waiting tool call.
+    async def approve(
+        self, call_id: str, ok: bool = True, reason: str = "", args: dict[str, Any] | None = None
+    ) -> None:
+        """Approve or deny a waiting tool call. The first decision on a call wins.
 
         Args:
             call_id: The ID of the call, from `approvals`.
             ok: True runs the tool. False tells the model that the call was denied.
+            reason: Why, in at most 10,000 characters. The model sees the reason for a denial.
+            args: Arguments that replace all of the model's, in the call and in the conversation.
 
         Raises:
-            NotFound: No call with this ID is waiting.
-            UsageError: `ok` is not a bool.
+            NotFound: No call with this ID is waiting, for example because another decision won.
+            UsageError: An argument is invalid, or `args` do not fit the tool. The call still waits.
         """
-        if type(ok) is not bool:
-            raise UsageError(f"ok must be True or False, not {ok!r:.60}")
-        asks = await self.approvals()
-        ask = next((one for one in asks if one.call_id == call_id), None)
-        if ask is None:
-            raise NotFound(
-                f"chat {self.name!r}: no call {call_id!r:.60} is waiting for approval; see "
-                "approvals()"
-            )
-        # One request ID for each approval request, so that a duplicate approval cannot apply to a
-        # later call with the same ID.
-        asked = fitting_id(f"{await self.state.get(ASKED)}/{call_id}")
-        await self._services.all_runs.get(ask.run).send(_letter(ask), ok, request_id=asked)
-        await self.state.put(ASKING, [one for one in asks if one != ask], consistency="strong")
+        await self._approvals.decide(call_id, ok, reason, args)
 
     # --- the conversation -------------------------------------------------------------------------
 
@@ -587,7 +585,3 @@ class Chat(Agent):
         async for page in pages(exported(self._transcript, await self._transcript.read(version))):
             await step(f"copy/{next(numbers)}", copy, page)
         return name
-
-
-def _letter(ask: Approval) -> str:
-    return fitting_id(f"approve/{ask.call_id}")

@@ -65,6 +65,12 @@ class Observer(Protocol):
         ...
 
 
+Listener = Callable[
+    [RunContext[Any], AsyncIterable[AgentStreamEvent]], AsyncIterable[AgentStreamEvent]
+]
+"""Sees the events of each attempt of a streamed model request, and passes them on."""
+
+
 @dataclass
 class _Place:
     """The scope of step names: one run of an agent, or one tool call within it."""
@@ -238,8 +244,11 @@ class Durability(engine.BaseDurabilityCapability[Any]):
         nondeterminism_error_types=(StepsChanged,),
     )
 
-    def __init__(self, key: str, retry: Retry, *, stream: bool) -> None:
-        super().__init__(name="agent", event_stream_handler=_emit_tokens if stream else None)
+    def __init__(self, key: str, retry: Retry, *, stream: bool, listener: Listener | None) -> None:
+        async def handler(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEvent]) -> None:
+            await _emit_tokens(ctx, events if listener is None else listener(ctx, events))
+
+        super().__init__(name="agent", event_stream_handler=handler if stream else None)
         self._key = key
         self._tries = retry
 
@@ -320,6 +329,7 @@ class DurableAgent(WrapperAgent[D, R]):
         budget: Limit | None,
         gate: Gate | None = None,
         observer: Observer | None = None,
+        listener: Listener | None = None,
     ) -> None:
         super().__init__(wrapped)
         # Fix the label now, because Pydantic AI later infers a name from the caller.
@@ -329,6 +339,7 @@ class DurableAgent(WrapperAgent[D, R]):
         self._budget = budget
         self._gate = gate
         self._observer = observer
+        self._listener = listener
 
     @asynccontextmanager
     async def iter(self, *args: Any, **given: Any) -> AsyncGenerator[Any, None]:
@@ -344,7 +355,8 @@ class DurableAgent(WrapperAgent[D, R]):
         ):
             unique = f"{run.id}*{name}" + (f"*{run.generation}" if run.generation else "")
             key = blake2b(unique.encode(), digest_size=16).hexdigest()
-            ours = Durability(key, self._tries, stream=self._stream), Layers(_tool_step, self._gate)
+            steps = Durability(key, self._tries, stream=self._stream, listener=self._listener)
+            ours = steps, Layers(_tool_step, self._gate)
             given["capabilities"] = [*(given.get("capabilities") or ()), *ours]
             given["run_id"] = given.get("run_id") or key
             async with self.wrapped.iter(*args, **given) as kept:

@@ -40,6 +40,7 @@ class Settings:
     model_settings: Mapping[str, Any] | None
     ask_first: Sequence[str]
     approve_within_s: float
+    when_unapproved: str
     context_chars_max: int
     when_long: str
     requests_max: int
@@ -77,6 +78,7 @@ def settings_of(chat: Agent, changed: Mapping[str, Any] | None = None) -> Settin
         lambda value: all(isinstance(name, str) and name for name in value),
     )
     need("model_settings", (Mapping, type(None)), "a dictionary")
+    need("when_unapproved", str, "'wait' or 'deny'", ("wait", "deny").__contains__)
     need("when_long", str, f"one of {', '.join(WHEN_LONG)}", WHEN_LONG.__contains__)
     need(
         "approve_within_s",

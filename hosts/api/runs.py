@@ -327,6 +327,10 @@ class FollowRun(OneRun):
     last_event_id: Annotated[str, "Resume after this event", Header("Last-Event-ID")] = ""
 
 
+class FollowPieces(FollowRun):
+    channel: Annotated[str, "`events` streams the events of a chat's answer instead"] = ""
+
+
 class Step(Struct):
     step: str
     at: Time
@@ -360,7 +364,7 @@ pieces = Operation(
     client="run.pieces",
     command=Command(
         "run pieces",
-        "id",
+        "id --channel",
         about="print the values that a run's steps emit; exit code 1 if the run fails",
         run="runs:pieces",
     ),
@@ -368,7 +372,7 @@ pieces = Operation(
         "Stream the values that a run's steps emit.\n\n"
         "The events are `piece` and `taken-back`, then `end` or `problem`."
     ),
-    request=FollowRun,
+    request=FollowPieces,
     http="runs:pieces",
     content_type=EVENTS,
     events={**PIECES, "end": Run},

@@ -26,7 +26,8 @@ async def watch(args: argparse.Namespace, client: AdminClient) -> int:
 async def pieces(args: argparse.Namespace, client: AdminClient) -> int:
     """Print a line for each emitted value, and return the exit code. Raises `Problem`."""
     data: Any = {}
-    async for kind, data in client.follow(path("runs", args.id, "pieces")):
+    target = path("runs", args.id, "pieces")
+    async for kind, data in client.follow(target, channel=args.channel or None):
         if args.json:
             say(json.dumps({"event": kind, "data": data}, ensure_ascii=False))
         elif kind == "piece":

@@ -17,6 +17,7 @@ from quorate.hosts.agents.messaging.known import KNOWN, Known
 from quorate.hosts.agents.runs.following import RunPieces, RunWatch
 from quorate.hosts.agents.runs.keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
+from quorate.hosts.agents.runs.rows import check_channel
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.runs import (
     Runs,
@@ -111,8 +112,10 @@ class RemoteRun(Run[R]):
     def watch(self, *, after: int = 0) -> RunWatch:
         return cast(RunWatch, Following(self._way.link, "run.watch", self.id, cursor=after))
 
-    def pieces(self, *, after: int = 0) -> RunPieces:
-        return cast(RunPieces, Following(self._way.link, "run.pieces", self.id, cursor=after))
+    def pieces(self, *, after: int = 0, channel: str = "") -> RunPieces:
+        check_channel(channel)
+        args = (self.id, channel) if channel else (self.id,)  # as earlier releases expect them
+        return cast(RunPieces, Following(self._way.link, "run.pieces", *args, cursor=after))
 
 
 @refuses_the_rest("runs", "schedules", "answer_of")

@@ -103,9 +103,10 @@ async def watch(call: Call, run: str, after: int) -> None:
         await call.put((progress, progress.cursor))
 
 
-async def pieces(call: Call, run: str, after: int) -> None:
+async def pieces(call: Call, run: str, *rest: Any) -> None:
+    channel, after = rest if len(rest) > 1 else ("", *rest)
     try:
-        async for piece in call.host.runs.get(run).pieces(after=after):
+        async for piece in call.host.runs.get(run).pieces(after=after, channel=channel):
             after += 1
             await call.put((piece, after))
     except QuorateError as error:

@@ -23,7 +23,10 @@ from quorate.hosts.agents.runs.rows import (
     STEPS,
     Piece,
     RunRow,
+    check_channel,
+    events_key,
     pieces_key,
+    read_events,
     read_pieces,
     read_run,
     read_step,
@@ -237,16 +240,19 @@ class RunPieces(_Follower):
     If the run failed, the iterator raises its error after the last item.
     """
 
-    def __init__(self, group: Group, id_: str, after: int) -> None:
+    def __init__(self, group: Group, id_: str, after: int, channel: str = "") -> None:
         super().__init__(group, id_, after)
+        check_channel(channel)
         self._row: deque[Piece] = deque()
+        self._prefix = f"{id_}*!" if channel else f"{id_}*"
+        self._key, self._read = (events_key, read_events) if channel else (pieces_key, read_pieces)
 
     async def __anext__(self) -> Any:
         while not self._row:
-            run, start = await self._run(), pieces_key(self._id, self.cursor + 1)
+            run, start = await self._run(), self._key(self._id, self.cursor + 1)
             machine = self._group.machine
-            if found := machine.kv_range(prefix=f"{self._id}*", start=start, ns=PIECES, limit=1):
-                last, _, pieces = read_pieces(found[0])
+            if found := machine.kv_range(prefix=self._prefix, start=start, ns=PIECES, limit=1):
+                last, _, pieces = self._read(found[0])
                 self.cursor = max(self.cursor, last - len(pieces))  # earlier ones were deleted
                 self._row.extend(pieces[self.cursor - last :])
             elif run.status in OVER:

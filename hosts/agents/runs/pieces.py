@@ -10,12 +10,22 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Iterator
+from contextvars import Context
 from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.shielding import shield
-from quorate.hosts.agents.runs.rows import OWN, PIECES, Piece, pieces_key, read_pieces
+from quorate.hosts.agents.runs.rows import (
+    OWN,
+    PIECES,
+    Piece,
+    events_key,
+    pieces_key,
+    read_events,
+    read_pieces,
+)
 from quorate.hosts.model.stored import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
@@ -48,14 +58,21 @@ class Pieces:
         self._standing: list[tuple[str, bytes]] = []
         """(step, item) for every item that has not been retracted."""
         self._speakers: set[str] = set()
+        self._is_stopped = False
         self._kept = self._size_bytes = self._waiting_bytes = 0
         self._waiting: deque[tuple[str, Piece]] = deque()
         self._writer: asyncio.Task[None] | None = None
         self._write: asyncio.Task[None] | None = None
-        for record in machine.kv_rows(f"{journal.id}*", PIECES):
-            self._kept, step, pieces = read_pieces(record)
+        for last, step, pieces in self._stored(machine):
+            self._kept = last
             for piece in pieces:
                 self._note(step, piece)
+
+    def _stored(self, machine: Machine) -> Iterator[tuple[int, str, list[Piece]]]:
+        return map(read_pieces, machine.kv_rows(f"{self._journal.id}*", PIECES))
+
+    def _row(self, last: int, step: str, pieces: list[Piece]) -> tuple[str, bytes]:
+        return pieces_key(self._journal.id, last), codec.dumps([step, pieces])
 
     def of(self, step: str) -> list[bytes]:
         """Return the step's items that have not been retracted."""
@@ -125,8 +142,7 @@ class Pieces:
                 break
             row.append(piece)
             size_bytes += _size_bytes(piece)
-        key = pieces_key(self._journal.id, self._kept + len(row))
-        await self._journal.keep(PIECES, key, codec.dumps([step, row]))
+        await self._journal.keep(PIECES, *self._row(self._kept + len(row), step, row))
         self._kept += len(row)
         self._waiting_bytes -= size_bytes
         for _ in row:
@@ -134,9 +150,38 @@ class Pieces:
 
     def stop(self) -> None:
         """Stop writing items."""
+        self._is_stopped = True
         for task in (self._writer, self._write):
             if task is not None:
                 task.cancel()
+
+
+class EventChannel(Pieces):
+    """A second stream of a run, with a cursor of its own, which holds the events of a chat.
+
+    It has no size limit, because it only describes what the run has recorded. `context` is that of
+    the run outside its body.
+    """
+
+    def __init__(self, machine: Machine, journal: Journal, context: Context) -> None:
+        super().__init__(machine, journal)
+        self._context = context
+
+    def _stored(self, machine: Machine) -> Iterator[tuple[int, str, list[Piece]]]:
+        return map(read_events, machine.kv_rows(f"{self._journal.id}*!", PIECES))
+
+    def _row(self, last: int, step: str, pieces: list[Piece]) -> tuple[str, bytes]:
+        return events_key(self._journal.id, last), codec.dumps([step, [], pieces])
+
+    async def add(self, step: str, piece: bytes) -> None:
+        self._queue(step, piece)
+        if self._waiting_bytes >= ROW_BYTES:
+            await self.wait_kept()
+
+    def add_once(self, name: str, piece: bytes) -> None:
+        """From the body: queue an item, unless an execution has added one under this name."""
+        if name not in self._speakers and not self._is_stopped:
+            self._context.copy().run(self._queue, name, piece)
 
 
 def _heard(task: asyncio.Task[None]) -> None:

@@ -10,10 +10,22 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from types import EllipsisType
-from typing import Any, NamedTuple, NoReturn, Protocol, TypeVar, TypeVarTuple, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    NamedTuple,
+    NoReturn,
+    Protocol,
+    TypeVar,
+    TypeVarTuple,
+    overload,
+)
 
 from quorate.core.errors import UsageError
 from quorate.core.retry import Retry, retry_of
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.runs.pieces import EventChannel
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -36,6 +48,8 @@ class Steps(Protocol):
 
     id: str
     generation: int
+    events: Callable[[], EventChannel | None]
+    """Returns the run's "events" channel, or None if this execution writes nothing."""
 
     def section(self, label: str, /) -> AbstractContextManager[str]: ...
     async def step(self, name: str, call: StepCall, /) -> Any: ...

@@ -32,6 +32,7 @@ from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.stored import encoded
 
 if TYPE_CHECKING:
+    from quorate.hosts.agents.runs.pieces import EventChannel
     from quorate.hosts.model.classes import AgentClass, Method
 
 REFUSALS_MAX: Final = 1000
@@ -93,6 +94,7 @@ class Body:
         self._cls, self._run, self._load = cls, run, load
         code = self._code = fingerprint(cls.methods.get(run.method))
         self.history = History(rows, cls.cls.version, code)
+        self.events: Callable[[], EventChannel | None] = lambda: None
         self.sequencer = Sequencer(self.history, cls.cls.version, code, now, executor)
         self._patches = {
             name: bool(codec.decode_value(row.value))

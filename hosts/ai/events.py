@@ -1,0 +1,225 @@
+"""The typed events of a chat's answer, and the reader that decodes them.
+
+They are stored as JSON objects in the run's "events" channel; `reporter.py` writes them. `End` is
+not stored. It comes from the run itself, so it exists however the answer ended.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from dataclasses import dataclass, fields
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast, get_args
+
+from pydantic_core import from_json
+
+from quorate.core.errors import QuorateError, UsageError
+from quorate.hosts.agents.runs.rows import OVER
+from quorate.hosts.agents.runs.run import Run
+from quorate.hosts.ai.values import Reply, Usage
+from quorate.hosts.model.durable import TakenBack
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.runs.following import RunPieces
+
+
+@dataclass(frozen=True)
+class TextDelta:
+    """More `text` of the answer. Deltas with the same `part` form one block."""
+
+    kind: ClassVar[str] = "text"
+    part: str
+    text: str
+
+
+@dataclass(frozen=True)
+class ThinkingDelta:
+    """More `text` of the model's reasoning. Deltas with the same `part` form one block."""
+
+    kind: ClassVar[str] = "thinking"
+    part: str
+    text: str
+
+
+@dataclass(frozen=True)
+class ToolCall:
+    """The model has called `tool`. If `truncated`, `args` holds only the start of their JSON."""
+
+    kind: ClassVar[str] = "tool_call"
+    call_id: str
+    tool: str
+    args: dict[str, Any]
+    truncated: bool = False
+
+
+@dataclass(frozen=True)
+class ToolResult:
+    """The result of a call, after all hooks. If `truncated`, `content` is the start of its text.
+
+    `outcome` is Pydantic AI's: "success", "failed", "denied", "retried" and so on.
+    """
+
+    kind: ClassVar[str] = "tool_result"
+    call_id: str
+    tool: str
+    content: Any
+    outcome: str = "success"
+    truncated: bool = False
+
+
+@dataclass(frozen=True)
+class ApprovalRequest:
+    """A call waits for `Chat.approve`. If `truncated`, get its `args` from `Chat.approvals`."""
+
+    kind: ClassVar[str] = "approval_request"
+    call_id: str
+    tool: str
+    args: dict[str, Any]
+    truncated: bool = False
+
+
+@dataclass(frozen=True)
+class ApprovalDecision:
+    """A call was approved or denied. `args` are the edited arguments, or None."""
+
+    kind: ClassVar[str] = "approval_decision"
+    call_id: str
+    ok: bool
+    reason: str = ""
+    args: dict[str, Any] | None = None
+    truncated: bool = False
+
+
+@dataclass(frozen=True)
+class PartialOutput:
+    """More structured output: `delta` is the new JSON text, and `text` is all of it so far.
+
+    A new `part` starts again, for example because the output before it was invalid.
+    """
+
+    kind: ClassVar[str] = "partial_output"
+    part: str
+    delta: str
+    text: str
+
+    @property
+    def output(self) -> Any:
+        """The JSON value so far, not yet validated; None if it cannot be parsed."""
+        try:
+            return from_json(self.text, allow_partial="trailing-strings")
+        except ValueError:
+            return None
+
+
+@dataclass(frozen=True)
+class Retraction:
+    """A model request was repeated: discard the last `events` events that you still hold."""
+
+    kind: ClassVar[str] = "retraction"
+    events: int
+
+
+@dataclass(frozen=True)
+class End:
+    """The answer has ended with a `reply`, or with an `error` if it failed or was cancelled."""
+
+    kind: ClassVar[str] = "end"
+    reply: Reply | None
+    error: QuorateError | None = None
+
+
+ChatEvent = (
+    TextDelta
+    | ThinkingDelta
+    | ToolCall
+    | ToolResult
+    | ApprovalRequest
+    | ApprovalDecision
+    | PartialOutput
+    | Retraction
+    | End
+)
+"""An event of an answer. See `events_of`."""
+_KINDS: Final[dict[str, Any]] = {one.kind: one for one in get_args(ChatEvent)}
+
+
+class ChatEvents(AsyncIterator[ChatEvent]):
+    """What `events_of` returns.
+
+    Attributes:
+        cursor: The number of events read, without `End`. Pass it as `after` to resume.
+    """
+
+    def __init__(self, run: Run[Any], after: int) -> None:
+        self.cursor = after
+        self._run = run
+        # From the start, because partial output is stored as deltas.
+        self._pieces: RunPieces = run.pieces(channel="events")
+        self._output = ("", "")
+        """The part and the text of the last partial output."""
+        self._ended = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> ChatEvent:
+        while not self._ended:
+            try:
+                piece = await anext(self._pieces)
+            except (StopAsyncIteration, QuorateError) as error:
+                end = await self._end(error)
+                self._ended = True
+                return end
+            event = self._decoded(piece)
+            if self._pieces.cursor > self.cursor:
+                self.cursor = self._pieces.cursor
+                if event is not None:
+                    return event
+        raise StopAsyncIteration
+
+    def _decoded(self, piece: Any) -> ChatEvent | None:
+        """Return None for a kind that a later release added."""
+        if isinstance(piece, TakenBack):
+            self._output = ("", "")
+            return Retraction(piece.pieces)
+        if (kind := _KINDS.get(piece["kind"])) is PartialOutput:
+            before = self._output[1] if self._output[0] == piece["part"] else ""
+            self._output = piece["part"], before + piece["delta"]
+            return PartialOutput(piece["part"], piece["delta"], self._output[1])
+        return kind and kind(**{one.name: piece[one.name] for one in fields(kind)})
+
+    async def _end(self, why: Exception) -> End:
+        """Return how the answer ended. Raises `why` if it is the reader that failed."""
+        try:
+            reply = await self._run
+        except QuorateError as error:
+            with suppress(QuorateError):  # a client has a status only if the error is the run's
+                if self._run.status in OVER and str(error) == str(why):
+                    return End(None, error)
+            raise (why if isinstance(why, QuorateError) else error) from None
+        if isinstance(why, QuorateError):
+            raise why
+        return End(Reply(reply[0], Usage(*reply[1])))
+
+
+def events_of(run: Run[Any], *, after: int = 0) -> ChatEvents:
+    """Stream the typed events of an answer, on any host or client, during or after the answer.
+
+    Args:
+        run: The answer's run, from `runs.start(chat.say(...))` or `runs.get(id)`.
+        after: The `cursor` of an earlier read, to resume it.
+
+    Returns:
+        An async iterator of events. The last is always `End`, also if the answer failed. The
+        iterator raises `NotFound` if the run does not exist.
+
+    Raises:
+        UsageError: `run` is not a run, or `after` is not a non-negative integer.
+    """
+    if not isinstance(cast(object, run), Run):
+        raise UsageError(
+            f"events_of() takes a run, not {run!r:.60}: use `await host.runs.start(chat.say(...))`"
+        )
+    if type(after) is not int or after < 0:
+        raise UsageError(f"after= must be a cursor (a non-negative integer), not {after!r:.60}")
+    return ChatEvents(run, after)
