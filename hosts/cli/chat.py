@@ -67,6 +67,8 @@ async def _start(args: argparse.Namespace, client: AdminClient) -> None:
             raise UsageError(
                 f"chat {args.name!r} does not exist: pass --model to start it"
             ) from problem
+        # A prompt that was left with Ctrl-C must not block the next session.
+        given["when_unapproved"] = "deny"
         order = {"class": KIND, "name": args.name, "args": given, "on_conflict": "use_existing"}
         await client.ask("POST", "/v1/agents", body=order)
     else:
@@ -98,7 +100,14 @@ async def _approve(name: str, client: AdminClient) -> None:
 
     for call_id, tool, given, _ in await call("approvals"):
         say("\n" + line(f"call {tool} with {json.dumps(given, ensure_ascii=False)}?"), error=True)
-        await call("approve", call_id, (await _typed("[y/N] ")).strip().lower() in ("y", "yes"))
+        typed = (await _typed("[y/N/reason to deny] ")).strip()
+        reason = () if typed.lower() in ("y", "yes", "n", "no", "") else (typed,)
+        try:
+            await call("approve", call_id, typed.lower() in ("y", "yes"), *reason)
+        except Problem as problem:
+            if problem.body.get("status") != 404:
+                raise
+            say("(that call was decided elsewhere, or has expired)", error=True)
 
 
 async def _typed(prompt: str) -> str:

@@ -101,10 +101,11 @@ def test_a_tool_of_an_mcp_server_is_approved_in_the_terminal(tmp_path, monkeypat
             provider.then("Let me.", tool=("book", {"text": "gold"}))
             provider.then(tool=("book", {"text": "tea"})).then("Done \x1b[2J")
             code, out, errors = await in_terminal(
-                "go\nn\ny\n", "clerk", "--admin", host.admin_address
+                "go\nnot gold\ny\n", "clerk", "--admin", host.admin_address
             )
             assert (code, out) == (0, "Let me.\n\nDone \\u001b[2J\n"), errors
             assert 'call book with {"text": "gold"}?' in errors
+            assert "Reason: not gold" in str(provider.requests[1].body)
             (run,) = host.runs.list()
             assert sum(["/book/" in one.step async for one in run.watch()]) == 1
 
