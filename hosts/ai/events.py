@@ -6,6 +6,7 @@ not stored. It comes from the run itself, so it exists however the answer ended.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import dataclass, fields
@@ -21,6 +22,9 @@ from quorate.hosts.model.durable import TakenBack
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.following import RunPieces
+
+END_S: Final = 10.0
+"""How long a reader that got an error waits to learn whether it is the run's own."""
 
 
 @dataclass(frozen=True)
@@ -191,10 +195,15 @@ class ChatEvents(AsyncIterator[ChatEvent]):
     async def _end(self, why: Exception) -> End:
         """Return how the answer ended. Raises `why` if it is the reader that failed."""
         try:
-            reply = await self._run
-        except QuorateError as error:
+            async with asyncio.timeout(END_S if isinstance(why, QuorateError) else None):
+                reply = await self._run
+        except (QuorateError, TimeoutError) as error:
             with suppress(QuorateError):  # a client has a status only if the error is the run's
-                if self._run.status in OVER and str(error) == str(why):
+                if (
+                    isinstance(error, QuorateError)
+                    and self._run.status in OVER
+                    and str(error) == str(why)
+                ):
                     return End(None, error)
             raise (why if isinstance(why, QuorateError) else error) from None
         if isinstance(why, QuorateError):

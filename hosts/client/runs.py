@@ -114,8 +114,8 @@ class RemoteRun(Run[R]):
 
     def pieces(self, *, after: int = 0, channel: str = "") -> RunPieces:
         check_channel(channel)
-        args = (self.id, channel) if channel else (self.id,)  # as earlier releases expect them
-        return cast(RunPieces, Following(self._way.link, "run.pieces", *args, cursor=after))
+        stream = (self.id, channel) if channel else self.id  # earlier releases take only an ID
+        return cast(RunPieces, Following(self._way.link, "run.pieces", stream, cursor=after))
 
 
 @refuses_the_rest("runs", "schedules", "answer_of")

@@ -103,8 +103,9 @@ async def watch(call: Call, run: str, after: int) -> None:
         await call.put((progress, progress.cursor))
 
 
-async def pieces(call: Call, run: str, *rest: Any) -> None:
-    channel, after = rest if len(rest) > 1 else ("", *rest)
+async def pieces(call: Call, stream: str | tuple[str, str], after: int) -> None:
+    """`stream` is a run's ID, or its ID and a channel."""
+    run, channel = (stream, "") if isinstance(stream, str) else stream
     try:
         async for piece in call.host.runs.get(run).pieces(after=after, channel=channel):
             after += 1
