@@ -54,8 +54,6 @@ def misfit(value: Any, schema: Any, root: Any = None, at: str = "args") -> str:
         other = "patternProperties" in schema or schema.get("additionalProperties", True)
         known = schema.get("properties", {})
         inner = [(one, known.get(key, other), f"{at}[{key!r}]") for key, one in value.items()]
-    elif (
-        kind is list and "prefixItems" not in schema and type(schema.get("items")) is dict
-    ):
+    elif kind is list and "prefixItems" not in schema and type(schema.get("items")) is dict:
         inner = [(one, schema["items"], f"{at}[{n}]") for n, one in enumerate(value)]
     return next(filter(None, (misfit(one, sub, root, where) for one, sub, where in inner)), "")
