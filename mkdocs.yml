@@ -62,6 +62,7 @@ nav:
   - How-to guides:
       - web.md
       - langgraph.md
+      - celery.md
       - openai-agents.md
       - key-value.md
       - consistency.md

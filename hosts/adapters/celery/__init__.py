@@ -1,0 +1,1 @@
+"""A Celery broker and result backend. See `docs/celery.md`."""

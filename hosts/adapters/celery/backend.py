@@ -1,0 +1,289 @@
+# pyright: basic
+"""Celery's result backend. Results are keys with a TTL, and waiting for them is a watch.
+
+Invariants: a successful result is never overwritten. Each task of a chord's header counts once,
+and only the task that completed the header sends the callback.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+import math
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from celery import exceptions, maybe_signature, states
+from celery.backends.base import KeyValueStoreBackend
+from celery.result import GroupResult, allow_join_result
+
+import quorate
+from quorate import Else, If, Then, exists, get, put, revision
+from quorate.hosts.adapters.celery.link import Link, link_to, parse, with_token
+from quorate.hosts.adapters.celery.transport import job_ids
+
+log = logging.getLogger("quorate.celery")
+
+TTL_MIN_S: Final = 0.5
+READ_KEYS_MAX: Final = 1000
+INTERVAL_S: Final = 0.5
+"""How often a wait calls Celery's `on_interval`. A result ends the wait at once."""
+
+
+def _ttl(seconds: float | None) -> float | None:
+    return max(seconds, TTL_MIN_S) if seconds else None
+
+
+async def _read_many(kv: quorate.KV, keys: list[str]) -> dict[str, Any]:
+    if len(keys) <= READ_KEYS_MAX:
+        try:
+            return await kv.get_many(keys)
+        except quorate.LimitExceeded:
+            if len(keys) == 1:
+                raise
+    half = len(keys) // 2
+    return await _read_many(kv, keys[:half]) | await _read_many(kv, keys[half:])
+
+
+class Backend(KeyValueStoreBackend):
+    """The Celery result backend for `quorate://` URLs."""
+
+    get_key_for_task: Callable[..., Any]
+    get_key_for_group: Callable[..., Any]
+    get_key_for_chord: Callable[..., Any]
+    decode: Callable[..., Any]
+    decode_result: Callable[..., Any]
+    key_t: Any = str
+    task_keyprefix: Any = "results/"
+    group_keyprefix: Any = "groups/"
+    chord_keyprefix: Any = "chords/"
+    supports_autoexpire = True
+    supports_native_join = True
+    supports_result_compression = True
+    supports_failure_expires = True
+
+    def __init__(self, app: Any = None, url: str | None = None, **options: Any) -> None:
+        super().__init__(app=app, url=url, **options)
+        self._address = parse(url or "")
+
+    def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
+        return super().__reduce__(args, {**(kwargs or {}), "url": self.url})
+
+    @property
+    def _link(self) -> Link:
+        return link_to(self._address)
+
+    def as_uri(self, include_password: bool = False) -> str:
+        url = str(self.url)
+        return url if include_password else with_token(url, self._address.token and "**")
+
+    def exception_safe_to_retry(self, exc: Exception) -> Any:
+        return isinstance(exc, quorate.Unavailable)
+
+    # --- results ----------------------------------------------------------------------------------
+
+    def get(self, key: str) -> Any:
+        link = self._link
+        return link.call(lambda: link.kv.get(key))
+
+    def mget(self, keys: list[str]) -> Any:
+        link = self._link
+        return link.call(lambda: _read_many(link.kv, keys))
+
+    def set(self, key: str, value: Any) -> None:
+        link = self._link
+        link.call(lambda: link.kv.put(key, value, ttl=_ttl(self.expires)))
+
+    def delete(self, key: str) -> None:
+        link = self._link
+        link.call(lambda: link.kv.delete(key))
+
+    def _store_result(
+        self,
+        task_id: str,
+        result: Any,
+        state: str,
+        traceback: Any = None,
+        request: Any = None,
+        **_: Any,
+    ) -> Any:
+        meta = self._get_result_meta(result, state, traceback, request) | {"task_id": str(task_id)}
+        link, key, seconds = self._link, self.get_key_for_task(task_id), self.expires
+        if state in states.PROPAGATE_STATES:
+            seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
+        if getattr(request, "chord", None) and seconds:
+            seconds = self._chord_result_expires  # a nested group is read when the chord ends
+        then, unchanged = Then(put(key, self.encode(meta), ttl=_ttl(seconds))), ~exists(key)
+        while True:  # each round means that another write of this result came first
+            parts = (If(unchanged), then, Else(get(key)))
+            done = link.call(lambda parts=parts: link.kv.txn(*parts))
+            if done.succeeded:
+                return result
+            stored = done.results[0]
+            if stored is not None and self.decode(stored.value)["status"] == states.SUCCESS:
+                return result
+            unchanged = ~exists(key) if stored is None else revision(key) == stored.revision
+
+    # --- waiting ----------------------------------------------------------------------------------
+
+    def wait_for_pending(
+        self, result: Any, callback: Any = None, propagate: bool = True, **options: Any
+    ) -> Any:
+        self._ensure_not_eager()
+        for _, meta in self.get_many([result.id], **options):
+            result._maybe_set_cache(meta)
+        return result.maybe_throw(propagate=propagate, callback=callback)
+
+    def get_many(
+        self,
+        task_ids: Any,
+        timeout: float | None = None,
+        interval: float | None = INTERVAL_S,
+        no_ack: bool = True,
+        on_message: Callable[[Any], Any] | None = None,
+        on_interval: Callable[[], Any] | None = None,
+        max_iterations: int | None = None,
+        READY_STATES: Any = states.READY_STATES,
+    ) -> Iterator[tuple[str, Any]]:
+        """Yield the ID and the metadata of each task as soon as it is ready."""
+        until = math.inf if timeout is None else time.monotonic() + timeout
+        waiting = {self.get_key_for_task(one): one for one in task_ids}
+        changes = _Changes(self._link, self.task_keyprefix, waiting)
+        for iteration in itertools.count(1):
+            wait_s = max(0.0, min(interval or INTERVAL_S, until - time.monotonic()))
+            for key, payload in changes.next(wait_s) if waiting else ():
+                meta = self.decode_result(payload)
+                if on_message is not None:
+                    on_message(meta)
+                if meta["status"] in READY_STATES and key in waiting:
+                    self._cache[waiting[key]] = meta
+                    yield waiting.pop(key), meta
+            if not waiting or iteration == max_iterations:
+                return
+            if on_interval is not None:
+                on_interval()
+            if time.monotonic() >= until:
+                raise exceptions.TimeoutError("The operation timed out.")
+
+    # --- chords -----------------------------------------------------------------------------------
+
+    def apply_chord(self, header_result_args: Any, body: Any, **_: Any) -> None:
+        group_id, results = header_result_args
+        # Reading a lazy header here would delay its first task. It is always flat.
+        is_lazy = hasattr(results, "fully_consumed")
+        if not is_lazy and any(isinstance(one, GroupResult) for one in results):
+            header = self.encode({"result": self.app.GroupResult(group_id, results).as_tuple()})
+            self._put_for_chord(self.get_key_for_group(group_id), header)
+
+    def set_chord_size(self, group_id: str, chord_size: int) -> None:
+        self._put_for_chord(self.get_key_for_chord(group_id, "/size"), chord_size)
+
+    def _put_for_chord(self, key: str, value: Any) -> None:
+        link = self._link
+        link.call(lambda: link.kv.put(key, value, ttl=_ttl(self.chord_expires)))
+
+    def add_to_chord(self, chord_id: str, result: Any) -> None:
+        self._count(self.get_key_for_chord(chord_id, "/"), "added", result.id, True)
+
+    def _count(self, chord: str, counter: str, task_id: str, value: Any) -> list[Any]:
+        """Store a value for a task and count it, once. Return the chord's counters and size.
+
+        A counter is the version of its key, and its value is the task that was counted last.
+        """
+        link, key, ttl = self._link, f"{chord}{counter}/{task_id}", _ttl(self.chord_expires)
+        reads = [get(chord + name) for name in ("ended", "added", "size")]
+        then = Then(put(key, value, ttl=ttl), put(chord + counter, task_id, ttl=ttl), *reads)
+        return list(link.call(lambda: link.kv.txn(If(~exists(key)), then, Else(*reads))).results)[
+            -len(reads) :
+        ]
+
+    def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
+        if not request.group or not request.id:
+            return
+        link, chord = self._link, self.get_key_for_chord(request.group, "/")
+        part = [request.group_index, self.encode([state, self.encode_result(result, state)])]
+        ended, added, size = self._count(chord, "ended", request.id, part)
+        if size is None or ended is None or ended.value != request.id:
+            return
+        if ended.version != size.value + (added.version if added else 0):
+            return
+        # If this worker dies now, the task runs again and sends the callback under the same IDs.
+        ids = job_ids.set(f"chord:{ended.revision}:{n}" for n in itertools.count())
+        callback: Any = maybe_signature(request.chord, app=self.app)
+        try:
+            values = self._header_values(request.group, chord, ended.version)
+            self.app.amqp._retry_publish(callback.delay, values)
+        except Exception as error:
+            log.exception("chord %r failed", request.group)
+            failure = error
+            if not isinstance(error, exceptions.ChordError):
+                failure = exceptions.ChordError(f"Callback error: {error!r}")
+                failure.__cause__ = error
+            self.chord_error_from_stack(callback, failure)
+        finally:
+            job_ids.reset(ids)
+        with suppress(quorate.Unavailable):  # the keys also expire
+            link.call(lambda: link.kv.delete(f"{chord}size"))  # first, so nothing is sent again
+            link.call(lambda: link.kv.delete_prefix(chord))
+
+    def _header_values(self, group_id: str, chord: str, count: int) -> list[Any]:
+        link = self._link
+
+        async def read() -> list[quorate.Record]:
+            return [row async for row in link.kv.range(f"{chord}ended/")]
+
+        rows, values = link.call(read), []
+        if len(rows) != count:
+            raise exceptions.ChordError(f"Results of the header {group_id} have expired")
+        rows.sort(
+            key=lambda row: (math.inf if row.value[0] is None else row.value[0], row.revision)
+        )
+        for row in rows:
+            state, value = self.decode(row.value[1])
+            if state in states.PROPAGATE_STATES:
+                cause, task_id = self.exception_to_python(value), row.key.rpartition("/")[2]
+                raise exceptions.ChordError(f"Dependency {task_id} raised {cause!r}") from cause
+            values.append(value)
+        if (nested := self.restore_group(group_id, cache=False)) is None:
+            return values
+        with allow_join_result():
+            return nested.join_native(timeout=self.app.conf.result_chord_join_timeout)
+
+
+class _Changes:
+    """Reads the values of some keys, and then each change to them."""
+
+    def __init__(self, link: Link, prefix: str, keys: dict[str, Any]) -> None:
+        self._link, self._prefix, self._keys = link, prefix, keys
+        self._watch: quorate.Watch | None = None
+
+    def next(self, wait_s: float) -> list[tuple[str, Any]]:
+        """Return the next keys with their values, or nothing after `wait_s`."""
+        return self._link.call(lambda: self._next(wait_s))
+
+    async def _next(self, wait_s: float) -> list[tuple[str, Any]]:
+        if self._watch is None:
+            return await self._begin()
+        try:
+            async with asyncio.timeout(wait_s):
+                async for event in self._watch:
+                    if event.kind == "put" and event.key in self._keys:
+                        return [(event.key, event.value)]
+        except quorate.Compacted:
+            self._watch = None
+        except TimeoutError:
+            pass
+        return []
+
+    async def _begin(self) -> list[tuple[str, Any]]:
+        kv, keys = self._link.kv, list(self._keys)
+        page = await kv.range(keys[0], limit=1)
+        if len(keys) == 1:
+            prefix, found = keys[0], {row.key: row.value for row in page if row.key == keys[0]}
+        else:
+            prefix, found = self._prefix, await _read_many(kv, keys)
+        self._watch = kv.watch(prefix, after=page.cursor)
+        return list(found.items())

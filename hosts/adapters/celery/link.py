@@ -1,0 +1,181 @@
+"""Parses `quorate://` URLs, and keeps one client for each URL and process.
+
+The client runs on an event loop in its own thread. Unlike `quorate.sync`, this lets the adapter
+hold and acknowledge many jobs without a thread for each, and without blocking Celery.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import math
+import os
+import threading
+from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, TypeVar
+from urllib.parse import parse_qsl, quote, unquote, urlsplit
+
+import quorate
+
+T = TypeVar("T")
+SCHEME: Final = "quorate"
+NUMBERS: Final = {"timeout": 10.0, "ttl": 30.0, "silence": 3.0, "tries": 10.0}
+"""The numeric parameters of a URL, with their defaults."""
+AGAIN_S: Final = 0.05
+
+
+class Address(NamedTuple):
+    """The parts of a URL."""
+
+    hosts: str
+    namespace: str
+    token: str | None
+    ca: str | None
+    timeout: float
+    ttl: float
+    silence: float
+    tries: float
+
+
+def parse(url: str, token: str | None = None) -> Address:
+    """Parse a URL. `token` applies if the URL has none. Raises `ConfigError`."""
+    parts = urlsplit(url if "://" in url else f"{SCHEME}://{url}")
+    user, _, hosts = parts.netloc.rpartition("@")
+    options = dict(parse_qsl(parts.query))
+    if unknown := options.keys() - {"ca", *NUMBERS}:
+        raise quorate.ConfigError(
+            f"a quorate:// URL has no parameter {min(unknown)!r}: "
+            f"use ca, {', '.join(NUMBERS)}, or quorate://:TOKEN@host:port"
+        )
+    if not hosts:
+        raise quorate.ConfigError("the URL names no host: write it as quorate://a:7501,b:7501")
+    return Address(
+        unquote(hosts),
+        unquote(parts.path.strip("/")) or "celery",
+        unquote(user.rpartition(":")[2]) or token,
+        options.get("ca"),
+        *(_number(name, options.get(name, default)) for name, default in NUMBERS.items()),
+    )
+
+
+def _number(name: str, given: str | float) -> float:
+    with suppress(ValueError):
+        if 0 < float(given) < math.inf:
+            return float(given)
+    raise quorate.ConfigError(f"{name} in a quorate:// URL must be above 0, not {given!r}")
+
+
+def with_token(url: str, token: str | None) -> str:
+    """Return a URL with its token replaced, or removed if `token` is None."""
+    parts = urlsplit(url)
+    user = "" if token is None else f":{quote(token, safe='*')}@"
+    return parts._replace(netloc=user + parts.netloc.rpartition("@")[2]).geturl()
+
+
+class Link:
+    """A client with its event loop. Get one from `link_to`."""
+
+    def __init__(self, address: Address) -> None:
+        self.address, self._pid = address, os.getpid()
+        self.on_exit: set[Callable[[], object]] = set()
+        """Called on the loop before the client stops."""
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._queues: dict[str, quorate.Queue[Any]] = {}
+        self._loop = asyncio.new_event_loop()
+        threading.Thread(target=self._serve, name="quorate-celery", daemon=True).start()
+        try:
+            self.client = self.run(self._connect())
+            self.kv = self.client.kv.namespace(address.namespace)
+        except BaseException:
+            self._loop.call_soon_threadsafe(self._loop.stop)
+            raise
+
+    def _serve(self) -> None:
+        self._loop.run_forever()
+        self._loop.close()
+
+    async def _connect(self) -> quorate.Client:
+        to = self.address
+        client = quorate.connect(
+            to.hosts, token=to.token, ca=to.ca, timeout=to.timeout, ttl=to.ttl, silence=to.silence
+        )
+        await client.start()
+        return client
+
+    @property
+    def is_ours(self) -> bool:
+        """False in a forked child, which must leave its parent's connection and jobs alone."""
+        return self._pid == os.getpid()
+
+    def queue(self, name: str, **options: Any) -> quorate.Queue[Any]:
+        """Return the handle of a queue of this namespace. `options` apply at the first call."""
+        if name not in self._queues:
+            self._queues[name] = self.client.queue(f"{self.address.namespace}.{name}", **options)
+        return self._queues[name]
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine on the loop, and block until it ends."""
+        future: Future[T] = asyncio.run_coroutine_threadsafe(work, self._loop)
+        try:
+            return future.result()
+        finally:
+            future.cancel()  # after Ctrl-C or a soft time limit
+
+    def call(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Block on `persist`."""
+        return self.run(self.persist(attempt))
+
+    async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Make an idempotent call, and repeat it for `timeout` while the cluster is unavailable."""
+        until = self._loop.time() + self.address.timeout
+        while True:
+            try:
+                return await attempt()
+            except quorate.Unavailable:
+                if self._loop.time() >= until:
+                    raise
+            await asyncio.sleep(AGAIN_S)
+
+    def soon(self, act: Callable[..., object], *args: Any) -> None:
+        """Call a function on the loop, without waiting for it."""
+        if self.is_ours:
+            self._loop.call_soon_threadsafe(act, *args)
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Start a task that the exit of the process waits for. Call it on the loop."""
+        task = self._loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def stop(self) -> None:
+        """Hand back all jobs, send what is left to send, and close the client."""
+        for close in list(self.on_exit):
+            close()
+        if self._tasks:
+            await asyncio.wait(self._tasks, timeout=self.address.timeout)
+        await self.client.stop()
+
+
+_links: Final[dict[tuple[int, Address], Link]] = {}
+"""By process ID. A child keeps its parent's links alive, and never uses them."""
+_locks: Final[dict[tuple[int, Address], threading.Lock]] = {}
+
+
+def link_to(address: Address) -> Link:
+    """Return this process's link to a cluster, and connect if it has none."""
+    key = (os.getpid(), address)
+    if key not in _links:
+        with _locks.setdefault(key, threading.Lock()):
+            if key not in _links:
+                _links[key] = Link(address)
+    return _links[key]
+
+
+@atexit.register
+def _stop_links() -> None:
+    for link in list(_links.values()):
+        if link.is_ours:
+            link.run(link.stop())

@@ -1,0 +1,27 @@
+# pyright: basic
+"""Makes `quorate://` known to kombu, which has no entry points for transports, and to Celery."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from celery import signals
+from celery.app.backends import BACKEND_ALIASES
+from kombu.transport import TRANSPORT_ALIASES
+
+from quorate.hosts.adapters.celery.link import SCHEME
+
+
+def register() -> None:
+    """Register the broker and the result backend."""
+    TRANSPORT_ALIASES[SCHEME] = "quorate.celery:Transport"
+    BACKEND_ALIASES[SCHEME] = "quorate.celery:Backend"
+    signals.worker_init.connect(_enable_gossip)
+
+
+def _enable_gossip(**_: Any) -> None:
+    """Let a new worker learn revoked tasks from the others, as it does on RabbitMQ and Redis."""
+    from celery.worker.consumer import Gossip, Mingle  # only workers need these modules
+
+    Gossip.compatible_transports.add(SCHEME)
+    Mingle.compatible_transports.add(SCHEME)

@@ -1,0 +1,408 @@
+# pyright: basic
+"""The kombu transport, which is Celery's broker.
+
+A queue is a quorate queue, and its bindings are keys. A temporary queue, such as those of remote
+control and events, watches a topic for its exchange, so it leaves nothing to clean up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from contextvars import ContextVar
+from datetime import UTC, datetime
+from typing import Any, Final, Literal
+from urllib.parse import quote
+
+from amqp.protocol import queue_declare_ok_t
+from kombu.transport import virtual
+from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
+from kombu.utils import json
+
+import quorate
+from quorate.hosts.adapters.celery.consumers import (
+    Delivery,
+    Inbox,
+    JobConsumer,
+    Subscription,
+    Verdict,
+    decide,
+)
+from quorate.hosts.adapters.celery.link import SCHEME, Link, link_to, parse, with_token
+
+log = logging.getLogger("quorate.celery")
+
+FINISHED_TTL_S: Final = 600.0
+"""How long a finished job is kept, so that a repeated publish does not add it again."""
+BROADCAST_TTL_S: Final = 60.0
+RETRY_DELAY_S: Final = 0.1
+RETRY_DELAY_MAX_S: Final = 5.0
+DELAY_MAX_S: Final = 365 * 86400.0
+PRIORITIES: Final[tuple[Literal["high", "normal", "low"], ...]] = ("high", "normal", "low")
+ID_PROPERTY: Final = "quorate_id"
+job_ids: Final[ContextVar[Iterator[str] | None]] = ContextVar("quorate_job_ids", default=None)
+"""If set, the IDs of the next tasks. Publishing them again under the same IDs adds no job."""
+
+
+def _new_id() -> str:
+    return f"{time.time_ns() // 1_000_000:011x}{secrets.token_hex(8)}"
+
+
+def _delay_s(eta: Any) -> float:
+    """Return the seconds until an ETA. The worker waits for one that has no time zone."""
+    with suppress(TypeError, ValueError):
+        wait_s = (datetime.fromisoformat(eta) - datetime.now(UTC)).total_seconds()
+        return min(max(0.0, wait_s), DELAY_MAX_S)
+    return 0.0
+
+
+def _word(text: str | None) -> str:
+    return quote(text or "", safe="") or "%"
+
+
+class Channel(virtual.Channel):
+    """A channel. Like a connection, it serves one thread at a time, except for acknowledgements."""
+
+    connection: Any
+    body_encoding = None  # values can hold bytes
+
+    def __init__(self, connection: Transport, **options: Any) -> None:
+        super().__init__(connection, **options)
+        self._address = connection.address
+        self._opened_on = self._link
+        self._prefetch = 0
+        self._jobs: dict[str, JobConsumer] = {}
+        self._subscribed: dict[str, Subscription] = {}
+        self._unacknowledged: dict[str, asyncio.Future[Verdict]] = {}
+        self._declared: dict[str, tuple[bool, bool]] = {}
+        """For each queue, whether it ends with its consumer, and whether it is durable."""
+
+    @property
+    def _link(self) -> Link:
+        return link_to(self._address)
+
+    def _queue(self, name: str) -> quorate.Queue[Any]:
+        tries = max(1, int(self._address.tries))
+        retry = quorate.Retry(tries, delay=RETRY_DELAY_S, delay_max=RETRY_DELAY_MAX_S)
+        return self._link.queue(name, retry=retry, ttl=FINISHED_TTL_S)
+
+    def _topic(self, exchange: str) -> quorate.Topic[Any]:
+        name = f"{self._address.namespace}.{_word(exchange)}"
+        return self._link.client.topic(name, ttl=BROADCAST_TTL_S)
+
+    # --- queues and bindings ----------------------------------------------------------------------
+
+    def queue_declare(self, queue: Any = None, passive: bool = False, **options: Any) -> Any:
+        queue = queue or f"amq.gen-{_new_id()}"
+        ends = bool(options.get("auto_delete") or options.get("exclusive"))
+        if not passive:
+            self._declared[queue] = (ends, bool(options.get("durable")))
+        return queue_declare_ok_t(queue, 0 if ends and not passive else self._size(queue), 0)
+
+    def _size(self, queue: str) -> int:
+        return self._link.call(self._queue(queue).describe)["depth"]
+
+    def _purge(self, queue: str) -> int:
+        if queue in self.connection.subscriptions:
+            return 0
+        return self._link.call(self._queue(queue).purge)
+
+    def _is_temporary(self, queue: str, exchange: dict[str, Any]) -> bool:
+        ends, is_durable = self._declared.get(queue, (False, True))
+        if exchange["type"] == "fanout":
+            return ends
+        return ends and not is_durable and (exchange["type"] == "topic" or not exchange["durable"])
+
+    def queue_bind(
+        self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
+    ) -> None:
+        if not exchange:
+            return
+        link = self._link
+        declared = self.state.exchanges.get(exchange) or {"type": "direct", "durable": True}
+        binding = [declared["type"], routing_key or "", queue]
+        self.state.binding_declare(queue, exchange, routing_key or "", declared["type"])
+        if not self._is_temporary(queue, declared):
+            key = _binding_key(exchange, queue, routing_key)
+            link.call(lambda: link.kv.put(key, binding))
+            return
+        watches = self.connection.subscriptions.setdefault(queue, Subscription()).watches
+        topic = self._topic(exchange)
+
+        async def watch() -> quorate.TopicWatch[Any]:
+            await link.kv.get("bindings")  # a watch starts at the last revision that was read
+            return topic.watch()
+
+        if exchange not in watches:
+            watches[exchange] = link.call(watch)
+
+    def queue_unbind(
+        self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
+    ) -> None:
+        link = self._link
+        self.state.binding_delete(queue, exchange, routing_key or "")
+        if queue not in self.connection.subscriptions:
+            link.call(lambda: link.kv.delete(_binding_key(exchange, queue, routing_key)))
+
+    def queue_delete(
+        self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any
+    ) -> None:
+        link = self._link
+
+        async def delete() -> None:
+            async for row in link.kv.range("bindings/"):
+                if row.value[2] == queue:
+                    await link.kv.delete(row.key)
+            await self._queue(queue).delete()
+
+        if (subscription := self.connection.subscriptions.pop(queue, None)) is not None:
+            link.soon(subscription.cancel)
+        elif if_empty and self._size(queue):
+            return
+        else:
+            link.call(delete)
+        self._declared.pop(queue, None)
+        self.state.queue_bindings_delete(queue)
+
+    def _matches(self, kind: str, bound_key: str, routing_key: str) -> bool:
+        exchange = STANDARD_EXCHANGE_TYPES[kind](self)
+        table = [exchange.prepare_bind("queue", "", bound_key, None)]
+        return bool(exchange.lookup(table, "", routing_key, None))
+
+    # --- publishing -------------------------------------------------------------------------------
+
+    def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
+        link, headers, given = self._link, message["headers"], message["properties"]
+        kind = self.state.exchanges.get(exchange, {}).get("type")
+        is_event = kind == "topic" and given.get("delivery_mode") == 1 and "task" not in headers
+        if ID_PROPERTY not in given:  # kombu's own retries pass the same properties again
+            ids = job_ids.get() if "task" in headers else None
+            given[ID_PROPERTY] = next(ids) if ids else _new_id()
+        id_, routing_key = given[ID_PROPERTY], routing_key or ""
+        properties = {name: one for name, one in given.items() if name != ID_PROPERTY}
+        properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}
+        value = [json.dumps({**message, "properties": properties, "body": None}), message["body"]]
+        priority = PRIORITIES[min(self._get_message_priority(message) // 3, 2)]
+        delay_s = _delay_s(headers["eta"]) if headers.get("eta") else 0
+
+        async def publish() -> None:
+            queues = await self._route(exchange, routing_key) if exchange else {routing_key}
+            for name in queues:
+                await self._queue(name).put(value, priority=priority, delay=delay_s, request_id=id_)
+            if exchange and not (queues and kind == "direct"):
+                await self._topic(exchange).publish(
+                    "message", [routing_key, value], consistency="strong", request_id=id_
+                )
+
+        async def publish_event() -> None:
+            try:
+                await link.persist(publish)
+            except quorate.QuorateError as error:
+                log.warning("an event for exchange %r was dropped: %s", exchange, error)
+
+        if is_event:  # a worker sends several for each task, and must not wait for them
+            link.soon(link.spawn, publish_event())
+        else:
+            link.call(publish)
+
+    async def _route(self, exchange: str, routing_key: str) -> set[str]:
+        rows = [row.value async for row in self._link.kv.range(f"bindings/{_word(exchange)}/")]
+        return {queue for kind, key, queue in rows if self._matches(kind, key, routing_key)}
+
+    # --- consuming --------------------------------------------------------------------------------
+
+    def basic_qos(
+        self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False
+    ) -> None:
+        self._prefetch = self.qos.prefetch_count = prefetch_count
+        for consumer in self._jobs.values():
+            self._link.soon(consumer.set_prefetch, prefetch_count)
+
+    def basic_consume(
+        self, queue: str, no_ack: bool, callback: Callable[[Any], Any], consumer_tag: str, **_: Any
+    ) -> None:
+        link, inbox, state = self._link, self.connection.inbox, self.state
+
+        def on_delivery(delivery: Delivery) -> None:
+            if (message := self._message(delivery, no_ack)) is not None:
+                callback(message)
+
+        def is_bound(exchange: str, routing_key: str) -> bool:
+            return any(
+                one.exchange == exchange
+                and self._matches(state.bindings.get(one, "direct"), one.routing_key, routing_key)
+                for one in state.queue_index.get(queue, set()).copy()
+            )
+
+        self._consumers.add(consumer_tag)
+        self.connection.receivers[consumer_tag] = on_delivery
+        if (subscription := self.connection.subscriptions.get(queue)) is not None:
+            self._subscribed[consumer_tag] = subscription
+            link.soon(subscription.start, inbox, consumer_tag, is_bound)
+        else:
+            consumer = JobConsumer(link, self._queue(queue), inbox, consumer_tag)
+            self._jobs[consumer_tag] = consumer
+            link.soon(consumer.start, self._prefetch)
+
+    def _message(self, delivery: Delivery, no_ack: bool) -> Any:
+        """Return a delivery as a kombu message, or None if it is not one."""
+        tag = _new_id()
+        if delivery.verdict is not None:
+            self._unacknowledged[tag] = delivery.verdict
+        try:
+            envelope, body = delivery.value
+            raw = json.loads(envelope) | {"body": body}
+            raw["properties"]["delivery_tag"] = tag
+            message = self.Message(raw, channel=self)
+        except (TypeError, ValueError, KeyError) as error:
+            log.warning("a job is not a kombu message: %r", error)
+            self._decide(tag, "requeue")
+            return None
+        if no_ack:
+            self._decide(tag, "done")
+        return message
+
+    def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
+        link, jobs = self._link, self._queue(queue)
+        ttl_s = self._address.ttl
+
+        async def hold(job: quorate.Job[Any], verdict: asyncio.Future[Verdict]) -> None:
+            with suppress(quorate.JobLost):
+                while not (await asyncio.wait([verdict], timeout=ttl_s / 3))[0]:
+                    with suppress(quorate.Unavailable):
+                        await job.extend()
+            ends = {"done": job.done, "requeue": lambda: job.fail("rejected")}
+            if verdict.done():
+                with suppress(quorate.JobLost, quorate.Unavailable):  # it is delivered again
+                    await link.persist(ends.get(verdict.result(), job.release))
+
+        async def take() -> Delivery | None:
+            async for job in jobs.take(ttl=ttl_s, wait=False):
+                verdict = asyncio.get_running_loop().create_future()
+                link.spawn(hold(job, verdict))
+                return Delivery("", job.value, verdict)
+            return None
+
+        delivery = link.call(take)
+        return delivery and self._message(delivery, no_ack)
+
+    def _decide(self, delivery_tag: str, how: Verdict) -> None:
+        if (verdict := self._unacknowledged.pop(delivery_tag, None)) is not None:
+            self._opened_on.soon(decide, verdict, how)
+
+    def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
+        if multiple and delivery_tag in (tags := list(self._unacknowledged)):
+            for earlier in tags[: tags.index(delivery_tag)]:
+                self._decide(earlier, "done")
+        self._decide(delivery_tag, "done")
+
+    def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
+        self._decide(delivery_tag, "requeue" if requeue else "done")
+
+    def basic_recover(self, requeue: bool = False) -> None:
+        for tag in list(self._unacknowledged):
+            self._decide(tag, "release")
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        if consumer_tag in self._consumers:
+            self._consumers.remove(consumer_tag)
+            del self.connection.receivers[consumer_tag]
+            consumer = self._subscribed.pop(consumer_tag, None) or self._jobs[consumer_tag]
+            self._opened_on.soon(consumer.cancel)
+
+    def close(self) -> None:
+        link, consumers = self._opened_on, list(self._jobs.values())
+
+        async def hand_back() -> None:
+            if ending := {task for consumer in consumers for task in consumer.close()}:
+                await asyncio.wait(ending, timeout=self._address.timeout)
+
+        for tag in list(self._consumers):
+            self.basic_cancel(tag)
+        self.basic_recover()
+        self._jobs.clear()
+        if consumers and link.is_ours:
+            link.run(hand_back())
+        super().close()
+
+
+def _binding_key(exchange: str, queue: str, routing_key: str | None) -> str:
+    return f"bindings/{_word(exchange)}/{_word(queue)}/{_word(routing_key)}"
+
+
+class Transport(virtual.Transport):
+    """The kombu transport for `quorate://` URLs. All connections of a process share one client."""
+
+    Channel = Channel
+    can_parse_url = True
+    driver_type = driver_name = SCHEME
+    connection_errors = (*virtual.Transport.connection_errors, quorate.Unavailable)
+    implements = virtual.Transport.implements.extend(
+        asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
+    )
+
+    def __init__(self, client: Any, **options: Any) -> None:
+        super().__init__(client, **options)
+        self.address = parse(client.hostname or "", client.password)
+        # `inspect stats` and the logs show a connection's host name, but not its password.
+        client.hostname, client.password = with_token(client.hostname, None), self.address.token
+        self.subscriptions: dict[str, Subscription] = {}
+        self.receivers: dict[str, Callable[[Delivery], None]] = {}
+        """By consumer tag."""
+        self._inbox: Inbox | None = None
+        self._registered: tuple[Any, Link] | None = None
+
+    @property
+    def inbox(self) -> Inbox:
+        self._inbox = self._inbox or Inbox()
+        return self._inbox
+
+    def driver_version(self) -> str:
+        return quorate.__version__
+
+    def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
+        token = self.address.token
+        return with_token(uri, token if include_password or token is None else mask)
+
+    def drain_events(self, connection: Any, timeout: float | None = None) -> None:
+        until = None if timeout is None else time.monotonic() + timeout
+        while not self._deliver_one():
+            left_s = None if until is None else until - time.monotonic()
+            if left_s is not None and left_s <= 0:
+                raise TimeoutError("no message has arrived")
+            self.inbox.wait(left_s)
+
+    def _deliver_one(self) -> bool:
+        while (delivery := self.inbox.get()) is not None:
+            receiver, verdict = self.receivers.get(delivery.consumer_tag), delivery.verdict
+            if verdict is not None and verdict.done():
+                continue  # the job was lost or handed back while it waited here
+            if receiver is not None:
+                receiver(delivery)
+                return True
+            if verdict is not None:
+                link_to(self.address).soon(decide, verdict, "release")
+        return False
+
+    def register_with_event_loop(self, connection: Any, loop: Any) -> None:
+        # One message for each turn, so that the solo pool acknowledges between its tasks.
+        loop.add_reader(self.inbox.socket, self._deliver_one)
+        self._registered = (loop, link_to(self.address))
+
+    def unregister_from_event_loop(self, connection: Any, loop: Any) -> None:
+        if self._registered is not None and self._registered[1].is_ours:
+            loop.remove(self.inbox.socket)
+        self._registered = None
+
+    def close_connection(self, connection: Any) -> None:
+        super().close_connection(connection)
+        self.subscriptions.clear()
+        if self._registered is not None:
+            self.unregister_from_event_loop(connection, self._registered[0])
+        if self._inbox is not None:
+            self._inbox.close()
+            self._inbox = None

@@ -1,0 +1,74 @@
+"""The Celery application of `test_celery.py`. Each run of a task leaves a line in a file."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+from celery import Celery, chord
+
+import quorate.celery  # noqa: F401
+
+
+def make_app(url: str, folder: Path) -> Celery:
+    app = Celery("tests", broker=url, backend=url)
+    app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True)
+    task = app.task
+
+    def note(name: str) -> None:
+        with (folder / name).open("a") as file:
+            file.write(f"{os.getpid()}\n")
+
+    @task(name="add", shared=False)
+    def add(x: Any, y: Any) -> Any:
+        return x + y
+
+    @task(name="total", shared=False)
+    def total(values: list[Any], name: str) -> list[Any]:
+        note(name)
+        return values
+
+    @task(name="mark", shared=False)
+    def mark(name: str) -> float:
+        note(name)
+        return time.time()
+
+    @task(name="hold", bind=True, shared=False)
+    def hold(self: Any, name: str, gate: str) -> str:
+        """Run until the file `gate` exists."""
+        self.update_state(state="HOLDING")
+        note(name)
+        until = time.monotonic() + 300
+        while not (folder / gate).exists() and time.monotonic() < until:
+            time.sleep(0.05)
+        return name
+
+    @task(name="flaky", bind=True, shared=False)
+    def flaky(self: Any) -> int:
+        if self.request.retries < 2:
+            raise self.retry(countdown=0.1)
+        return self.request.retries
+
+    @task(name="replaced", bind=True, shared=False)
+    def replaced(self: Any, name: str) -> None:
+        raise self.replace(chord([add.s(1, 1), add.s(2, 2)], total.s(name)))
+
+    @task(name="grow", bind=True, shared=False)
+    def grow(self: Any) -> int:
+        self.add_to_chord(add.s(5, 5))
+        return 1
+
+    @task(name="die", shared=False)
+    def die(name: str) -> None:
+        note(name)
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    return app
+
+
+if __name__ == "__main__":
+    make_app(os.environ["CELERY_TEST_URL"], Path.cwd()).worker_main(sys.argv[1:])

@@ -1,0 +1,316 @@
+"""Runs real Celery workers on three host processes, and kills workers and the leader."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+pytest.importorskip("celery")
+
+import kombu
+from celery import Celery, chain, chord, exceptions, group
+from celery.app.task import Context
+from celery.contrib.testing.worker import start_worker
+
+import quorate.sync
+from quorate.hosts.adapters.celery.link import parse
+from tests.live.celery_app import make_app
+from tests.live.three_hosts import ThreeHosts
+
+ROOT = Path(__file__).parents[2]
+WAIT_S = 120.0
+SOAK = bool(os.environ.get("QUORATE_SOAK"))
+POOLS = {"celery": "prefork", "threads": "threads", "solo": "solo"}
+"""The pool of the worker that serves each queue."""
+
+
+def until(is_so: Callable[[], Any]) -> Any:
+    deadline = time.monotonic() + WAIT_S
+    while not (found := is_so()):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    return found
+
+
+class Site:
+    """An application, its workers, and a client that looks at what they store."""
+
+    def __init__(self, hosts: ThreeHosts, folder: Path, cluster: quorate.sync.Client) -> None:
+        self.folder, self.cluster = folder, cluster
+        self.url = f"quorate://{hosts.address}/shop?timeout=60&silence=60&tries=3"
+        self.app = make_app(self.url, folder)
+
+    def task(self, name: str, *args: Any, **options: Any) -> Any:
+        return self.app.signature(name, args, **options)
+
+    def runs(self, name: str) -> int:
+        path = self.folder / name
+        return len(path.read_text().split()) if path.exists() else 0
+
+    def figures(self, queue: str) -> dict[str, Any]:
+        return self.cluster.queue(f"shop.{queue}").describe()
+
+    @contextmanager
+    def worker(self, queue: str, pool: str, *more: str, url: str = "ttl=120") -> Iterator[Any]:
+        words = ["worker", "-P", pool, "-c", "2", "-Q", queue, "-n", f"{queue}@test", *more]
+        with (self.folder / f"{queue}.log").open("a") as log:
+            worker = subprocess.Popen(
+                [sys.executable, "-m", "tests.live.celery_app", *words],
+                cwd=self.folder,
+                env=os.environ | {"CELERY_TEST_URL": f"{self.url}&{url}", "PYTHONPATH": str(ROOT)},
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+        try:
+            yield worker
+        finally:
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(worker.pid, signal.SIGKILL)
+            worker.wait()
+
+
+@pytest.fixture(scope="module")
+def site(three_hosts: ThreeHosts, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with quorate.sync.connect(three_hosts.address, **three_hosts.options) as cluster:
+        site = Site(three_hosts, tmp_path_factory.mktemp("celery"), cluster)
+        with (
+            site.worker("celery", "prefork", "--max-tasks-per-child=25"),
+            site.worker("threads", "threads", "--task-events"),
+            site.worker("solo", "solo"),
+        ):
+            for queue in POOLS:
+                assert site.task("add", 1, 1, queue=queue).delay().get(WAIT_S) == 2
+            yield site
+        site.app.close()
+
+
+@pytest.mark.parametrize("queue", POOLS)
+def test_retries_chains_groups_and_chords(site: Site, queue: str) -> None:
+    def task(name: str, *args: Any) -> Any:
+        return site.task(name, *args, queue=queue)
+
+    assert task("flaky").delay().get(WAIT_S) == 2
+    assert chain(task("add", 1, 2), task("add", 3), task("add", 4))().get(WAIT_S) == 10
+    assert group(task("add", n, n) for n in range(5))().get(WAIT_S) == [0, 2, 4, 6, 8]
+    header = [task("add", n, 0) for n in range(20)]
+    assert chord(header)(task("total", f"chord-{queue}")).get(WAIT_S) == list(range(20))
+    with pytest.raises(TypeError):
+        chain(task("add", 1, "a"), task("add", 1))().get(WAIT_S)
+    until(lambda: not site.figures(queue)["depth"])
+    assert site.runs(f"chord-{queue}") == 1
+
+
+def test_chords_that_nest_grow_and_fail(site: Site) -> None:
+    task = site.task
+    inner = chain(task("add", 1, 1), group(task("add", 1), task("add", 2)))
+    assert chord([inner, task("add", 0, 0)])(task("total", "n")).get(WAIT_S) == [[3, 4], 0]
+    assert chord([task("replaced", "r"), task("add", 0, 0)])(task("total", "n")).get(WAIT_S) == [
+        [2, 4],
+        0,
+    ]
+    assert chord([task("grow")])(task("total", "n")).get(WAIT_S) == [1, 10]
+    failing = chord([task("add", 1, "a"), task("add", 1, 1)])(task("total", "never"))
+    with pytest.raises(exceptions.ChordError, match="TypeError"):
+        failing.get(WAIT_S, follow_parents=False)
+    assert not site.runs("never")
+    kv = site.cluster.kv.namespace("shop")
+    until(lambda: not [row for row in kv.range("chords/") if "/ended" in row.key])
+
+
+def test_a_chord_counts_a_repeated_task_once_and_survives_a_death_after_its_callback(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend, callback = site.app.backend, site.task("total", "unused", queue="callbacks")
+
+    def end(index: int) -> None:
+        request = Context(id=f"t{index}", group="g", group_index=index, chord=callback)
+        backend.on_chord_part_return(request, "SUCCESS", index)
+
+    def send_and_die(send: Any, values: Any) -> None:
+        send(values)
+        raise SystemExit
+
+    backend.set_chord_size("g", 2)
+    end(1)
+    end(1)
+    assert site.figures("callbacks")["depth"] == 0
+    with monkeypatch.context() as patch, pytest.raises(SystemExit):
+        patch.setattr(site.app.amqp, "_retry_publish", send_and_die)
+        end(0)
+    for index in (1, 0, 0, 1):
+        end(index)
+    with site.app.connection() as connection:
+        channel = connection.default_channel
+        assert channel.basic_get("callbacks", no_ack=True).payload[0] == [[0, 1], "unused"]
+        assert channel.basic_get("callbacks") is None
+
+
+def test_a_countdown_waits_in_the_cluster_and_can_be_revoked(site: Site) -> None:
+    began = time.time()
+    soon = site.task("mark", "countdown").apply_async(countdown=1)
+    dated = site.task("mark", "eta").apply_async(eta=datetime.now(UTC) + timedelta(seconds=1))
+    site.task("mark", "tomorrow").apply_async(countdown=86400)
+    assert min(soon.get(WAIT_S), dated.get(WAIT_S)) >= began + 1
+    until(lambda: site.figures("celery")["depth"] == 1)
+    assert len(site.cluster.queue("shop.celery").list(status="waiting").result()) == 1
+    assert site.app.control.purge() == 1
+
+    workers = [f"{queue}@test" for queue in POOLS]
+    site.app.control.revoke("gone", reply=True, destination=workers, timeout=WAIT_S)
+    revoked = site.task("mark", "revoked").apply_async(task_id="gone", countdown=0.2)
+    with pytest.raises(exceptions.TaskRevokedError):
+        revoked.get(WAIT_S)
+    until(lambda: not site.figures("celery")["depth"])
+    assert [site.runs(name) for name in ("countdown", "eta", "revoked")] == [1, 1, 0]
+
+
+def test_inspect_progress_and_terminate_leave_no_queues(site: Site) -> None:
+    inspect = site.app.control.inspect(timeout=WAIT_S, limit=len(POOLS))
+    assert sorted(inspect.ping()) == sorted(f"{queue}@test" for queue in POOLS)
+    result, seen = site.task("hold", "terminated", "never").delay(), []
+    until(lambda: site.runs("terminated"))
+    until(lambda: [one["id"] for one in inspect.active()["celery@test"]] == [result.id])
+    with pytest.raises(exceptions.TimeoutError):
+        result.get(0.1, on_message=seen.append)
+    assert [one["status"] for one in seen] == ["HOLDING"]
+    result.revoke(terminate=True)
+    with pytest.raises(exceptions.TaskRevokedError):
+        result.get(WAIT_S)
+    assert "solo@test" in inspect.conf()
+    stored = [site.cluster.request("queues.list"), site.cluster.kv.namespace("shop").range("b")]
+    assert "pidbox" not in f"{stored[0]} {list(stored[1])}"
+
+
+def test_events_reach_a_receiver(site: Site) -> None:
+    with site.app.connection() as connection:
+        seen: list[Any] = []
+        receiver = site.app.events.Receiver(
+            connection, handlers={"*": seen.append}, routing_key="task.#"
+        )
+        with receiver.consumer_context(wakeup=False) as (consuming, _, _):
+            result = site.task("add", 1, 2, queue="threads").delay()
+            while (result.id, "task-succeeded") not in [(one["uuid"], one["type"]) for one in seen]:
+                consuming.drain_events(timeout=WAIT_S)
+    assert all(one["type"].startswith("task-") for one in seen)
+
+
+def test_a_result_ends_a_wait_without_polling_and_expires(site: Site) -> None:
+    result = site.task("mark", "waited").apply_async(countdown=0.3)
+    assert result.get(2 * WAIT_S, interval=2 * WAIT_S) > time.time() - WAIT_S
+    site.app.backend.store_result(result.id, None, "STARTED")
+    assert site.app.backend.get_task_meta(result.id, cache=False)["status"] == "SUCCESS"
+    result.forget()
+    assert result.state == "PENDING"
+
+    brief = quorate.celery.Backend(site.app, site.url, expires=0.5)
+    brief.store_result("brief", 1, "SUCCESS")
+    until(lambda: brief.get_task_meta("brief", cache=False)["status"] == "PENDING")
+
+
+def test_priorities_and_exchanges(site: Site) -> None:
+    exchange = kombu.Exchange("news", "topic")
+    with kombu.Connection(site.url) as consuming, kombu.Connection(site.url) as producing:
+        queue = kombu.Queue("sport", exchange, "sport.*")(consuming.default_channel)
+        queue.declare()
+        for key, priority in [("sport.a", 9), ("art.b", 0), ("sport.c", 0)]:
+            producing.Producer().publish(key, exchange="news", routing_key=key, priority=priority)
+        assert [queue.get(no_ack=True).payload for _ in range(2)] == ["sport.c", "sport.a"]
+        assert queue.get() is None
+        queue.delete()
+    assert not site.cluster.kv.namespace("shop").range("bindings/news/").result()
+
+
+def test_a_publish_whose_answer_is_lost_adds_one_job(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put, lost = quorate.Queue.put, [quorate.OutcomeUnknown("lost"), kombu.exceptions.ChannelError()]
+
+    async def put_and_lose(*args: Any, **options: Any) -> None:
+        await put(*args, **options)
+        if lost:
+            raise lost.pop()  # kombu repeats the first, and the transport the second
+
+    monkeypatch.setattr(quorate.Queue, "put", put_and_lose)
+    site.task("mark", "lost", queue="unserved").delay()
+    assert (lost, site.figures("unserved")["depth"]) == ([], 1)
+
+
+def test_a_task_that_kills_its_process_is_dead_lettered(site: Site) -> None:
+    site.task("die", "poison").delay()
+    until(lambda: site.figures("celery")["failed"])
+    assert site.runs("poison") == 3
+    assert site.task("add", 1, 1).delay().get(WAIT_S) == 2
+
+
+def test_a_long_task_stays_with_its_worker_through_a_warm_shutdown(site: Site) -> None:
+    ttl, jobs = 20 if SOAK else 120, site.cluster.queue("shop.long")
+    results = [site.task("hold", f"long-{n}", "end", queue="long").delay() for n in range(4)]
+    with site.worker("long", "prefork", "--without-mingle", url=f"ttl={ttl}") as worker:
+        until(lambda: sum(site.runs(f"long-{n}") for n in range(4)) == 2)
+        worker.terminate()
+        time.sleep(ttl + 5 if SOAK else 0)
+        (site.folder / "end").touch()
+        assert worker.wait(WAIT_S) == 0
+    ended = sum(result.ready() for result in results)
+    assert ended == sum(site.runs(f"long-{n}") for n in range(4)) >= 2
+    assert sorted(job.status for job in jobs.list()) == ["done"] * ended + ["waiting"] * (4 - ended)
+    assert site.figures("long")["failures_total"] == 0
+
+
+def test_no_task_is_lost_when_a_worker_is_killed(site: Site) -> None:
+    results = [site.task("hold", f"k{n}", "go", queue="killed").delay() for n in range(4)]
+    with site.worker("killed", "threads", "--without-mingle", url="ttl=2&tries=99"):
+        until(lambda: sum(site.runs(f"k{n}") for n in range(4)) >= 2)
+    (site.folder / "go").touch()
+    site.app.control.add_consumer("killed", destination=["threads@test"])
+    assert [result.get(WAIT_S) for result in results] == ["k0", "k1", "k2", "k3"]
+
+
+def test_each_task_runs_once_when_the_leader_is_killed(site: Site, three_hosts: ThreeHosts) -> None:
+    def send(numbers: range) -> list[Any]:
+        return [site.task("mark", f"m{n}", queue=list(POOLS)[n % 3]).delay() for n in numbers]
+
+    header = [site.task("hold", f"h{n}", "elected", queue="threads") for n in range(2)]
+    joined, results = chord(header)(site.task("total", "joined")), send(range(30))
+    with three_hosts.leader_killed():
+        results += send(range(30, 60))
+        (site.folder / "elected").touch()
+        assert joined.get(WAIT_S) == ["h0", "h1"]
+        assert all(result.get(WAIT_S) for result in results)
+        until(lambda: not any(site.figures(queue)["depth"] for queue in POOLS))
+    assert {site.runs(name) for name in ("joined", "h0", *(f"m{n}" for n in range(60)))} == {1}
+
+
+@pytest.mark.skipif(not SOAK, reason="set QUORATE_SOAK=1")
+def test_a_worker_on_an_embedded_host(tmp_path: Path) -> None:
+    with quorate.sync.Host.open(tmp_path / "a", admin="127.0.0.1:0") as host:
+        app = make_app(f"quorate://{host.admin_address}?timeout=60", tmp_path)
+        with start_worker(app, perform_ping_check=False, shutdown_timeout=WAIT_S):
+            assert app.signature("add", (1, 2)).delay().get(WAIT_S) == 3
+
+
+def test_a_token_is_not_shown() -> None:
+    url = "quorate://:secret@a:1,b:2/x?ttl=5"
+    app = Celery(broker=url, backend=url, set_as_current=False)
+    connection = app.connection()
+    shown = [connection.as_uri(), app.backend.as_uri(), connection.info()["hostname"]]
+    assert shown == [*["quorate://:**@a:1,b:2/x?ttl=5"] * 2, "quorate://a:1,b:2/x?ttl=5"]
+    assert connection.clone().transport.address == parse(url)
+    assert "secret" not in app.conf.humanize()
+
+
+@pytest.mark.parametrize("rest", ["", "a:1?ttl=soon", "a:1?timeout=0", "a:1?visibility_timeout=5"])
+def test_a_bad_url_is_refused(rest: str) -> None:
+    with pytest.raises(quorate.ConfigError):
+        kombu.Connection(f"quorate://{rest}").connect()
