@@ -69,6 +69,7 @@ def seconds_of(plan: Plan, question: str, systems: int) -> float:
         "agents_calls": each_s * (START_S + AGENT_CASES * window_s),
         "agents_state": each_s * (START_S + AGENT_CASES * window_s),
         "agents_runs": each_s * (START_S + AGENT_CASES * window_s),
+        "langgraph": systems * (2 * START_S + 2 * plan.repetitions * plan.seconds),
         "agents_delivery": plan.repetitions * (START_S + DELIVERY_CASES * window_s),
     }
     return sums.get(question, START_S + WINDOWS_ELSEWHERE * window_s)

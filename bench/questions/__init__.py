@@ -20,6 +20,7 @@ from quorate.bench.questions import (
     heal,
     idle,
     lag,
+    langgraph,
     levels,
     paced,
     partition,
@@ -67,6 +68,7 @@ QUESTIONS: dict[str, Ask] = {
     "agents_names": agents_names.ask,
     "agents_moves": agents_moves.ask,
     "agents_failover": agents_failover.ask,
+    "langgraph": langgraph.ask,
 }
 """Maps a benchmark's name to the function that runs it."""
 
@@ -78,7 +80,7 @@ TOGETHER: dict[str, tuple[str, ...]] = {
 
 def about_agents(question: str) -> bool:
     """Return whether the benchmark runs on agent systems rather than key-value systems."""
-    return question in TOGETHER["agents"]
+    return question in (*TOGETHER["agents"], "langgraph")
 
 
 def measures(question: str, kind: type[System]) -> bool:
@@ -96,7 +98,7 @@ def measures(question: str, kind: type[System]) -> bool:
 
 def op_of(question: str) -> str:
     """Return the operation that an agent system must support to run the benchmark."""
-    return "steps" if question == "agents_runs" else "ask"
+    return {"agents_runs": "steps", "langgraph": "graph"}.get(question, "ask")
 
 
 __all__ = ["QUESTIONS", "TOGETHER", "Ask", "Context", "about_agents", "measures", "op_of"]

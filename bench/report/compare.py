@@ -74,6 +74,8 @@ PARTS = (
     Part("turns with state", "agents_state", ("system", "case"), (RATE, P50, P99, COST)),
     Part("topics", "topics", ("system", "case", "in_flight"), (RATE, P50)),
     Part("steps", "agents_runs", ("system", "case"), (RATE, P50, COST)),
+    Part("LangGraph steps", "langgraph", ("system", "case"), (RATE, P50, COST)),
+    Part("Celery tasks", "celery", ("system", "in_flight"), (RATE, P50)),
     Part("delivery", "agents_delivery", ("system", "case"), (RATE, P50, P99, COST)),
     Part(
         "many agents",

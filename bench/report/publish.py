@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorate.bench import plots, results_file
-from quorate.bench.report import tradeoffs
+from quorate.bench.report import adapters, tradeoffs
 from quorate.bench.report.blocks import Block, Prose, Table, as_markdown
 from quorate.bench.report.columns import number
 from quorate.bench.report.document import was_busy
@@ -166,6 +166,17 @@ def _tradeoffs(runs: Runs) -> list[Block]:
     return [tradeoffs.table(found), *_source(runs, "tradeoffs", intro)]
 
 
+def _adapters(runs: Runs) -> list[Block]:
+    found, systems = runs["adapters"]["results"], runs["adapters"]["systems"]
+    database = at(systems.get("langgraph-postgres"), "configuration.database") or ""
+    versions = [f"LangGraph {version_of(systems, 'langgraph-client')}"]
+    versions += [f"PostgreSQL {one}" for one in re.findall(r"\d+\.\d+", database)[:1]]
+    blocks = list(adapters.langgraph_blocks(found["langgraph"]))
+    if "celery" in found:
+        blocks += adapters.celery_blocks(found["celery"])
+    return [*blocks, *_source(runs, "adapters", f"The run used {' and '.join(versions)}. ")]
+
+
 def _draw_tradeoffs(runs: Runs) -> None:
     from quorate.bench.plots import style, tradeoff
 
@@ -190,6 +201,7 @@ PARTS = (
     Part("docs/benchmarks.md", "OPERATIONS", "default", _operations),
     Part("docs/benchmarks.md", "COSTS", "default", _costs),
     Part("docs/benchmarks.md", "FAILOVER", "failover", _failover),
+    Part("docs/benchmarks.md", "ADAPTERS", "adapters", _adapters),
     Part("docs/scaling.md", "SCALING", "scaling", _scaling),
     Part("docs/consistency.md", "TRADEOFFS", "tradeoffs", _tradeoffs),
 )
@@ -199,6 +211,7 @@ BENCHMARKS = {
     "failover": ("failover", "agents_failover"),
     "scaling": ("scaling",),
     "tradeoffs": ("tradeoffs",),
+    "adapters": ("langgraph",),
 }
 """The benchmarks that each result file must contain."""
 

@@ -10,6 +10,7 @@ from quorate.bench.systems.celery import Celery
 from quorate.bench.systems.dbos import DbosPostgres, DbosSqlite
 from quorate.bench.systems.etcd import Etcd
 from quorate.bench.systems.etcd_python import EtcdPython
+from quorate.bench.systems.langgraph import KINDS as LANGGRAPH
 from quorate.bench.systems.pysyncobj import PySyncObj, PySyncObjUnbatched
 from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.systems.ray import Ray
@@ -25,7 +26,7 @@ SYSTEMS: dict[str, type[System]] = {
 """The key-value and queue systems as the report lists them, quorate first."""
 
 AGENT_SYSTEMS: dict[str, type[AgentSystem]] = {
-    system.name: system for system in (AgentGroup, Casty, Ray, DbosSqlite, DbosPostgres)
+    system.name: system for system in (AgentGroup, Casty, Ray, DbosSqlite, DbosPostgres, *LANGGRAPH)
 }
 """The agent systems, quorate first."""
 
@@ -33,6 +34,7 @@ NAMES: tuple[str, ...] = tuple(dict.fromkeys((*SYSTEMS, *AGENT_SYSTEMS)))
 
 __all__ = [
     "AGENT_SYSTEMS",
+    "LANGGRAPH",
     "NAMES",
     "SYSTEMS",
     "AgentGroup",

@@ -11,10 +11,11 @@ import shutil
 import subprocess
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from typing import Any, Literal
 
 from quorate.bench import machine
-from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, Missing, peer_python
+from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, Missing, langgraph, peer_python, postgres
 from quorate.bench.systems import casty as casty_system
 from quorate.bench.systems import celery as celery_system
 from quorate.bench.systems import dbos as dbos_system
@@ -118,13 +119,13 @@ def _in_python_of_its_own(peer: peer_python.Peer) -> Found:
     return Found(peer.name, "first run", how=how)
 
 
-def _dbos(name: str) -> Found:
+def _on_a_database(name: str, peer: peer_python.Peer) -> Found:
     try:
-        if name == dbos_system.DbosPostgres.name:
-            dbos_system.postgres_folder()
+        if name.endswith("-postgres"):
+            postgres.postgres_folder()
     except Missing as missing:
         return Found(name, "missing", how=str(missing))
-    return replace(_in_python_of_its_own(dbos_system.PEER), name=name)
+    return replace(_in_python_of_its_own(peer), name=name)
 
 
 def _celery() -> Found:
@@ -137,8 +138,9 @@ _LAZY: dict[str, Callable[[], Found]] = {
     "casty": lambda: _in_python_of_its_own(casty_system.PEER),
     "celery": _celery,
     "ray": lambda: _in_python_of_its_own(ray_system.PEER),
-    "dbos-sqlite": lambda: _dbos("dbos-sqlite"),
-    "dbos-postgres": lambda: _dbos("dbos-postgres"),
+    "dbos-sqlite": lambda: _on_a_database("dbos-sqlite", dbos_system.PEER),
+    "dbos-postgres": lambda: _on_a_database("dbos-postgres", dbos_system.PEER),
+    **{kind.name: partial(_on_a_database, kind.name, langgraph.PEER) for kind in langgraph.KINDS},
 }
 
 

@@ -35,6 +35,16 @@ def results() -> dict[str, Any]:
         "agents_failover": {
             "kills": [{"system": "quorate", "kills": 4, "agents": 4000, "back_ms": {"p99": 2340}}]
         },
+        "langgraph": [
+            {"system": f"langgraph-{name}", "case": case, "cpu_us_per_op": 900.0}
+            | {"ops_per_s": rate, "ops_per_s_each": [rate]}
+            for name, rate in {"client": 600.0, "postgres": 400.0, "sqlite": 800.0}.items()
+            for case in ("one thread", "32 threads")
+        ],
+        "celery": [
+            {"system": name, "in_flight": 192, "ops_per_s": rate, "p50_us": 5e3, "errors": 0}
+            for name, rate in {"celery": 500.0, "celery-quorate": 750.0}.items()
+        ],
         "scaling": [{"operation": "ask", "hosts": 3, "leader_cpu_us": 12.0}],
         **results_file.read(ROOT / "bench/results/tradeoffs.json")["results"],
     }
@@ -94,6 +104,9 @@ def test_new_results_reach_every_page(tmp_path: Path) -> None:
     assert "| Job, from `put` to its result | 1,000/s | 1.00 ms |" in readme
     assert f"| {JOBS} | at least 1 times | 0.50 times, missed | 0.50 times, missed |" in manual
     assert "Redis 8.0.0" in manual
+    assert "| quorate, as a client of three hosts | 600 | 600 | 0 | 900 |" in manual
+    assert "| quorate, as a client of three hosts, 32 threads | 1.50 | 0.75, missed |" in manual
+    assert "| quorate, three hosts | 192 | 750/s | 5.00 ms | 1.50 |" in manual
     assert "```sh\nquorate bench run --only headline\n```" in manual
     assert "| ask: leader | 12.0 |" in pages[ROOT / "docs/scaling.md"]
     performance = readme.partition("## Performance")[2].partition("\n## ")[0]

@@ -1,0 +1,154 @@
+"""One process that runs LangGraph graphs, with each checkpointer. All use the same interpreter."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any, ClassVar
+
+from quorate.bench.load.closed_loop import Load
+from quorate.bench.systems import peer_python, postgres
+from quorate.bench.systems.agent_system import AgentSystem
+from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.workers.usage import cpu_s
+
+PEER = peer_python.Peer(
+    "langgraph",
+    (
+        "langgraph==1.3.6",
+        "langgraph-checkpoint-postgres==3.3.0",
+        "langgraph-checkpoint-sqlite==3.2.0",
+        *("psycopg[binary]", "uvloop>=0.21,<1"),
+        # quorate's own dependencies
+        *("pysyncobj==0.3.17", "lmdb>=3,<4", "cbor2>=6.1.1,<7", "msgspec>=0.20,<1"),
+        *("aiohttp>=3.14.3,<4", "prometheus-client", "psutil", "cronsim>=2.6,<3", "tzdata"),
+    ),
+    ("3.11", "3.12", "3.13", "3.14"),
+)
+WORKER = Path(__file__).parent.parent / "peers" / "langgraph_worker.py"
+START_TIMEOUT_S = 120.0
+
+
+class LangGraph(AgentSystem):
+    """The code shared by all checkpointers."""
+
+    synced = True
+    slow = True
+    ops = ("graph",)
+    hosts = ("graph",)
+    title: ClassVar[str]
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._runs_graphs = "graph"
+
+    @classmethod
+    def check(cls) -> None:
+        peer_python.interpreter(PEER)
+
+    @classmethod
+    def agent_configuration(cls) -> dict[str, Any]:
+        python = peer_python.interpreter(PEER)
+        return {
+            "version": f"{peer_python.installed_version(python, 'langgraph')}, "
+            f"{peer_python.python_version(python)}",
+            "load": 'ainvoke(durability="sync") in one process',
+        }
+
+    async def _start_process(self, name: str, **settings: Any) -> None:
+        command = [str(peer_python.interpreter(PEER)), str(WORKER), json.dumps(settings)]
+        await self._start_worker(name, command, timeout_s=START_TIMEOUT_S)
+
+    async def load_graphs(self, threads: int, seconds: float) -> Load:
+        """Run this many graphs at a time."""
+        answer = await self.call(
+            self._runs_graphs,
+            "graph_load",
+            threads=threads,
+            seconds=seconds,
+            timeout_s=seconds + self.command_timeout_s,
+        )
+        return Load.from_json(answer)
+
+    async def cpu(self) -> float:
+        return sum(cpu_s(child.pid) for child in self.children.values())
+
+
+class LangGraphEmbedded(LangGraph):
+    """Three hosts. The leader runs the graphs."""
+
+    name = "langgraph-embedded"
+    title = "quorate, on the leader of three hosts"
+    durable = RaftGroup.durable
+    hosts = RaftGroup.hosts
+
+    async def _start_hosts(self) -> list[str]:
+        peers, admins = self._free_addresses(), self._free_addresses()
+
+        async def start(host: str) -> None:
+            own = {"data": str(self.folder / host), "listen": peers[host], "admin": admins[host]}
+            await self._start_process(host, host={"id": host, "peers": peers, **own})
+
+        await asyncio.gather(*map(start, self.hosts))
+        self._runs_graphs = (await self.all("leader"))[0]
+        return list(admins.values())
+
+    async def _start(self) -> None:
+        await self._start_hosts()
+
+
+class LangGraphClient(LangGraphEmbedded):
+    """Three hosts, and a client process that runs the graphs."""
+
+    name = "langgraph-client"
+    title = "quorate, as a client of three hosts"
+
+    async def _start(self) -> None:
+        await self._start_process("graph", connect=",".join(await self._start_hosts()))
+        self._runs_graphs = "graph"
+
+
+class LangGraphSqlite(LangGraph):
+    """`AsyncSqliteSaver`, with its write-ahead log and `synchronous=FULL`."""
+
+    name = "langgraph-sqlite"
+    title = "SQLite, one file"
+    durable = "synced to one SQLite file, not replicated"
+
+    async def _start(self) -> None:
+        await self._start_process("graph", sqlite=str(self.folder / "langgraph.sqlite"))
+
+
+class LangGraphPostgres(LangGraph):
+    """`AsyncPostgresSaver`, with a pool of connections."""
+
+    name = "langgraph-postgres"
+    title = "PostgreSQL, one server"
+    durable = postgres.DURABLE
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._server = postgres.Postgres()
+
+    @classmethod
+    def check(cls) -> None:
+        postgres.postgres_folder()
+        super().check()
+
+    @classmethod
+    def agent_configuration(cls) -> dict[str, Any]:
+        return {**super().agent_configuration(), "database": postgres.description()}
+
+    async def _start(self) -> None:
+        await self._start_process("graph", postgres=await self._server.start(self.folder))
+
+    async def cpu(self) -> float:
+        return await super().cpu() + self._server.cpu_s()
+
+    async def stop(self) -> None:
+        await super().stop()
+        await self._server.stop()
+
+
+KINDS = (LangGraphEmbedded, LangGraphClient, LangGraphPostgres, LangGraphSqlite)
