@@ -1,7 +1,7 @@
 # pyright: basic, reportMissingImports=false
 """A Celery worker, or a benchmark process that submits jobs and waits for their results.
 
-Run by the harness, in a separate Python: `celery_jobs.py REDIS_ADDRESS [WORKER_NAME]`.
+Run by the harness, for Redis in a separate Python: `celery_jobs.py URL [WORKER_NAME]`.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+from importlib import import_module
 from typing import Any
 
 from celery import Celery
@@ -20,7 +21,9 @@ CALL_TIMEOUT_S = 30.0
 PREFETCH_JOBS = 64
 PING_S = 0.2
 
-URL = f"redis://{sys.argv[1]}"
+URL = sys.argv[1]
+if URL.startswith("quorate:"):
+    import_module("quorate.celery")
 app = Celery("bench", broker=URL, backend=URL)
 app.conf.update(task_acks_late=True, worker_prefetch_multiplier=PREFETCH_JOBS)
 

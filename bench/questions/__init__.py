@@ -11,6 +11,7 @@ from quorate.bench.questions import (
     agents_runs,
     agents_state,
     catch_up,
+    celery,
     clients,
     delays,
     disk_and_network,
@@ -61,6 +62,7 @@ QUESTIONS: dict[str, Ask] = {
     "sizes": sizes.ask,
     "clients": clients.ask,
     "topics": topics.ask,
+    "celery": celery.ask,
     "agents_calls": agents_calls.ask,
     "agents_state": agents_state.ask,
     "agents_delivery": agents_delivery.ask,
@@ -86,7 +88,7 @@ def about_agents(question: str) -> bool:
 def measures(question: str, kind: type[System]) -> bool:
     """Return whether the benchmark runs on this key-value system."""
     if kind is RaftGroup:
-        return not about_agents(question)
+        return not about_agents(question) and question != "celery"
     if kind.only_for:
         return question in kind.only_for
     if question == "headline":

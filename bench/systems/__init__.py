@@ -6,7 +6,7 @@ from quorate.bench.systems.agent_group import AgentGroup
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import Missing, System
 from quorate.bench.systems.casty import Casty
-from quorate.bench.systems.celery import Celery
+from quorate.bench.systems.celery import Celery, CeleryOnQuorate
 from quorate.bench.systems.dbos import DbosPostgres, DbosSqlite
 from quorate.bench.systems.etcd import Etcd
 from quorate.bench.systems.etcd_python import EtcdPython
@@ -20,7 +20,7 @@ SYSTEMS: dict[str, type[System]] = {
     system.name: system
     for system in (
         *(RaftGroup, PySyncObj, PySyncObjUnbatched, Etcd, EtcdPython),
-        *(Redis, RedisWait, Celery),
+        *(Redis, RedisWait, Celery, CeleryOnQuorate),
     )
 }
 """The key-value and queue systems as the report lists them, quorate first."""

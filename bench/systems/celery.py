@@ -1,20 +1,25 @@
-"""Celery with three worker processes, on the Redis of the other benchmarks.
+"""Celery with three worker processes, on quorate or on the Redis of the other benchmarks.
 
-Redis is the broker and the result backend, and syncs every write. As in quorate, a job is
+Either is the broker and the result backend, and syncs every write. As in a quorate queue, a job is
 acknowledged after it has run, and its caller waits for its result.
 """
 
 from __future__ import annotations
 
 import asyncio
+import sys
+from importlib.metadata import version
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems import peer_python
-from quorate.bench.systems.base import Work
+from quorate.bench.systems.base import Missing, System, Work
 from quorate.bench.systems.processes import HOSTS
+from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.systems.redis import PRIMARY, Redis
+from quorate.core.version import VERSION
 
 PEER = peer_python.Peer("celery", ("celery[redis]==5.7.0",), ("3.11", "3.12", "3.13"))
 PROGRAM = Path(__file__).parent.parent / "peers" / "celery_jobs.py"
@@ -22,34 +27,17 @@ CALLERS = tuple(f"caller-{host}" for host in HOSTS)
 START_TIMEOUT_S = 120.0
 LONGER_FACTOR = 2
 """Under load a job takes most of a second, so the usual window would hold too few of them."""
+SETUP = {
+    "workers": "three processes, solo pool, late acknowledgement, prefetch of 64 each",
+    "load": "three processes that share the callers: delay(), then get()",
+}
 
 
-class Celery(Redis):
-    """Three workers, three calling processes, and the Redis servers."""
+class _Application(System):
+    """Three workers and three calling processes."""
 
-    name = "celery"
-    variant = True
-    outside = False
-    only_for = ("headline",)
-
-    @classmethod
-    def check(cls) -> None:
-        super().check()
-        peer_python.interpreter(PEER)
-
-    @classmethod
-    def configuration(cls) -> dict[str, Any]:
-        python = peer_python.interpreter(PEER)
-        return {
-            "version": f"{peer_python.installed_version(python, 'celery')}, "
-            f"{peer_python.python_version(python)}",
-            "workers": "three processes, solo pool, late acknowledgement, prefetch of 64 each",
-            "load": "three processes that share the callers: delay(), then get()",
-        }
-
-    async def _start(self) -> None:
-        await super()._start()
-        program = [str(peer_python.interpreter(PEER)), str(PROGRAM), self._addresses[PRIMARY]]
+    async def _start_application(self, python: str, url: str) -> None:
+        program = [python, str(PROGRAM), url]
         for host in HOSTS:
             await self._start_server(f"worker-{host}", [*program, f"worker-{host}"])
         await asyncio.gather(
@@ -57,8 +45,64 @@ class Celery(Redis):
         )
         await self.all("ready", CALLERS, workers=len(HOSTS), timeout_s=START_TIMEOUT_S)
 
-    async def _load_at(self, hosts: list[str], work: Work) -> Load:
+    async def load(self, work: Work) -> Load:
         fields = work.fields()
         if work.in_flight > 1:
             fields |= {name: LONGER_FACTOR * fields[name] for name in ("seconds", "warmup_s")}
         return together(await self._shared_load("load", CALLERS[: work.in_flight], fields))
+
+
+class Celery(_Application, Redis):
+    """The application on the Redis servers."""
+
+    name = "celery"
+    variant = True
+    outside = False
+    only_for = ("headline", "celery")
+
+    @classmethod
+    def check(cls) -> None:
+        Redis.check()
+        peer_python.interpreter(PEER)
+
+    @classmethod
+    def configuration(cls) -> dict[str, Any]:
+        python = peer_python.interpreter(PEER)
+        found = peer_python.installed_version(python, "celery")
+        return {"version": f"{found}, {peer_python.python_version(python)}", **SETUP}
+
+    async def _start(self) -> None:
+        await super()._start()
+        url = f"redis://{self._addresses[PRIMARY]}"
+        await self._start_application(str(peer_python.interpreter(PEER)), url)
+
+
+class CeleryOnQuorate(_Application, RaftGroup):
+    """The same application on three quorate hosts, which it reaches through clients."""
+
+    name = "celery-quorate"
+    variant = True
+    only_for = ("celery",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._admins: dict[str, str] = {}
+
+    @classmethod
+    def check(cls) -> None:
+        if find_spec("celery") is None:
+            raise Missing('Celery is not installed: pip install "quorate-cluster[celery]"')
+
+    @classmethod
+    def configuration(cls) -> dict[str, Any]:
+        return {"version": f"{VERSION}, Celery {version('celery')}", **SETUP}
+
+    def more_settings(self, host: str) -> dict[str, Any]:
+        return {"admin": self._admins[host]}
+
+    async def _start(self) -> None:
+        self._admins = self._free_addresses()
+        await super()._start()
+        # As with Redis, all processes connect to the server that accepts the writes.
+        url = f"quorate://{self._admins[await self.leader()]}"
+        await self._start_application(sys.executable, url)

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 import quorate
+from quorate import connect  # loads the client now, instead of in each forked child
 
 T = TypeVar("T")
 SCHEME: Final = "quorate"
@@ -98,7 +99,7 @@ class Link:
 
     async def _connect(self) -> quorate.Client:
         to = self.address
-        client = quorate.connect(
+        client = connect(
             to.hosts, token=to.token, ca=to.ca, timeout=to.timeout, ttl=to.ttl, silence=to.silence
         )
         await client.start()
