@@ -10,6 +10,7 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate import ai
+from quorate.hosts.agents.runs.runs_here import IN_MEMORY_S
 from quorate.hosts.ai.approvals import Approvals
 from quorate.hosts.ai.schemas import misfit
 from tests.hosts.agents.runs.hosts import one_on_b, pause
@@ -142,7 +143,7 @@ def test_a_later_question_denies_a_waiting_call(when):
                 run = await cluster.hosts["a"].runs.start(chat.say(PAY))
             else:
                 run, _, _ = await asking(cluster, chat)
-                await pause(100)
+                await pause(IN_MEMORY_S + 5 if when == "waiting" else 0)
             if when == "killed":
                 await cluster.kill("b")
             assert (await chat.options(timeout=30, retry=20).say("no")).output == "re no"
