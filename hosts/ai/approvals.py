@@ -45,7 +45,11 @@ SCHEMAS: Final = "chat.approvals.schemas"
 REASON_CHARS_MAX: Final = 10_000
 Letter = bool | dict[str, Any]
 """A decision: a bool, or {"ok": bool, "reason": text, "args": edited arguments or None}."""
-EXPIRED: Final[Letter] = {"ok": False, "reason": "Nobody approved this call in time.", "args": None}
+EXPIRED: Final[dict[str, Any]] = {
+    "ok": False,
+    "reason": "Nobody approved this call in time.",
+    "args": None,
+}
 OVERTAKEN: Final[Letter] = {
     "ok": False,
     "reason": "The user sent a new message instead of approving this call. Do not call it again.",
@@ -212,7 +216,7 @@ def _decision(ask: Approval, letter: Letter) -> ApprovalDecision:
 def _result(decision: ApprovalDecision) -> ToolApproved | ToolDenied:
     if decision.ok:
         return ToolApproved(override_args=decision.args)
-    if decision.reason == cast("dict[str, Any]", EXPIRED)["reason"]:
+    if decision.reason == EXPIRED["reason"]:
         return ToolDenied(decision.reason)
     denied = ToolDenied()
     return ToolDenied(f"{denied.message} Reason: {decision.reason}") if decision.reason else denied
