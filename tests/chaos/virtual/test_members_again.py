@@ -69,7 +69,7 @@ def test_a_host_that_would_stop_at_the_log_is_refused(
             assert joining.machine.request_generation, "an old release would have stopped here"
             return
         with pytest.raises(
-            MembershipRefused, match=r"version 6, .* host d supports only 3: install"
+            MembershipRefused, match=r"version 7, .* host d supports only 3: install"
         ):
             await b.members.add("d", "d:1")
         assert b.members.get("d") is None and not joining.machine.applied_index

@@ -288,7 +288,7 @@ def test_cluster_time_begins_when_the_last_member_is_upgraded(monkeypatch):
         old.add("c")
         await cluster.restart("c")
         await pause(2)
-        assert "commands of version 6" in a.group.once.turned_away["c"]
+        assert "commands of version 7" in a.group.once.turned_away["c"]
 
     on(3, test)
 
@@ -315,7 +315,7 @@ def test_version_6_is_recorded_when_the_last_member_is_upgraded(monkeypatch):
         old.add("c")
         await cluster.restart("c")
         await pause(2)
-        assert "commands of version 6" in a.group.once.turned_away["c"]
+        assert "commands of version 7" in a.group.once.turned_away["c"]
 
     on(3, test)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -14,6 +15,7 @@ from quorate.core.machine import limits
 from quorate.core.machine.commands import JOBS_VERSION, LARGE_VERSION
 from quorate.core.machine.large_values import LargeValues
 from quorate.core.machine.store import LARGE
+from quorate.core.raft.config import RaftConfig
 from quorate.hosts import runtime
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
@@ -201,6 +203,54 @@ def interrupted_upload(fault, hosts):
 @pytest.mark.parametrize(("fault", "hosts"), [("leader", 3), ("writer", 3), ("leader", 5)])
 def test_a_kill_during_an_upload_leaves_a_whole_value_and_no_orphans(small, fault, hosts):
     interrupted_upload(fault, hosts)
+
+
+def test_a_leader_that_is_cut_off_during_its_upload_catches_up_by_snapshot(small, monkeypatch):
+    short = {"trailing_entries": 4, "compact_slack_entries": 1}
+    monkeypatch.setattr(RaftConfig, "within", lambda config, _: replace(config, **short))
+
+    async def story(cluster, _):
+        leader, network = await cluster.leader(), cluster.world.network
+        other = next(host for host in cluster.hosts.values() if host is not leader)
+        writing = asyncio.ensure_future(leader.kv.put("lost", big(1, 10_000)))
+        while not uploads(other):
+            await pause(0.0005)
+        for link in network.links.values():
+            if leader.id in (link.source, link.target):
+                network.block(link, 0)
+        with pytest.raises(quorate.NotCommitted):
+            await writing
+        await other.kv.put("k", big(2, 10_000), retry=AGAIN)
+        await pause(3)
+        network.heal()
+        await pause(3)
+        assert sum(host.runtime.raft.sender.sent_count for host in cluster.hosts.values())
+        assert await leader.kv.get_many(["k", "lost"]) == {"k": big(2, 10_000)}
+        await leader.kv.delete("k")
+        await nothing_is_left(cluster)
+
+    on_hosts(3, story)
+
+
+def test_a_host_with_a_full_disk_writes_large_values_and_catches_up(small):
+    async def story(cluster, _):
+        leader = await cluster.leader()
+        host = next(host for host in cluster.hosts.values() if host is not leader)
+        await host.kv.put("k", big(1))
+        disk = cluster.world.machines[host.id].disk.model
+        disk.full = True
+        await leader.kv.put("k", big(2))
+        await pause(1)
+        await host.kv.put("k", big(3))
+        assert await leader.kv.get("k") == big(3)
+        assert await host.kv.get("k", level="local") in (big(1), big(2), big(3))
+        disk.full = False
+        await pause(10)
+        assert await host.kv.get("k") == big(3)
+        await host.kv.delete("k")
+        await nothing_is_left(cluster)
+
+    on_hosts(3, story)
 
 
 def test_uploads_that_never_expire_are_found(small, monkeypatch):
