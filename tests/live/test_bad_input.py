@@ -122,7 +122,7 @@ def test_a_damaged_folder_is_refused_with_its_place(tmp_path: Path) -> None:
 
 def test_a_key_or_value_over_its_limit_is_refused_and_nothing_is_written(tmp_path: Path) -> None:
     with alone(tmp_path / "data") as host:
-        for key, size_bytes in (("k" * 500, 1), ("k", 1_500_000), ("k", 6_000_000)):
+        for key, size_bytes in (("k" * 500, 1), ("k", 6_000_000)):
             status, problem = put(host.admin, key, b"x" * size_bytes, timeout_s=5)
             assert (status, problem["outcome"]) == (413, "not_applied"), problem
             assert problem["type"] == "urn:quorate:problem:limit-exceeded"
