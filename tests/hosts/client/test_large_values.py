@@ -55,18 +55,21 @@ async def test_every_call_takes_large_values(small):
 async def test_an_upload_continues_on_another_connection(small):
     async with hosts() as cluster:
         host, value = cluster.hosts["a"], big(1, 20_000)
-        async with Line(host) as first, Line(host) as second:
-            async with quorate.connect(f"{first.address},{second.address}", **PATIENT) as client:
-                await client.kv.put("k", 1)
-                first.back.clear()
-                second.back.clear()
-                writing = asyncio.ensure_future(client.kv.put("k", value))
-                await until(lambda: host.machine.statistics()["large_values"])
-                used, other = (first, second) if first._tasks else (second, first)
-                await used.cut()
-                other.back.set()
-                assert (await writing).revision
-                assert await host.kv.get("k") == value
+        async with (
+            Line(host) as first,
+            Line(host) as second,
+            quorate.connect(f"{first.address},{second.address}", **PATIENT) as client,
+        ):
+            await client.kv.put("k", 1)
+            first.back.clear()
+            second.back.clear()
+            writing = asyncio.ensure_future(client.kv.put("k", value))
+            await until(lambda: host.machine.statistics()["large_values"])
+            used, other = (first, second) if first._tasks else (second, first)
+            await used.cut()
+            other.back.set()
+            assert (await writing).revision
+            assert await host.kv.get("k") == value
 
 
 @scenario
