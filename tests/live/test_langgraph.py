@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 
+import pytest
 from langgraph.types import Command
 
 import quorate
@@ -26,6 +28,7 @@ def test_conformance_through_an_async_client(three_hosts):
     asyncio.run(main())
 
 
+@pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="runs with QUORATE_SOAK=1")
 def test_conformance_through_a_blocking_client(three_hosts):
     with quorate.sync.connect(three_hosts.address, **three_hosts.options) as cluster:
         asyncio.run(check_conformance(QuorateSaver(cluster, namespace="blocking")))
