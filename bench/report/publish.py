@@ -171,9 +171,10 @@ def _adapters(runs: Runs) -> list[Block]:
     database = at(systems.get("langgraph-postgres"), "configuration.database") or ""
     versions = [f"LangGraph {version_of(systems, 'langgraph-client')}"]
     versions += [f"PostgreSQL {one}" for one in re.findall(r"\d+\.\d+", database)[:1]]
-    blocks = list(adapters.langgraph_blocks(found["langgraph"]))
-    if "celery" in found:
-        blocks += adapters.celery_blocks(found["celery"])
+    blocks = [
+        *adapters.langgraph_blocks(found["langgraph"]),
+        *adapters.celery_blocks(found["celery"]),
+    ]
     return [*blocks, *_source(runs, "adapters", f"The run used {' and '.join(versions)}. ")]
 
 
@@ -211,7 +212,7 @@ BENCHMARKS = {
     "failover": ("failover", "agents_failover"),
     "scaling": ("scaling",),
     "tradeoffs": ("tradeoffs",),
-    "adapters": ("langgraph",),
+    "adapters": ("langgraph", "celery"),
 }
 """The benchmarks that each result file must contain."""
 
