@@ -29,7 +29,8 @@ from quorate.core.errors import UsageError
 FILES: Final = "chat.file/"
 """The prefix of the state keys `{digest}/{part}`."""
 MARK: Final = "quorate.file"
-PART_BYTES: Final = 4 << 20
+PART_BYTES: Final = 2 << 20
+"""In base64, and together with an exchange, a part fits one item of a stream."""
 FILES_MAX: Final = 100
 FILE_CHARS: Final = 4500
 """The share of the context that an image takes, and the least that any other binary file takes."""

@@ -95,8 +95,8 @@ class Transcript:
 
     async def parts(self, messages: Sequence[ModelMessage]) -> dict[str, bytes]:
         """Return the stored parts of the files that the messages refer to, by key."""
-        keys = {key for file in files.references(messages) for key in file.part_keys()}
-        found = {key: await PATIENT.call(self._activation.state.get, key) for key in sorted(keys)}
+        keys = [key for file in files.references(messages) for key in file.part_keys()]
+        found = {key: await PATIENT.call(self._activation.state.get, key) for key in keys}
         return {key: data for key, data in found.items() if data is not None}
 
     async def store_parts(self, parts: Mapping[str, bytes]) -> None:
