@@ -67,7 +67,8 @@ def test_what_can_be_named_is_there(page: str, title: str, there: Iterable[str])
 
 
 def test_every_option_of_virtual_time_is_there() -> None:
-    rows = re.findall(r"^\| (`--.+?) \|", section("virtual-time.md", ""), flags=re.MULTILINE)
+    page = section("virtual-time.md", "")  # the options that begin with --quorate are pytest's
+    rows = re.findall(r"^\| (`--(?!quorate).+?) \|", page, flags=re.MULTILINE)
     told = set(re.findall(r"--[a-z-]+", " ".join(rows))) - EVERYWHERE
     (there,) = [one for one in commands(words_of_chaos.build()) if one.words == "virtual"]
     assert told == there.options

@@ -105,9 +105,9 @@ def test_one_id_goes_through_everything_and_into_the_log(caplog):
     assert LogLines().format(caplog.records[-1]) == "outside"
 
 
-def test_its_spans_are_one_tree(spans, caplog):
+def test_its_spans_are_one_tree(spans, started, caplog):
     run_scenario(through_everything())
-    names = {span.context.span_id: span.name for span in spans()} | {0x00F067AA0BA902B7: "caller"}
+    names = {span.context.span_id: span.name for span in started} | {0x00F067AA0BA902B7: "caller"}
     assert {f"{span.context.trace_id:032x}" for span in spans()} == {TRACE}
     assert {span.context.trace_state["shop"] for span in spans()} == {"1"}
     assert {(names[span.parent.span_id], span.name) for span in spans()} >= {
