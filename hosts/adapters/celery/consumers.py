@@ -51,6 +51,10 @@ class Inbox:
         self.socket.setblocking(False)
         self._has_rung = False
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._items
+
     def put(self, item: Delivery | Exception) -> None:
         self._items.append(item)
         self._ring()

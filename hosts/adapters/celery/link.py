@@ -11,6 +11,7 @@ import atexit
 import math
 import os
 import threading
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
@@ -25,6 +26,8 @@ SCHEME: Final = "quorate"
 NUMBERS: Final = {"timeout": 10.0, "ttl": 30.0, "silence": 3.0, "tries": 10.0}
 """The numeric parameters of a URL, with their defaults."""
 AGAIN_S: Final = 0.05
+BATCH_S: Final = 0.05
+"""How long an acknowledgement can wait for others, so that they share a commit."""
 
 
 class Address(NamedTuple):
@@ -84,6 +87,8 @@ class Link:
         """Called on the loop before the client stops."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._queues: dict[str, quorate.Queue[Any]] = {}
+        self._batch: deque[Callable[[], object]] = deque()
+        self._is_flush_due = False
         self._loop = asyncio.new_event_loop()
         threading.Thread(target=self._serve, name="quorate-celery", daemon=True).start()
         try:
@@ -144,6 +149,21 @@ class Link:
         if self.is_ours:
             self._loop.call_soon_threadsafe(act, *args)
 
+    def batch(self, act: Callable[[], object], *, is_last: bool) -> None:
+        """Call a function on the loop with others, after `BATCH_S` or when the last has come."""
+        self._batch.append(act)
+        if is_last:
+            self.soon(self.flush)
+        elif not self._is_flush_due:
+            self._is_flush_due = True
+            self.soon(self._loop.call_later, BATCH_S, self.flush)
+
+    def flush(self) -> None:
+        """Call the functions that wait in the batch. Call it on the loop."""
+        self._is_flush_due = False
+        while self._batch:
+            self._batch.popleft()()
+
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that the exit of the process waits for. Call it on the loop."""
         task = self._loop.create_task(work)
@@ -153,6 +173,7 @@ class Link:
 
     async def stop(self) -> None:
         """Hand back all jobs, send what is left to send, and close the client."""
+        self.flush()
         for close in list(self.on_exit):
             close()
         if self._tasks:

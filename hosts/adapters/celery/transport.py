@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, Final, Literal
 from urllib.parse import quote
 
@@ -292,7 +293,8 @@ class Channel(virtual.Channel):
 
     def _decide(self, delivery_tag: str, how: Verdict) -> None:
         if (verdict := self._unacknowledged.pop(delivery_tag, None)) is not None:
-            self._opened_on.soon(decide, verdict, how)
+            is_last = self.connection is None or self.connection.inbox.is_empty
+            self._opened_on.batch(partial(decide, verdict, how), is_last=is_last)
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if multiple and delivery_tag in (tags := list(self._unacknowledged)):
@@ -318,6 +320,7 @@ class Channel(virtual.Channel):
         link, consumers = self._opened_on, list(self._jobs.values())
 
         async def hand_back() -> None:
+            link.flush()
             if ending := {task for consumer in consumers for task in consumer.close()}:
                 await asyncio.wait(ending, timeout=self._address.timeout)
 
