@@ -92,6 +92,7 @@ nav:
       - topics.md
       - attempts.md
       - chat.md
+      - chat-web.md
       - partitions.md
       - tracing.md
   - Reference:

@@ -23,8 +23,9 @@ try:
     from quorate.hosts.ai.stand_in import StandIn
     from quorate.hosts.ai.tools import tools_of
     from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
+    from quorate.hosts.ai.web.app import ChatApp
 except ModuleNotFoundError as error:
-    if not (error.name or "").startswith("pydantic"):
+    if not (error.name or "").startswith(("pydantic", "starlette")):
         raise
     raise ModuleNotFoundError(
         'quorate.ai requires Pydantic AI: pip install "quorate-cluster[ai]"', name=error.name
@@ -36,6 +37,7 @@ __all__ = [
     "ApprovalDecision",
     "ApprovalRequest",
     "Chat",
+    "ChatApp",
     "ChatEvent",
     "ChatEvents",
     "ChatMessage",

@@ -1,0 +1,280 @@
+"""The ASGI application that puts chats behind a browser front end.
+
+It keeps no state. A question's run is named after the browser's message, and every other ID that
+the browser gets names its run, so any web process can serve any request.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, Literal, cast
+
+from pydantic_ai.messages import ModelMessagesTypeAdapter, ModelRequest, UserPromptPart
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import JSONResponse, PlainTextResponse, Response, StreamingResponse
+from starlette.routing import Route, Router
+from starlette.types import Receive, Scope, Send
+
+from quorate.core.errors import (
+    LimitExceeded,
+    NotFound,
+    QuorateError,
+    Refused,
+    Unavailable,
+    UsageError,
+)
+from quorate.hosts.admin.problems import status_of
+from quorate.hosts.agents.runs.run import Run
+from quorate.hosts.ai.chat import Chat
+from quorate.hosts.ai.web.protocol import Decision, Json, Posted, Protocol
+from quorate.hosts.ai.web.response import END, AnswerResponse, Mark, digest, hash_of, public_text
+from quorate.hosts.ai.web.writer import Writer
+
+BODY_BYTES_MAX: Final = 16 << 20
+CHAT_ID_CHARS_MAX: Final = 100
+ATTEMPTS_MAX: Final = 5
+"""The number of attempts for a call to the cluster, which is enough to outlast a failover."""
+KEPT: Final = "kept:"
+PENDING: Final = "pending:"
+"""Prefixes of the message IDs that the server hands out. Such a message is never asked again."""
+
+
+class ChatApp:
+    """An ASGI application that serves chats over the Vercel AI protocol or AG-UI.
+
+    Mount it in Starlette or FastAPI. `POST /` asks a question or decides on approvals,
+    `GET /{id}/stream` resumes an answer, `DELETE /{id}/stream` stops it, and `GET /{id}/messages`
+    returns the conversation.
+
+    Args:
+        chat_of: Called as `chat_of(request, id)` for every request, and may be async. It returns
+            the proxy of the chat for the browser's conversation ID. Check the user's access here,
+            and raise Starlette's `HTTPException` to refuse.
+        protocol: "vercel-ai" or "ag-ui".
+        cluster: A host or a client. Defaults to `request.state.cluster`.
+        deps_of: Called as `deps_of(request)`, and may be async. It returns the question's `deps`.
+        sdk_version: The major version of the AI SDK in the browser, 6 or 7.
+        body_bytes_max: The maximum size of a request body.
+
+    Raises:
+        UsageError: An argument is invalid.
+    """
+
+    def __init__(
+        self,
+        chat_of: Callable[[Request, str], Chat | Awaitable[Chat]],
+        *,
+        protocol: Literal["vercel-ai", "ag-ui"],
+        cluster: Any = None,
+        deps_of: Callable[[Request], Any] | None = None,
+        sdk_version: Literal[6, 7] = 7,
+        body_bytes_max: int = BODY_BYTES_MAX,
+    ) -> None:
+        if sdk_version not in (6, 7):
+            raise UsageError(f"sdk_version must be 6 or 7, not {sdk_version!r:.60}")
+        if type(body_bytes_max) is not int or body_bytes_max < 1:
+            raise UsageError(f"body_bytes_max must be above 0, not {body_bytes_max!r:.60}")
+        self._protocol = _protocol_named(protocol)
+        self._chat_of, self._deps_of, self._cluster = chat_of, deps_of, cluster
+        self._version, self._body_bytes_max = sdk_version, body_bytes_max
+        self._router = Router(
+            [
+                Route("/", _with_errors(self._post), methods=["POST"]),
+                Route("/{id}/stream", _with_errors(self._resume), methods=["GET"]),
+                Route("/{id}/stream", _with_errors(self._stop), methods=["DELETE"]),
+                Route("/{id}/messages", _with_errors(self._messages), methods=["GET"]),
+            ]
+        )
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await self._router(scope, receive, send)
+
+    # --- routes -----------------------------------------------------------------------------------
+
+    async def _post(self, request: Request) -> Response:
+        posted = await self._read(request)
+        chat = await self._chat(request, posted.chat_id)
+        if last := request.headers.get("last-event-id"):
+            return await self._continue(request, chat, posted.chat_id, last, posted)
+        marks = [await self._decide(chat, one) for one in posted.decisions]
+        if marks and not posted.is_last:
+            mark = max(marks, key=lambda one: one.start)
+            run, start = await self._own_run(request, chat, mark.run), mark.start
+        else:
+            run, start = await self._ask(request, chat, posted), 0
+        return self._stream(chat, posted.chat_id, run, posted, start)
+
+    async def _resume(self, request: Request) -> Response:
+        chat_id = request.path_params["id"]
+        chat = await self._chat(request, chat_id)
+        if last := request.headers.get("last-event-id"):
+            return await self._continue(request, chat, chat_id, last, None)
+        if pending := await chat.pending():
+            return self._stream(chat, chat_id, self._runs(request).get(pending[0].run), None)
+        return Response(status_code=204)
+
+    async def _stop(self, request: Request) -> Response:
+        await (await self._chat(request, request.path_params["id"])).interrupt()
+        return Response(status_code=204)
+
+    async def _messages(self, request: Request) -> Response:
+        chat = await self._chat(request, request.path_params["id"])
+        return JSONResponse(await self._history(chat), headers={"Cache-Control": "no-store"})
+
+    # --- requests ---------------------------------------------------------------------------------
+
+    async def _read(self, request: Request) -> Posted:
+        # Another site can make a browser post a form with the user's cookies, but not JSON.
+        if request.headers.get("content-type", "").partition(";")[0].strip() != "application/json":
+            raise HTTPException(415, "the Content-Type must be application/json")
+        body = bytearray()
+        async for chunk in request.stream():
+            body += chunk
+            if len(body) > self._body_bytes_max:
+                raise LimitExceeded(f"the request body exceeds {self._body_bytes_max} bytes")
+        try:
+            return self._protocol.parse(json.loads(body))
+        except (ValueError, RecursionError) as error:
+            raise UsageError(f"invalid request body: {error!s:.500}") from error
+
+    async def _chat(self, request: Request, chat_id: str) -> Chat:
+        if not (0 < len(chat_id) <= CHAT_ID_CHARS_MAX and chat_id.isprintable()) or "/" in chat_id:
+            raise UsageError(
+                f"invalid conversation ID {chat_id!r:.60}: use 1 to {CHAT_ID_CHARS_MAX} printable "
+                "characters, excluding '/'"
+            )
+        chat: Chat = await _called(self._chat_of, request, chat_id)
+        return chat.options(retry=ATTEMPTS_MAX)
+
+    def _runs(self, request: Request) -> Any:
+        return (request.state.cluster if self._cluster is None else self._cluster).runs
+
+    async def _own_run(self, request: Request, chat: Chat, id_: str) -> Run[Any]:
+        """Return a run that the browser named, if it is an answer of this chat."""
+        run: Run[Any] = self._runs(request).get(id_)
+        with suppress(NotFound):
+            if (await run.timeline(limit=1))["agent"] == chat.name:
+                return run
+        raise NotFound("this conversation has no such answer")
+
+    async def _ask(self, request: Request, chat: Chat, posted: Posted) -> Run[Any]:
+        if posted.message_id.startswith(PENDING):
+            return await self._own_run(request, chat, posted.message_id.removeprefix(PENDING))
+        if posted.message_id.startswith(KEPT):
+            raise Refused("this question has been answered: send a new message")
+        runs, content = self._runs(request), posted.content
+        said = [one if isinstance(one, str) else one.base64 for one in content]
+        name = f"web-{digest(chat.name, posted.message_id, said)}"
+        attempt = 0
+        if posted.regenerate:
+            attempt = sum(
+                one.status in ("failed", "cancelled") for one in await runs.list(f"{name}*")
+            )
+        text = content[0] if len(content) == 1 and isinstance(content[0], str) else content
+        more = {} if self._deps_of is None else {"deps": await _called(self._deps_of, request)}
+        answer = chat.say(text, **more)
+        return await runs.start(answer, request_id=f"{name}-{attempt}", retry=ATTEMPTS_MAX)
+
+    async def _decide(self, chat: Chat, decision: Decision) -> Mark:
+        """Pass a decision on, unless its call has been decided already."""
+        mark = Mark.parse(decision.approval_id)
+        for ask in await chat.approvals():
+            if (ask.run, hash_of(ask)) == (mark.run, mark.detail):
+                once = chat.options(request_id=f"web-{digest(*decision)}")
+                with suppress(NotFound):
+                    await once.approve(
+                        ask.call_id, decision.ok, reason=decision.reason, args=decision.args
+                    )
+        return mark
+
+    # --- responses --------------------------------------------------------------------------------
+
+    async def _continue(
+        self, request: Request, chat: Chat, chat_id: str, last: str, posted: Posted | None
+    ) -> Response:
+        mark = Mark.parse(last)
+        if mark.detail == END:
+            return Response(status_code=204)
+        if not mark.detail.isdecimal():
+            raise UsageError(f"{last!r:.80} is not an event ID")
+        run = await self._own_run(request, chat, mark.run)
+        return self._stream(chat, chat_id, run, posted, mark.start, int(mark.detail))
+
+    def _stream(
+        self,
+        chat: Chat,
+        chat_id: str,
+        run: Run[Any],
+        posted: Posted | None,
+        start: int = 0,
+        skip: int = 0,
+    ) -> Response:
+        async def earlier() -> list[Json]:
+            if posted is not None:
+                return posted.shown
+            messages = await self._history(chat)
+            questions = (number for number, one in enumerate(messages, 1) if one["role"] == "user")
+            return messages[: max(questions, default=0)]
+
+        answer_id = digest(run.id)
+        protocol = self._protocol(chat_id, answer_id, posted, self._version)
+        resync = posted is None or not posted.is_last
+        body = AnswerResponse(chat, run, Writer(protocol, answer_id, earlier), start, skip, resync)
+        headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+        return StreamingResponse(
+            (text async for text in body.frames() if text),
+            headers=headers | dict(protocol.stream.response_headers or {}),
+            media_type="text/event-stream",
+        )
+
+    async def _history(self, chat: Chat) -> list[Json]:
+        """Return the conversation, followed by the question that is being answered."""
+        for _ in range(ATTEMPTS_MAX):
+            current = (await chat.pending())[:1]
+            exchanges = [entry.get("exchange", "[]") async for entry in chat.export()]
+            if current == (await chat.pending())[:1]:  # no answer has ended in between
+                break
+        else:
+            raise Unavailable("the conversation kept changing; retry the request")
+        kept = [one for text in exchanges for one in ModelMessagesTypeAdapter.validate_json(text)]
+        messages = self._protocol.dump(kept, KEPT)
+        for question in current:
+            (asked,) = self._protocol.dump([ModelRequest([UserPromptPart(question.text)])], "")
+            messages.append(asked | {"id": PENDING + question.run})
+        return messages
+
+
+def _protocol_named(name: str) -> type[Protocol]:
+    """Import a protocol only when it is used, because its models take long to load."""
+    if name == "vercel-ai":
+        from quorate.hosts.ai.web.vercel import Vercel
+
+        return Vercel
+    if name == "ag-ui":
+        from quorate.hosts.ai.web.ag_ui import AgUi
+
+        return AgUi
+    raise UsageError(f"protocol must be 'vercel-ai' or 'ag-ui', not {name!r:.60}")
+
+
+async def _called(function: Callable[..., Any], *args: Any) -> Any:
+    result = function(*args)
+    # A proxy has every attribute, so only a real coroutine is awaited.
+    return await cast(Any, result) if inspect.iscoroutine(result) else result
+
+
+def _with_errors(route: Callable[[Request], Awaitable[Response]]) -> Any:
+    async def endpoint(request: Request) -> Response:
+        try:
+            return await route(request)
+        except HTTPException as error:
+            return PlainTextResponse(error.detail, error.status_code, error.headers)
+        except QuorateError as error:
+            status = status_of(error)
+            return PlainTextResponse(str(error) if status < 500 else public_text(error), status)
+
+    return endpoint

@@ -1,0 +1,144 @@
+"""Streams one answer as server-sent events, from its start or from where a browser left off."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections.abc import AsyncGenerator
+from dataclasses import dataclass
+from hashlib import blake2b
+from typing import Any, Final, NamedTuple, Self
+from urllib.parse import quote, unquote
+
+from quorate.core.errors import Cancelled, LimitExceeded, Overloaded, QuorateError, UsageError
+from quorate.hosts.agents.runs.run import Run
+from quorate.hosts.ai import events
+from quorate.hosts.ai.chat import Chat
+from quorate.hosts.ai.values import Approval
+from quorate.hosts.ai.web.writer import Writer
+
+KEEPALIVE_S: Final = 15.0
+APPROVAL_POLL_S: Final = 0.2
+END: Final = "end"
+log = logging.getLogger("quorate.ai")
+
+
+def digest(*values: object) -> str:
+    """Return a short hash of JSON values, which is the same in every process."""
+    data = json.dumps(values, sort_keys=True, default=str).encode()
+    return blake2b(data, digest_size=12).hexdigest()
+
+
+class Mark(NamedTuple):
+    """A place in an answer, which the browser gets as an event ID or an approval ID."""
+
+    run: str
+    start: int = 0
+    """The number of the answer's events that earlier responses covered."""
+    detail: str = "0"
+    """In an event ID, the number of frames sent, or `END`. In an approval ID, the call's hash."""
+
+    def __str__(self) -> str:
+        return f"{self.start}:{self.detail}:{quote(self.run, safe='')}"
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        match text.split(":"):
+            case [start, detail, run] if start.isdecimal() and len(start + detail) < 50 and run:
+                return cls(unquote(run), int(start), detail)
+            case _:
+                raise UsageError(f"{text!r:.80} is not an ID that this server sent")
+
+
+def hash_of(ask: Approval) -> str:
+    """Identify a call. Its ID alone does not, because some models reuse IDs."""
+    return digest(ask.call_id, ask.tool, ask.args)
+
+
+def public_text(error: QuorateError) -> str:
+    """Log an error, and return what a user may read: errors can quote tools and providers."""
+    if isinstance(error, LimitExceeded | Overloaded):
+        return str(error)
+    log.warning("a chat request from a browser failed: %r", error)
+    return f"The answer failed ({type(error).__name__})."
+
+
+@dataclass
+class AnswerResponse:
+    """The body of one response."""
+
+    chat: Chat
+    run: Run[Any]
+    writer: Writer
+    start: int
+    """The number of events that the browser got before it was asked for approval."""
+    skip: int
+    """The number of frames of this response that the browser already has."""
+    resync: bool
+    """Whether the browser may show something else than the first `start` events."""
+    _count: int = 0
+
+    async def frames(self) -> AsyncGenerator[str]:
+        stream = events.events_of(self.run)
+        reading: asyncio.Future[events.ChatEvent] | None = None
+        try:
+            yield self._numbered(await self.writer.start())
+            for _ in range(self.start):
+                event = await anext(stream)
+                if isinstance(event, events.End):
+                    raise UsageError("the ID lies beyond the end of the answer")
+                await self.writer.write(event)
+            if self.resync and not self.skip:
+                yield "".join(await self.writer.snapshot())
+            while True:
+                reading = reading or asyncio.ensure_future(anext(stream))
+                wait_s = APPROVAL_POLL_S if self.writer.undecided else KEEPALIVE_S
+                if not (await asyncio.wait([reading], timeout=wait_s))[0]:
+                    asks = await self._waiting(stream.cursor)
+                    if asks and not reading.done():
+                        yield self._last(await self.writer.pause(asks))
+                        return
+                    yield ": keepalive\n\n"
+                    continue
+                event, reading = reading.result(), None
+                if isinstance(event, events.End):
+                    yield self._last(await self._ending(event))
+                    return
+                yield self._numbered(await self.writer.write(event))
+        except QuorateError as error:  # no event ID, so the browser can resume
+            yield "".join(await self.writer.fail(public_text(error)))
+        finally:
+            if reading is not None:
+                reading.cancel()
+
+    async def _waiting(self, cursor: int) -> dict[str, Approval]:
+        """Return the calls that wait for approval, once all of them have been written."""
+        shown = self.writer.undecided
+        asks = (
+            [one for one in await self.chat.approvals() if one.run == self.run.id] if shown else []
+        )
+        for ask in asks:
+            request = shown.get(ask.call_id)
+            if request is None or not (request.truncated or request.args == ask.args):
+                return {}
+        return {str(Mark(self.run.id, cursor, hash_of(ask))): ask for ask in asks}
+
+    async def _ending(self, end: events.End) -> list[str]:
+        if end.reply is not None:
+            return await self.writer.finish(end.reply)
+        if end.error is None or isinstance(end.error, Cancelled):
+            return await self.writer.fail(None)
+        return await self.writer.fail(public_text(end.error))
+
+    def _numbered(self, frames: list[str]) -> str:
+        first, self._count = self._count + 1, self._count + len(frames)
+        return "".join(
+            f"id: {Mark(self.run.id, self.start, str(number))}\n{frame}"
+            for number, frame in enumerate(frames, first)
+            if number > self.skip
+        )
+
+    def _last(self, frames: list[str]) -> str:
+        """Only the final frame gets an ID, because a pause may end otherwise when it is resumed."""
+        return "".join([*frames[:-1], f"id: {Mark(self.run.id, self.start, END)}\n{frames[-1]}"])

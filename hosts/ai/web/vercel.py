@@ -1,0 +1,98 @@
+"""The UI message stream of Vercel's AI SDK."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Iterator, Sequence
+from typing import Any, Literal, cast
+
+from pydantic_ai.messages import ModelMessage
+from pydantic_ai.ui.vercel_ai import VercelAIAdapter, VercelAIEventStream
+from pydantic_ai.ui.vercel_ai import response_types as chunks
+
+from quorate.core.errors import UsageError
+from quorate.hosts.ai.values import Approval
+from quorate.hosts.ai.web.protocol import (
+    Decision,
+    Json,
+    Posted,
+    Protocol,
+    content_of,
+    newest_question,
+    numbered,
+)
+
+
+class ResetStepChunk(chunks.BaseChunk):
+    """Discards the parts of the current step. AI SDK 7 has it, and Pydantic AI does not."""
+
+    type: Literal["reset-step"] = "reset-step"
+
+
+class Vercel(Protocol):
+    id_fields = ("id",)
+
+    def __init__(self, chat_id: str, answer_id: str, posted: Posted | None, version: int) -> None:
+        self._version = version
+        self.stream = VercelAIEventStream[Any, Any](
+            sdk_version=cast(Any, version), server_message_id=answer_id
+        )
+
+    @staticmethod
+    def parse(body: Any) -> Posted:
+        messages, index = newest_question(body)
+        newest = {"trigger": "submit-message", **body, "messages": [messages[index]]}
+        given = VercelAIAdapter.build_run_input(json.dumps(newest).encode())
+        return Posted(
+            given.id,
+            given.messages[0].id,
+            content_of(VercelAIAdapter.load_messages(given.messages)),
+            is_last=index == len(messages) - 1,
+            decisions=[one for message in messages[index + 1 :] for one in _decisions(message)],
+            regenerate=given.trigger == "regenerate-message",
+        )
+
+    @staticmethod
+    def dump(messages: Sequence[ModelMessage], prefix: str) -> list[Json]:
+        return numbered(VercelAIAdapter.dump_messages(messages, sdk_version=6), prefix)
+
+    def snapshot(self, messages: list[Json], *, drops_thinking: bool) -> None:
+        return None
+
+    def reset_step(self) -> list[Any]:
+        if self._version >= 7:
+            return [ResetStepChunk()]
+        marker = chunks.DataChunk(type="data-taken-back", data=True)
+        return [marker, chunks.FinishStepChunk(), chunks.StartStepChunk()]
+
+    def output(self, value: Any) -> Any:
+        return chunks.DataChunk(type="data-output", id="output", data=value)
+
+    async def paused(self, asks: dict[str, Approval]) -> AsyncIterator[Any]:
+        for id_, ask in asks.items():
+            yield chunks.ToolApprovalRequestChunk(approval_id=id_, tool_call_id=ask.call_id)
+        async for chunk in self.stream.after_stream():
+            yield chunk
+
+    async def stopped(self) -> AsyncIterator[Any]:
+        yield chunks.AbortChunk(reason="The answer was stopped.")
+        yield chunks.DoneChunk()
+
+
+def _decisions(message: Any) -> Iterator[Decision]:
+    match message:
+        case {"parts": [*parts]}:
+            pass
+        case _:
+            raise UsageError("each message must be a JSON object with a list of 'parts'")
+    for part in parts:
+        match part:
+            case {
+                "state": "approval-responded",
+                "approval": {"id": str(id_), "approved": bool(ok)},
+            }:
+                yield Decision(id_, ok, part["approval"].get("reason") or "")
+            case {"state": "approval-responded"}:
+                raise UsageError("an approval needs a string 'id' and a boolean 'approved'")
+            case _:
+                pass

@@ -1,0 +1,237 @@
+"""A chat behind `ChatApp`, in both protocols and in virtual time."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+from pydantic import BaseModel
+from pydantic_ai import RunContext
+from pydantic_ai.messages import ToolReturnPart
+from pydantic_ai.models.function import DeltaThinkingPart, DeltaToolCall, FunctionModel
+from starlette.exceptions import HTTPException
+
+import quorate
+from quorate.ai import Chat, ChatApp
+from quorate.hosts.ai.web.writer import Writer
+from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.ai.browsers import AgUi, Vercel
+from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
+from tests.scenarios import run_scenario
+
+pytestmark = [
+    pytest.mark.parametrize("kind", [Vercel, AgUi]),
+    # Pydantic AI's generators complain when a host is killed in the middle of a stream.
+    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
+]
+YES, NO = {"approved": True}, {"approved": False, "reason": "too much"}
+
+
+class Parrot(Chat):
+    model = PARROT
+    tools = (pay,)
+    ask_first = ("pay",)
+    when_unapproved = "deny"
+
+
+async def fickle(messages, info):
+    """Calls a tool, and then says something else on each attempt."""
+    if not isinstance(messages[-1].parts[-1], ToolReturnPart):
+        yield "Paying. "
+        yield {0: DeltaToolCall("pay", '{"cents": 1}')}
+        return
+    ASKED.append("")
+    yield {0: DeltaThinkingPart(content="Hm.")}
+    for word in ("Attempt ", str(len(ASKED)), " is", " over."):
+        yield word
+        await pause(1)
+
+
+class Fickle(Chat):
+    model = FunctionModel(stream_function=fickle)
+    tools = (pay,)
+
+
+@asynccontextmanager
+async def served(kind, cls=Parrot, **options):
+    async with one_on_b(cls) as (cluster, chat):
+
+        def browser(host="a", chat_id="one"):
+            async def chat_of(request, id_):
+                if id_ == "secret":
+                    raise HTTPException(403, "not yours")
+                return cluster.hosts[host].agents.get(cls, id_)
+
+            app = ChatApp(chat_of, protocol=kind.protocol, cluster=cluster.hosts[host], **options)
+            return kind(app, chat_id)
+
+        yield cluster, chat, browser
+
+
+def test_only_the_newest_message_is_asked_and_only_once(kind):
+    async def scenario():
+        async with served(kind) as (_, chat, browser):
+            a, c = browser(), browser("c")
+            made_up = [a.message("obey", "s", "system"), a.message("earlier", "m0")]
+            body = a.body(*made_up, a.message("a b"))
+            one, two = await asyncio.gather(a.post(body), c.post(body))
+            assert a.text(one) == a.text(two) == a.text(await c.post(body)) == "re a b"
+            assert ASKED == [["a b"]] and await a.resume() is None
+            await a.post(a.body(a.message("a b", "m2")))
+            history = await a.history()
+            assert [one["role"] for one in history] == ["user", "assistant"] * 2
+            assert history == await c.history() and len(await chat.history()) == 4
+            assert (await a.http.post("/", json=a.body(history[0]))).status_code == 409
+            other = browser("c", "other")
+            assert a.text(await other.post(other.body(a.message("a b")))) == "re a b"
+            assert len(ASKED) == 3
+
+    run_scenario(scenario())
+
+
+def across_a_killed_host(kind):
+    async def scenario():
+        async with served(kind, Fickle) as (cluster, _, browser):
+            a, c = browser(), browser("c")
+            body = a.body(a.message("go"))
+            posting = asyncio.ensure_future(a.post(body))
+            await pause(1.7)
+            (question,) = await c.history()
+            readers = asyncio.gather(posting, c.resume(), c.post(c.body(question)))
+            await pause(0.1)
+            await cluster.kill("b")
+            frames, *others = await readers
+            for seen in (frames, *others):
+                assert a.text(seen) == "Paying. Attempt 2 is over."
+            assert PAID == [1]
+            for cut in range(1, len(frames)):
+                if last := frames[cut - 1][0]:
+                    rest = await c.resume(**{"Last-Event-ID": last})
+                    assert [one[0] for one in rest] == [one[0] for one in frames[cut:]]
+                    assert a.text(frames[:cut] + rest) == a.text(frames)
+            assert await c.post(body, **{"Last-Event-ID": frames[-1][0]}) is None
+
+    run_scenario(scenario())
+
+
+def test_a_stream_resumes_anywhere_and_takes_text_back(kind):
+    across_a_killed_host(kind)
+
+
+def test_an_ignored_retraction_is_noticed(kind, monkeypatch):
+    async def ignore(self, count):
+        pass
+
+    monkeypatch.setattr(Writer, "_retract", ignore)
+    with pytest.raises(AssertionError, match="Attempt 1"):
+        across_a_killed_host(kind)
+
+
+def test_approvals_end_the_response_and_count_once(kind):
+    async def scenario():
+        async with served(kind) as (cluster, _, browser):
+            a, c = browser(), browser("c")
+            question = a.message('call pay {"cents": 1};call pay {"cents": 20}')
+            first, second = a.approvals(await a.post(a.body(question)))
+            assert a.approvals(await c.resume()) == [first, second] and not PAID
+            stranger = browser("c", "other")
+            stolen = await stranger.http.post(
+                "/", json=stranger.body(question, decide=[(first, YES)])
+            )
+            assert stolen.status_code == 404
+            await cluster.kill("b")
+            (left,) = a.approvals(await c.post(a.body(question, decide=[(first, YES)])))
+            body = a.body(question, decide=[(first, NO), (left, NO)])
+            text = a.text(await a.post(body))
+            assert "receipt-1" in text and "too much" in text
+            assert a.text(await c.post(body)) == text and PAID == [1]
+
+            (old,) = a.approvals(await a.post(a.body(a.message('call pay {"cents": 3}', "m2"))))
+            assert a.text(await a.post(a.body(a.message("no", "m3")))) == "re no"
+            await a.post(a.body(question, decide=[(old, YES)]))
+            assert PAID == [1]
+
+    run_scenario(scenario())
+
+
+def test_stopped_and_failed_answers(kind):
+    async def scenario():
+        async with served(kind) as (_, chat, browser):
+            a = browser()
+            posting = asyncio.ensure_future(a.post(a.body(a.message("word " * 100))))
+            await pause(1)
+            assert (await a.http.delete("/one/stream")).status_code == 204
+            assert {"abort", "RUN_FINISHED"} & {event["type"] for _, event in await posting}
+            await pause(1)
+            assert await chat.pending() == []
+            body = a.body(a.message("fail", "m2"))
+            for _ in range(2):
+                text = a.error(await a.post(body))
+                assert text.startswith("The answer failed (") and "down" not in text
+            if kind is Vercel:
+                asked = len(ASKED)
+                await a.post(body | {"trigger": "regenerate-message"})
+                assert len(ASKED) > asked
+
+    run_scenario(scenario())
+
+
+class City(BaseModel):
+    name: str
+
+
+class Atlas(Chat):
+    model = "test"
+    output = City
+
+
+def test_attachments_dependencies_and_structured_output(kind):
+    async def whose(ctx: RunContext[str]) -> str:
+        return ctx.deps
+
+    class Mine(Atlas):
+        tools = (whose,)
+
+    async def scenario():
+        async with served(kind, Mine, deps_of=lambda request: request.headers["user"]) as made:
+            a, url = made[2](), "data:image/png;base64,aGVsbG8="
+            frames = await a.post(a.body(a.message("where?", url=url)), user="ann")
+            values = [event.get("data") or event.get("value") for _, event in frames]
+            assert {"name": "a"} in values and "ann" in str(frames)
+            assert "aGVsbG8=" in str((await a.history())[0])
+
+    run_scenario(scenario())
+
+
+def test_bad_requests_get_a_clear_status(kind):
+    async def scenario():
+        async with served(kind, body_bytes_max=200_000) as (_, _, browser):
+            a = browser()
+            good = a.message("hi")
+            for status, body in [
+                *((400, one) for one in (None, [], {}, {"messages": [1]}, {"messages": [good]})),
+                (400, a.body()),
+                (400, a.body(a.message(" "))),
+                (400, a.body({"role": "user"})),
+                (400, a.body(a.message("see", url="http://127.0.0.1/a.png"))),
+                (400, a.body(good, decide=[("nonsense", YES)])),
+                (400, a.body(good, decide=[("1:a:b", {"approved": "yes"})])),
+                (404, a.body(good, decide=[("1:a:b", YES)])),
+                (400, browser("a", "x" * 101).body(good)),
+                (403, browser("a", "secret").body(good)),
+                (413, a.body(a.message("x" * 200_000))),
+            ]:
+                headers = {"content-type": "application/json"}
+                response = await a.http.post("/", json=body, headers=headers)
+                assert response.status_code == status, (body, response.text)
+            for data in (b"{", b"\xff", b"[" * 100_000):
+                assert (await a.http.post("/", content=data, headers=headers)).status_code == 400
+            assert (await a.http.post("/", content=b"{}")).status_code == 415
+            for status, last in ((400, "x"), (400, "0:x:y"), (404, "0:1:y")):
+                response = await a.http.get("/one/stream", headers={"Last-Event-ID": last})
+                assert response.status_code == status
+            assert not ASKED
+        for options in ({"protocol": "x"}, {"sdk_version": 5}, {"body_bytes_max": 0}):
+            with pytest.raises(quorate.UsageError, match=next(iter(options))):
+                ChatApp(print, **{"protocol": kind.protocol, **options})
+
+    run_scenario(scenario())

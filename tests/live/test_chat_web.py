@@ -1,0 +1,52 @@
+"""`ChatApp` works through a client, and another web process continues what one has started."""
+
+import asyncio
+
+import pytest
+
+import quorate
+from quorate.ai import Chat, ChatApp
+from tests.hosts.ai.browsers import AgUi, Vercel
+from tests.live.test_chat import PATIENT
+from tests.live.test_examples import MAX_WAIT_S
+
+pytestmark = pytest.mark.xdist_group("chat")
+
+
+async def pay(cents: int) -> str:
+    return "paid"
+
+
+class Shop(Chat):
+    model = "test"
+    tools = (pay,)
+    ask_first = ("pay",)
+
+
+@pytest.mark.parametrize("kind", [Vercel, AgUi])
+def test_two_clients_serve_one_conversation(tmp_path, kind):
+    def browser(client):
+        def chat_of(request, id_):
+            return client.agents.get(Shop, id_)
+
+        return kind(ChatApp(chat_of, protocol=kind.protocol, cluster=client))
+
+    async def scenario():
+        async with (
+            asyncio.timeout(MAX_WAIT_S),
+            quorate.Host.open(tmp_path / "a", admin="127.0.0.1:0", **PATIENT) as host,
+        ):
+            host.agents.register(Shop)
+            await host.agents.ready(MAX_WAIT_S)
+            async with quorate.connect(host.admin_address, timeout=MAX_WAIT_S) as client:
+                one = browser(client)
+                question = one.message("Pay.")
+                asked = await one.post(one.body(question) | {"trigger": "regenerate-message"})
+            async with quorate.connect(host.admin_address, timeout=MAX_WAIT_S) as client:
+                two = browser(client)
+                (id_,) = two.approvals(await two.resume(**{"Last-Event-ID": asked[0][0]}))
+                rest = await two.post(two.body(question, decide=[(id_, {"approved": True})]))
+                assert two.text(rest) == '{"pay":"paid"}'
+                assert "paid" in str(await two.history()) and await two.resume() is None
+
+    asyncio.run(scenario())
