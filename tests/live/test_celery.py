@@ -218,6 +218,12 @@ def test_a_result_ends_a_wait_without_polling_and_expires(site: Site) -> None:
     until(lambda: brief.get_task_meta("brief", cache=False)["status"] == "PENDING")
 
 
+def test_a_task_and_its_result_can_be_large(site: Site) -> None:
+    text = "x" * 1_500_000
+    result = site.task("add", text, "y", queue="solo").apply_async(countdown=0.3)
+    assert result.get(WAIT_S) == text + "y"
+
+
 def test_priorities_and_exchanges(site: Site) -> None:
     exchange = kombu.Exchange("news", "topic")
     with kombu.Connection(site.url) as consuming, kombu.Connection(site.url) as producing:
