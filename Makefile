@@ -49,7 +49,7 @@ $(READY): requirements.lock pyproject.toml
 demo: $(READY) ## start three hosts, kill the leader under load, and verify that no write is lost
 	$(PY) -m quorate demo
 
-test: $(READY) ## run the whole suite, including at least 20 kill -9 crashes and six chaos runs
+test: $(READY) ## run the suite, including at least 20 kill -9 crashes and six chaos runs
 	$(PY) -m quorate chaos install-toxiproxy
 	$(PY) -m pytest $(MEASURED)
 	@$(MAKE) --no-print-directory -j2 --output-sync=target test-live test-computed
@@ -101,7 +101,7 @@ mermaid: $(READY) ## download Mermaid once, so that make docs renders diagrams (
 screenshot: $(READY) ## regenerate the dashboard picture in the README (needs Chromium, 15 minutes)
 	$(PY) docs/tools/screenshot.py
 
-soak: $(READY) ## run the long tests: 500 kill -9 crashes, more seeds and crash images, the chaos matrix
+soak: $(READY) ## add the long tests: tests/slow.txt, 500 kill -9 crashes, more seeds and crash images, the chaos matrix
 	$(PY) -m quorate chaos install-toxiproxy
 	QUORATE_SOAK=1 $(PY) -m pytest $(MEASURED)
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-live

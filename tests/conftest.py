@@ -3,6 +3,8 @@
 Property tests use the same examples every time, so that failures are reproducible. Soak runs
 (`QUORATE_SOAK=1`) use new examples.
 
+The tests in `slow.txt` are skipped, except in soak runs.
+
 In-process hosts use a clock that excludes time spent waiting for a CPU (`fair_time.py`).
 
 Child processes receive Ctrl-C even if the tests run as a background job of a shell, which normally
@@ -13,7 +15,9 @@ from __future__ import annotations
 
 import os
 import signal
+from pathlib import Path
 
+import pytest
 from hypothesis import Phase, settings
 from hypothesis.internal.conjecture import providers
 
@@ -34,3 +38,15 @@ tune_interpreter()  # these processes run almost nothing but hosts
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+SLOW = {
+    line
+    for line in Path(__file__).with_name("slow.txt").read_text().splitlines()
+    if not line.startswith("#")
+}
+
+
+def pytest_itemcollected(item):
+    is_slow = item.nodeid in SLOW or item.nodeid.partition("[")[0] in SLOW
+    if is_slow and os.environ.get("QUORATE_SOAK") != "1":
+        item.add_marker(pytest.mark.skip(reason="slow: set QUORATE_SOAK=1"))

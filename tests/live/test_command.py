@@ -20,6 +20,7 @@ from quorate.core.wire.ports import free_addresses
 from quorate.core.wire.tls import dev_certificates
 from tests.live.processes import (
     SECRET,
+    START_S,
     HostProcess,
     answer,
     cluster,
@@ -82,8 +83,11 @@ def test_a_person_works_with_three_hosts(tmp_path: Path) -> None:
         answer("snapshot", "--admin", a)
 
         # the leader's admin address is known to the others
-        status = answer("status", "--admin", a)
-        assert status["leader_admin"] == hosts[heir].admin
+        end = time.monotonic() + START_S  # a busy machine can cause an election
+        while not (status := answer("status", "--admin", a))["leader_admin"]:
+            assert time.monotonic() < end, status
+            time.sleep(0.1)
+        assert status["leader_admin"] == hosts[status["leader"]].admin
 
         # a host stops cleanly on request, and the others continue
         assert hosts["c"].stop() == 0
