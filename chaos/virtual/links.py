@@ -174,6 +174,10 @@ class VirtualLinks:
         self._unsent += 1
         return False
 
+    def queued_bytes(self, peer: str, lane: Lane) -> int:
+        link = self._network.links.get((self.host_id, peer))
+        return 0 if link is None else link.lanes.queued_bytes[lane]
+
     def on_bytes(self, peer: str, payload: bytes) -> None:
         """Decode and deliver one message."""
         if not self._is_open or peer not in self._peers:

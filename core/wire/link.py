@@ -93,6 +93,10 @@ class Link:
             self._shared.plan_flush(self._flush)
         return True
 
+    def queued_bytes(self, lane: Lane) -> int:
+        """The bytes that wait in `lane`."""
+        return self._lanes.queued_bytes[lane]
+
     def send_control(self, whole_frame: bytes) -> None:
         """Queue a ping or pong ahead of everything."""
         if self.up:

@@ -309,6 +309,11 @@ class Mesh:
                 self._reception.on_broken("reading this host's metadata", error)
             return {}
 
+    def queued_bytes(self, peer: str, lane: Lane) -> int:
+        """The bytes in `lane` that have not yet been written to the connection to `peer`."""
+        link = self._links.get(peer)
+        return 0 if link is None else link.queued_bytes(lane)
+
     def is_up(self, peer: str) -> bool:
         """Whether this host can send to `peer`."""
         link = self._links.get(peer)

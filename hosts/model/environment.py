@@ -77,6 +77,8 @@ class AgentWorld:
     send: Send
     flush: Callable[[], None]
     """Writes queued messages immediately, instead of in the next event loop iteration."""
+    queued_bytes: Callable[[str, Lane], int]
+    """The bytes that wait in one lane of the connection to a peer."""
     is_up: Callable[[str], bool]
     """Whether a peer is connected."""
     rtt_s: Callable[[str], float | None]

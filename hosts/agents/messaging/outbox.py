@@ -3,7 +3,8 @@
 Invariants: envelopes for one peer are sent in the order in which they were added. If a request
 certainly was not sent, its sender is notified, in the same order. Replies are buffered while the
 connection is full, and nothing overtakes them. A reply that does not fit in that buffer is replaced
-by an error. Large batches for distant hosts are compressed.
+by an error. Large batches for distant hosts are compressed. An envelope that exceeds a batch
+travels in the bulk lane, so that it does not delay Raft heartbeats and appends.
 """
 
 from __future__ import annotations
@@ -54,6 +55,8 @@ class Outbox:
         self._kept: dict[str, list[Row]] = {}
         """The envelopes that wait until their connection has room."""
         self._kept_bytes: dict[str, int] = {}
+        self._in_bulk: set[str] = set()
+        """The peers whose last batch went into the bulk lane."""
         self._planned = False
         self.envelopes = self.batches = self.unsent = self.packed = 0
         self.far: set[str] = set()
@@ -107,14 +110,26 @@ class Outbox:
             if data is not None:
                 message = {"type": wire.TYPE, "z": data}
                 self.packed += 1
+        lane = self._lane(peer, rows)
         try:
-            left = self._send(peer, message, Lane.NORMAL)
+            left = self._send(peer, message, lane)
         except QuorateError:
             left = False
         if left:
             self.batches += 1
             self.envelopes += len(rows)
         return left
+
+    def _lane(self, peer: str, rows: list[Row]) -> Lane:
+        """Choose a batch's lane. Batches follow a large one until it has left, to stay in order."""
+        if _size(rows[0][0]) > wire.BATCH_BYTES_MAX:
+            self._in_bulk.add(peer)
+            return Lane.BULK
+        if peer in self._in_bulk:
+            if self._world.queued_bytes(peer, Lane.BULK):
+                return Lane.BULK
+            self._in_bulk.remove(peer)
+        return Lane.NORMAL
 
     # --- full connections -------------------------------------------------------------------------
 

@@ -12,7 +12,9 @@ from quorate.core.group.large import Large
 from quorate.core.group.once import Once
 from quorate.core.machine import limits
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
+from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.directory.hosts import AgentHosts
+from quorate.hosts.agents.messaging import outbox
 from quorate.hosts.agents.runs import collecting, journal
 from quorate.hosts.agents.state import buffer
 from quorate.hosts.model import envelope
@@ -238,3 +240,57 @@ def test_a_large_call_is_not_sent_to_a_host_of_an_earlier_release(monkeypatch):
                 await agent.read("a")
 
     run_scenario(scenario())
+
+
+class Log(quorate.Agent):
+    async def add(self, data):
+        CALLS[len(data)] = len(CALLS)
+        return data
+
+
+async def call_over_slow_links():
+    """Send large calls from the leader, and check what goes on meanwhile."""
+    async with VirtualCluster.local(3, **FAST, timeout_s=60) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Log)
+            await host.agents.ready()
+        leader = await cluster.leader()
+        others = [name for name, host in cluster.hosts.items() if host is not leader]
+        logs = [await leader.agents.start(Log, name, hints={"host": name}) for name in others]
+        lease = await cluster.hosts[others[0]].leases.grant(ttl=2)
+        weather = cluster.world.network.weather
+        weather.delay_min_s, weather.delay_max_s, weather.spike_probability = 0.015, 0.016, 0
+        clock, term, slowest_s = asyncio.get_running_loop().time, leader.group.term, 0
+        began = clock()
+
+        async def call(log, size_bytes):
+            assert len(await log.add(bytes(size_bytes))) == size_bytes
+
+        calls = [asyncio.ensure_future(call(log, 4_000_000)) for log in logs]
+        await pause(3.3)  # the lane has room again, but the large call has not left
+        calls.append(asyncio.ensure_future(call(logs[0], 1)))
+        while not all(one.done() for one in calls):
+            for host in cluster.hosts.values():
+                before = clock()
+                await host.kv.put("small", 1)
+                slowest_s = max(slowest_s, clock() - before)
+        await asyncio.gather(*calls)
+        assert clock() - began > 6 and slowest_s < 0.5
+        assert {host.group.term for host in cluster.hosts.values()} == {term}
+        assert lease.lost == ""
+        assert list(CALLS) == [4_000_000, 1]
+
+
+def test_a_large_call_on_a_slow_link_delays_no_heartbeat_or_write_and_is_not_overtaken():
+    run_scenario(call_over_slow_links())
+
+
+@pytest.mark.parametrize("bug", ["shares the lane of Raft", "is overtaken"])
+def test_a_large_call_in_the_wrong_lane_is_noticed(bug, monkeypatch):
+    def lane(self, peer, rows):
+        is_large = outbox._size(rows[0][0]) > envelope.BATCH_BYTES_MAX
+        return Lane.BULK if is_large and bug == "is overtaken" else Lane.NORMAL
+
+    monkeypatch.setattr(outbox.Outbox, "_lane", lane)
+    with pytest.raises((AssertionError, quorate.Unavailable)):
+        run_scenario(call_over_slow_links())
