@@ -142,6 +142,10 @@ class Connection:
         self.grace_s = 0.0
         """How long the host still answers after `leaving` was set."""
 
+    def accepts(self, body: bytes) -> bool:
+        """Return whether the host reads a body of this size. An earlier release would hang up."""
+        return len(body) <= frames.OLD_BODY_BYTES_MAX or self._ws.protocol == frames.LARGE_PROTOCOL
+
     async def ask(self, name: str, timeout_s: float, revision: int) -> object:
         """Make a call during the handshake, and return its answer or error."""
         body = pack((revision,), name)
@@ -219,7 +223,6 @@ class Dialler:
         self._headers = {} if token is None else {"Authorization": f"Bearer {token.strip()}"}
         self._headers[frames.NOTICES_HEADER] = self._headers[frames.HEARTBEATS_HEADER] = "1"
         name = quote(process_name(), errors="replace")
-        self._headers[frames.LARGE_FRAMES_HEADER] = "1"
         self._headers[frames.CLIENT_HEADER] = f"{VERSION} {name}"
         try:
             self._tls = True if ca is None else ssl.create_default_context(cafile=ca)
@@ -303,7 +306,7 @@ class Dialler:
             self._http = aiohttp.ClientSession(connector=connector, middlewares=(_no_redirect,))
         ws = await self._http.ws_connect(
             f"{'https' if address.tls else 'http'}://{address}{frames.PATH}",
-            protocols=(frames.PROTOCOL,),
+            protocols=(frames.LARGE_PROTOCOL, frames.PROTOCOL),
             headers=self._headers,
             ssl=self._tls,
             server_hostname=address.name if address.tls else None,

@@ -19,8 +19,9 @@ PROTOCOL: Final = "quorate.1"
 BODY_BYTES_MAX: Final = 33 << 20
 """Room for the largest arguments or result of a call."""
 OLD_BODY_BYTES_MAX: Final = 16 << 20
-"""The limit for a client that does not send `LARGE_FRAMES_HEADER`."""
-LARGE_FRAMES_HEADER: Final = "Quorate-Large-Frames"
+"""The limit on a connection whose subprotocol is not `LARGE_PROTOCOL`."""
+LARGE_PROTOCOL: Final = "quorate.1.large"
+"""The same as `PROTOCOL`, with bodies up to `BODY_BYTES_MAX`. A client offers both."""
 FRAME_BYTES_MAX: Final = BODY_BYTES_MAX + (17 << 10)
 CALLS_MAX: Final = 10_000
 """The maximum number of open calls of one client, including watches and streams."""

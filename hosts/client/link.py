@@ -21,6 +21,7 @@ from quorate.core import codec, tracing
 from quorate.core.clock import fresh_random
 from quorate.core.errors import (
     ConfigError,
+    LimitExceeded,
     NotCommitted,
     Overloaded,
     QuorateError,
@@ -313,6 +314,15 @@ class Link:
             elif self._unsent and not connection.leaving.is_set():
                 id_, body = self._unsent.popitem(last=False)
                 exchange = self._open[id_]
+                if not connection.accepts(body):
+                    exchange.fail(
+                        LimitExceeded(
+                            f"{exchange.what}: {len(body)} bytes exceed the limit of "
+                            f"{frames.OLD_BODY_BYTES_MAX} until host {connection.host_id!r} is "
+                            "upgraded; it was not sent"
+                        )
+                    )
+                    continue
                 left_ms = int(1000 * min(max(0, exchange.until - self.loop.time()), TIMEOUT_MAX_S))
                 exchange.sent, self._sent_on[id_] = True, connection
                 await connection.send(

@@ -40,7 +40,7 @@ HEARTBEATS: Final = web.AppKey("heartbeats", Heartbeats)
 
 async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamResponse:
     ws = web.WebSocketResponse(
-        protocols=(frames.PROTOCOL,),
+        protocols=(frames.LARGE_PROTOCOL, frames.PROTOCOL),
         max_msg_size=frames.FRAME_BYTES_MAX,
         receive_timeout=SILENT_S,
         compress=False,
@@ -84,7 +84,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             await ws.prepare(request)
             is_open = True
             _identify(request_handler.client, request)
-            request_handler.is_old = frames.LARGE_FRAMES_HEADER not in request.headers
+            request_handler.is_old = ws.ws_protocol != frames.LARGE_PROTOCOL
             call.host.survey.presence.on_connected(request_handler.client)
             if all(
                 one in request.headers for one in (frames.NOTICES_HEADER, frames.HEARTBEATS_HEADER)

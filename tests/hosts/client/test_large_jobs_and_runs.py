@@ -10,10 +10,12 @@ import pytest
 import quorate
 from quorate.hosts.admin.clients import door
 from quorate.hosts.client import frames, values
+from quorate.hosts.deploying.check import RunCheck
+from quorate.hosts.deploying.snapshot import snapshot_of
 from tests.hosts.client.world import AGAIN, PATIENT, connected, hosts, scenario
 
 SIZE_BYTES = 32 << 20 if os.environ.get("QUORATE_SOAK") else 1_100_000
-UNKNOWN_HEADER = {"LARGE_FRAMES_HEADER": "Not-Sent"}
+OLD_RELEASE = {"LARGE_PROTOCOL": "unknown"}
 
 
 async def reverse(data):
@@ -29,6 +31,12 @@ class Mirror(quorate.Agent):
     @quorate.durable
     async def reflect(self, data):
         return await quorate.step("reverse", reverse, data)
+
+    @quorate.durable
+    async def hold(self, data):
+        if await quorate.step("reverse", reverse, data) == data[::-1] and len(data) > 1 << 20:
+            await quorate.step("intact", reverse, b"")
+        await quorate.receive("go")
 
 
 @scenario
@@ -67,7 +75,32 @@ async def test_an_old_client_gets_an_error_instead_of_a_frame_that_it_cannot_rea
         await host.kv.put("k", bytes(6000))
         assert await client.kv.get("k") == bytes(6000)
         old = quorate.connect(host.admin_address, **PATIENT)
-        monkeypatch.setattr(door, "frames", SimpleNamespace(**vars(frames) | UNKNOWN_HEADER))
+        monkeypatch.setattr(door, "frames", SimpleNamespace(**vars(frames) | OLD_RELEASE))
         async with old:
             with pytest.raises(quorate.LimitExceeded, match="limit of 5000"):
                 await old.kv.get("k")
+
+
+@scenario
+async def test_a_call_that_an_old_host_cannot_read_fails_and_keeps_the_connection(monkeypatch):
+    monkeypatch.setattr(door, "frames", SimpleNamespace(**vars(frames) | OLD_RELEASE))
+    async with connected() as (host, client):
+        await host.agents.start(Mirror, "mirror")
+        mirror = client.agents.get("mirror")
+        with pytest.raises(quorate.LimitExceeded, match="is upgraded; it was not sent"):
+            await mirror.echo(bytes(frames.OLD_BODY_BYTES_MAX))
+        assert await mirror.echo(1) == 1
+
+
+@scenario
+async def test_run_check_replays_large_arguments_and_step_results(tmp_path):
+    async with connected() as (host, _):
+        mirror = await host.agents.start(Mirror, "mirror")
+        run = await host.runs.start(mirror.hold(os.urandom(1_100_000)))
+        async for step in run.watch():
+            if step.value == b"":
+                break
+        await host.backup(tmp_path / "backup")
+    with snapshot_of(tmp_path / "backup") as snapshot:
+        report = await RunCheck([Mirror]).of(snapshot)
+    assert (report.passed, report.suspended, report.not_checked) == (1, [], [])
