@@ -6,6 +6,7 @@ full names, because long ones are shortened in the row's key.
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -58,7 +59,7 @@ class QuorateStore(
 
     Args:
         cluster: A running host, a connected client, or comma-separated admin addresses. Given
-            addresses, the store connects at its first use, and disconnects in `close`.
+            addresses, the store connects when it is used, and disconnects in `close`.
         token: The bearer token for the addresses.
         ca: The PEM file of the certificate authority for the addresses.
         namespace: The namespace that holds the entries. `destroy` empties it.
@@ -88,6 +89,7 @@ class QuorateStore(
         timeout: float = TIMEOUT_S,
     ) -> None:
         self._connect = None
+        self._is_closed, self._reconnecting = False, asyncio.Lock()
         self._namespace, self._timeout = namespace, timeout
         if isinstance(cluster, str):
             self._connect = lambda: quorate.connect(cluster, token=token, ca=ca, timeout=timeout)
@@ -102,10 +104,22 @@ class QuorateStore(
             stable_api=True,
         )
 
+    async def setup(self) -> None:
+        """Prepare the store, and connect again after `close`. Every operation calls this."""
+        await super().setup()
+        if self._is_closed:
+            async with self._reconnecting:
+                if self._is_closed:
+                    await self._setup()
+
+    def _on_closed(self) -> None:
+        self._is_closed, self._reconnecting = True, asyncio.Lock()  # the next loop may be another
+
     async def _setup(self) -> None:
         if self._connect is not None:
             client = await self._exit_stack.enter_async_context(self._connect())
-            self._rows = Rows(client, self._namespace, self._timeout)
+            self._exit_stack.callback(self._on_closed)
+            self._rows, self._is_closed = Rows(client, self._namespace, self._timeout), False
 
     async def _get_managed_entry(self, *, collection: str, key: str) -> ManagedEntry | None:
         record = await self._rows.record(_row(collection, key))

@@ -29,6 +29,11 @@ async def test_the_store_connects_by_itself(three_hosts: ThreeHosts) -> None:
     async with QuorateStore(three_hosts.address, timeout=120) as store:
         await stories.store_agrees_with_a_dict(store, 0, 20)
         await stories.store_takes_large_batches(store)
+        await store.put("kept", {"n": 1})
+    async with store:
+        assert await store.get("kept") == {"n": 1}
+    assert await asyncio.gather(store.get("kept"), store.get("kept")) == [{"n": 1}] * 2
+    await store.close()
 
 
 @scenario

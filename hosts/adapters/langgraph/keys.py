@@ -34,7 +34,10 @@ def digest(data: bytes) -> bytes:
 
 def segment(name: str) -> str:
     """Turn any string into a short part of a key, without slashes or spaces."""
-    data = name.encode()
+    try:
+        data = name.encode()
+    except UnicodeEncodeError:
+        raise UsageError(f"{name!r:.60} is not valid Unicode: it has a lone surrogate") from None
     quoted = quote(data, safe=":|")
     return quoted if len(quoted) <= NAME_CHARS_MAX else "#" + digest(data).hex()
 

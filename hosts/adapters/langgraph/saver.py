@@ -87,7 +87,11 @@ class QuorateSaver(BaseCheckpointSaver[int]):
     # --- reads ------------------------------------------------------------------------------------
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        """Return the checkpoint that `config` names, or the thread's latest, or None."""
+        """Return the checkpoint that `config` names, or the thread's latest, or None.
+
+        Raises:
+            NotFound: The named checkpoint is gone, and is older than the `keep` newest ones.
+        """
         return self._keys.block(self._get(config))
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
@@ -101,11 +105,30 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         for _ in range(ATTEMPTS_MAX):
             group = await self._find(thread, ns, checkpoint_id)
             if group is None or group.visible is None:
+                if checkpoint_id:
+                    await self._check_not_trimmed(thread, ns, checkpoint_id)
                 return None
             if found := await self._load(group):
                 self._checkpoints.remember(group.prefix, group.visible)
                 return found
         raise NotCommitted(f"thread {thread!r:.60} kept changing while it was read: raise keep=")
+
+    async def _check_not_trimmed(self, thread: str, ns: str, checkpoint_id: str) -> None:
+        """Raise `NotFound` if `keep` explains why a checkpoint is missing.
+
+        Given None, LangGraph would continue the thread from an empty state.
+        """
+        if self._keep is None:
+            return
+        newer = 0
+        async for group in self._checkpoints.newest_first(ns_prefix(thread, ns)):
+            if group.id <= checkpoint_id:
+                return
+            if group.visible and (newer := newer + 1) == self._keep:
+                raise NotFound(
+                    f"thread {thread!r:.60} no longer has checkpoint {checkpoint_id}: only its "
+                    f"newest {self._keep} are kept; raise keep= to go back further"
+                )
 
     async def _find(self, thread: str, ns: str, checkpoint_id: str | None) -> Group | None:
         if checkpoint_id:
@@ -239,7 +262,9 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         found: dict[str, DeltaChannelHistory] = {channel: {"writes": []} for channel in channels}
         target = await self._find(thread, ns, checkpoint_id)
         stored, remaining = target and target.stored, set(channels)
-        deleted = NotFound(f"the history of checkpoint {checkpoint_id} has been deleted")
+        deleted = NotFound(
+            f"the history of checkpoint {checkpoint_id} has been deleted, by a call or by keep="
+        )
         if target is None or stored is None:
             if checkpoint_id and remaining:
                 raise deleted

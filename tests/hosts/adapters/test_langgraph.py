@@ -310,6 +310,30 @@ def test_a_reader_whose_checkpoint_is_deleted_gets_the_next_one(run, monkeypatch
     run(scenario)
 
 
+def test_time_travel_beyond_keep_fails_and_leaves_the_thread_alone(run):
+    async def scenario(host):
+        graph = chain(says("a")).compile(checkpointer=QuorateSaver(host, keep=3))
+        await graph.ainvoke({"log": []}, thread())
+        old = (await graph.aget_state(thread())).config
+        for _ in range(3):
+            await graph.ainvoke({"log": []}, thread())
+        with pytest.raises(quorate.NotFound, match="raise keep="):
+            await graph.ainvoke({"log": []}, old)
+        with pytest.raises(quorate.NotFound, match="raise keep="):
+            await graph.aupdate_state(old, {"log": ["b"]})
+        assert (await graph.aget_state(thread())).values["log"] == ["a"] * 4
+
+    run(scenario)
+
+
+def test_a_thread_id_with_a_lone_surrogate_is_refused(run):
+    async def scenario(host):
+        with pytest.raises(quorate.UsageError, match="not valid Unicode"):
+            await QuorateSaver(host).aget_tuple(thread("\ud800"))
+
+    run(scenario)
+
+
 def test_a_thread_expires_as_a_whole_after_its_last_checkpoint(run):
     async def scenario(host):
         saver = QuorateSaver(host, ttl=10)
