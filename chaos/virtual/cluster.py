@@ -17,6 +17,7 @@ from typing import Any, TypeVar, cast
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.ambient import Ambient
 from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
+from quorate.chaos.virtual.leftovers import Leftovers
 from quorate.chaos.virtual.loop import Act, LifeLoop
 from quorate.chaos.virtual.machine import PLACE, Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis, plan
@@ -76,6 +77,7 @@ class SharedLoop(LifeLoop):
         super().__init__(self.life, lambda text: world.on_trouble("somebody", text))
         self.world = world
         self._uncaught: BaseException | None = None
+        self._leftovers = Leftovers()
         self.processes = Processes(world.queue, self.life)
         self.ambient = Ambient(world.seed, lambda: self.processes.current or self.life)
 
@@ -118,7 +120,7 @@ class SharedLoop(LifeLoop):
         awaitable = cast("Awaitable[T]", future)
         done: asyncio.Future[T] = asyncio.ensure_future(awaitable, loop=self)
         world = self.world
-        with self.ambient.applied(), changed(self.processes.changes()):
+        with self.ambient.applied(), changed(self.processes.changes()), self._leftovers.tracking():
             world.queue.run_until(float("inf"), lambda: done.done() or bool(world.findings))
         if not done.done():
             done.cancel()
@@ -129,10 +131,9 @@ class SharedLoop(LifeLoop):
         return
 
     def close(self) -> None:
-        """End the simulation and discard unfinished tasks."""
+        """End the simulation and discard unfinished tasks and async generators."""
         self._life.end()
-        self.processes.close()
-        self.abandon()
+        self._leftovers.close([*self.processes.take_buried(), *self._unfinished()])
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:
         raise _not_here("threads")

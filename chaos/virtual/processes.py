@@ -14,7 +14,7 @@ import gc
 import inspect
 import sys
 from collections.abc import Callable, Generator, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import Context
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 from typing import Any, cast
@@ -276,13 +276,10 @@ class Processes:
         for task in list(self._spawned):
             task.cancel()
 
-    def close(self) -> None:
-        """Close the coroutines of the buried tasks, at the end of the simulation."""
+    def take_buried(self) -> list[Any]:
+        """Return the coroutines of the buried tasks, at the end of the simulation."""
         buried, self._buried = self._buried, {}
-        for task in buried:
-            work: Any = task.get_coro()
-            with suppress(BaseException):
-                work.close()
+        return [task.get_coro() for task in buried]
 
 
 def _is_users(callback: object) -> bool:

@@ -18,9 +18,6 @@ from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED, PARROT, pay
 from tests.scenarios import FAST, run_scenario
 
-# The generators of a host that is killed in mid-stream are closed without an event loop.
-pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-
 
 async def slow(cents: int) -> str:
     await pause(1)

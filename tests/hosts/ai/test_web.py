@@ -18,11 +18,7 @@ from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
 from tests.scenarios import run_scenario
 
-pytestmark = [
-    pytest.mark.parametrize("kind", [Vercel, AgUi]),
-    # Pydantic AI's generators complain when a host is killed in the middle of a stream.
-    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.parametrize("kind", [Vercel, AgUi])
 YES, NO = {"approved": True}, {"approved": False, "reason": "too much"}
 
 
