@@ -12,6 +12,7 @@ from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 from pydantic_ai.native_tools import MCPServerTool
 from pydantic_ai.toolsets import (
+    AbstractToolset,
     CombinedToolset,
     FunctionToolset,
     PrefixedToolset,
@@ -38,6 +39,23 @@ class AskFirst(AbstractCapability[Any]):
 
     def on_toolset(self, toolset: Toolset) -> None:
         self._known |= _declared(toolset)
+
+    def check_early(self, given: Sequence[object], toolsets: Sequence[Toolset]) -> None:
+        """Validate the names now, unless some tools are known only during an answer.
+
+        Args:
+            given: The chat's `tools`.
+            toolsets: The toolsets of the agent that was built from them.
+        """
+        if any(isinstance(one, AbstractToolset | AbstractCapability) for one in given):
+            return
+        for toolset in toolsets:
+            if not isinstance(toolset, FunctionToolset):
+                return
+            if any(tool.prepare for tool in toolset.tools.values()):  # it may rename the tool
+                return
+            self.on_toolset(toolset)
+        self._refuse_unknown()
 
     def on_listed(self, tools: Tools) -> Tools:
         marked = dict(tools)

@@ -182,7 +182,9 @@ class Chat(Agent):
         changed = {name: one for name, one in before.items() if name not in reset} | settings
         if changed != before:
             replace(self._activation.spec, args={**self.args, **changed}).encoded()  # for `fork`
-            await agent_of(self, self._services, settings_of(self, changed), self._approved, ())
+            new = settings_of(self, changed)
+            agent = await agent_of(self, self._services, new, self._approved, ())
+            AskFirst(self.name, new.ask_first).check_early(new.tools, agent.toolsets)
             await self._append(settings_event(changed))
         return changed
 

@@ -90,6 +90,12 @@ def clip(content: object, chars: int) -> str:
     return text if len(text) <= chars else f"{text[:chars]}... (clipped)"
 
 
+def clip_call(call: ToolCallPart, chars: int) -> ToolCallPart:
+    """Return a tool call whose arguments have about this length at most."""
+    args = call.args_as_json_str()
+    return replace(call, args={"args": clip(args, chars)}) if args[chars:] else call
+
+
 def _clipped(messages: Sequence[ModelMessage], chars: int) -> Iterator[ModelMessage]:
     """Yield only the texts, the tool calls and their results, each of bounded length."""
     for message in messages:
@@ -101,9 +107,7 @@ def _clipped(messages: Sequence[ModelMessage], chars: int) -> Iterator[ModelMess
             elif isinstance(part, UserPromptPart | ToolReturnPart | TextPart):
                 parts.append(replace(part, content=clip(part.content, chars)))
             elif isinstance(part, ToolCallPart):
-                args = part.args_as_json_str()
-                short = replace(part, args={"args": clip(args, chars)})
-                parts.append(short if args[chars:] else part)
+                parts.append(clip_call(part, chars))
         if parts:
             yield replace(message, parts=parts)
 
@@ -149,7 +153,8 @@ def _lines(messages: Sequence[ModelMessage]) -> Iterator[Line]:
                 if part.tool_name.startswith("final_result") and part.outcome != "interrupted":
                     yield "assistant", args
                 else:
-                    yield "tool", f"{part.tool_name}({args}) -> {part.model_response_str()}"
+                    result = files.shown([part.model_response_str(), *part.files])
+                    yield "tool", f"{part.tool_name}({args}) -> {result}"
 
 
 def entry_of(event: Any, place: int) -> Entry:

@@ -37,6 +37,7 @@ from pydantic_core import to_json
 
 from quorate.hosts.agents.runs.pieces import Voice
 from quorate.hosts.agents.runs.steps import current_run
+from quorate.hosts.ai import files
 from quorate.hosts.ai.events import (
     ApprovalDecision,
     ApprovalRequest,
@@ -121,6 +122,8 @@ class Reporter(AbstractCapability[Any]):
         if visibility == "private":
             return None
         content, truncated = _fitting(REDACTED if visibility == "redacted" else part.content)
+        if truncated and part.files:  # the start of their base64 would be of no use
+            content, _ = _fitting(files.shown([part.model_response_str(), *part.files]))
         call_id, tool = part.tool_call_id, part.tool_name
         return _stored(ToolResult(call_id, tool, content, part.outcome, truncated))
 

@@ -155,7 +155,10 @@ async def agent_of(
             functions.append(tool)
     output: Any = settings.output
     if isinstance(output, dict):
-        output = pydantic_ai.StructuredDict(cast("dict[str, Any]", output))
+        try:
+            output = pydantic_ai.StructuredDict(cast("dict[str, Any]", output))
+        except pydantic_ai.UserError as error:
+            raise UsageError(f"chat {chat.name!r}: output cannot be used: {error}") from error
     return pydantic_ai.Agent(
         await model_of(settings, chat.agents),
         name="answer",

@@ -19,8 +19,9 @@ from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.exceptions import UnexpectedModelBehavior
 from pydantic_ai.messages import (
     ModelMessage,
-    ModelRequest,
     ModelResponse,
+    TextPart,
+    ToolCallPart,
     ToolReturnPart,
     UserPromptPart,
 )
@@ -30,7 +31,7 @@ from pydantic_ai.usage import RunUsage
 from quorate.core.errors import LimitExceeded
 from quorate.hosts.ai import durability, files
 from quorate.hosts.ai.budget import never_fits
-from quorate.hosts.ai.conversation import SUMMARY_PREFIX, Conversation, Event, clip
+from quorate.hosts.ai.conversation import SUMMARY_PREFIX, Conversation, Event, clip, clip_call
 from quorate.hosts.ai.endings import is_too_large
 from quorate.hosts.ai.settings import Settings
 
@@ -41,7 +42,7 @@ SUMMARISE: Final = (
 SUMMARY_REQUESTS_MAX: Final = 16
 """For the pieces of a text that does not fit one request. Older pieces are left out."""
 CLIPPED_CHARS_MIN: Final = 100
-"""Tool results, summaries and pieces are not made shorter than this."""
+"""Tool calls, results, summaries and pieces are not made shorter than this."""
 
 
 class Shortener(AbstractCapability[Any]):
@@ -57,7 +58,7 @@ class Shortener(AbstractCapability[Any]):
         self._settings = settings
         self._model = model
         self._conversation = Conversation()
-        self._result_chars_max: int | None = None
+        self._part_chars_max: int | None = None
         self.usage = RunUsage()
         self.note: Event | None = None
 
@@ -125,21 +126,21 @@ class Shortener(AbstractCapability[Any]):
     async def on_model_request_error(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception
     ) -> ModelResponse:
-        """Halve the earlier messages or this answer's tool results, whichever take more room."""
+        """Halve the earlier messages or this answer's own parts, whichever take more room."""
         if not is_too_large(error):
             raise error
         conversation, limit = self._conversation, f"one request can be ({error!s:.300})"
         earlier = conversation.context_chars()
-        results = [
-            min(chars, self._result_chars_max or chars)
+        sizes = [
+            min(chars, self._part_chars_max or chars)
             for message in _own(ctx)
             for part in message.parts
-            if (chars := _result_chars(part, message is _own(ctx)[0])) > CLIPPED_CHARS_MIN
+            if (chars := _part_chars(part, message is _own(ctx)[0])) > CLIPPED_CHARS_MIN
         ]
-        longest = max(results, default=0)
-        if longest > CLIPPED_CHARS_MIN and sum(results) > earlier:
+        longest = max(sizes, default=0)
+        if longest > CLIPPED_CHARS_MIN and sum(sizes) > earlier:
             self._check_allowed(limit)
-            self._result_chars_max = max(longest // 2, CLIPPED_CHARS_MIN)
+            self._part_chars_max = max(longest // 2, CLIPPED_CHARS_MIN)
         elif earlier and not never_fits(replace(request_context, messages=_own(ctx)[:1]), error):
             covers = conversation.covers_for(earlier // 2)
             if covers > conversation.window()[0]:
@@ -168,8 +169,8 @@ class Shortener(AbstractCapability[Any]):
             messages = _last(messages, responses)
             if self.note["summary"]:
                 messages.insert(0, context[0])
-        if self._result_chars_max is not None:
-            messages = _with_clipped_results(messages, ctx.run_id, self._result_chars_max)
+        if self._part_chars_max is not None:
+            messages = _with_clipped_parts(messages, ctx.run_id, self._part_chars_max)
         request_context.messages = messages
         return request_context
 
@@ -178,26 +179,31 @@ def _own(ctx: RunContext[Any]) -> list[ModelMessage]:
     return [one for one in ctx.messages if one.run_id == ctx.run_id]
 
 
-def _result_chars(part: object, in_question: bool) -> int:
-    """Return the size of a tool's result, or of the content that a tool added to it."""
-    if isinstance(part, ToolReturnPart) or (isinstance(part, UserPromptPart) and not in_question):
+def _part_chars(part: object, in_question: bool) -> int:
+    """Return the size of a part that can be clipped: a text, a tool call or what it returned."""
+    if isinstance(part, ToolCallPart):
+        return len(part.args_as_json_str())
+    if isinstance(part, ToolReturnPart | TextPart) or (
+        isinstance(part, UserPromptPart) and not in_question
+    ):
         return files.chars_of(part.content)
     return 0
 
 
-def _with_clipped_results(
+def _with_clipped_parts(
     messages: Sequence[ModelMessage], run_id: str | None, chars_max: int
 ) -> list[ModelMessage]:
     def clipped(part: Any) -> Any:
-        too_long = _result_chars(part, in_question=False) > chars_max
+        if isinstance(part, ToolCallPart):
+            return clip_call(part, chars_max)
+        too_long = _part_chars(part, in_question=False) > chars_max
         return replace(part, content=clip(part.content, chars_max)) if too_long else part
 
     found: list[ModelMessage] = []
     answering = False
     for one in messages:
         answering = answering or (one.kind == "response" and one.run_id == run_id)
-        is_result = answering and isinstance(one, ModelRequest)
-        found.append(replace(one, parts=[*map(clipped, one.parts)]) if is_result else one)
+        found.append(replace(one, parts=[*map(clipped, one.parts)]) if answering else one)
     return found
 
 

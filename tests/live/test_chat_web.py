@@ -29,7 +29,7 @@ def test_two_clients_serve_one_conversation(tmp_path, kind):
         def chat_of(request, id_):
             return client.agents.get(Shop, id_)
 
-        return kind(ChatApp(chat_of, protocol=kind.protocol, cluster=client))
+        return kind(ChatApp(chat_of, protocol=kind.protocol))
 
     async def scenario():
         async with (

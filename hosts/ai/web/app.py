@@ -55,7 +55,6 @@ class ChatApp:
             the proxy of the chat for the browser's conversation ID. Check the user's access here,
             and raise Starlette's `HTTPException` to refuse.
         protocol: "vercel-ai" or "ag-ui".
-        cluster: A host or a client. Defaults to `request.state.cluster`.
         deps_of: Called as `deps_of(request)`, and may be async. It returns the question's `deps`.
         sdk_version: The major version of the AI SDK in the browser, 6 or 7.
         body_bytes_max: The maximum size of a request body.
@@ -69,7 +68,6 @@ class ChatApp:
         chat_of: Callable[[Request, str], Chat | Awaitable[Chat]],
         *,
         protocol: Literal["vercel-ai", "ag-ui"],
-        cluster: Any = None,
         deps_of: Callable[[Request], Any] | None = None,
         sdk_version: Literal[6, 7] = 7,
         body_bytes_max: int = BODY_BYTES_MAX,
@@ -79,7 +77,7 @@ class ChatApp:
         if type(body_bytes_max) is not int or body_bytes_max < 1:
             raise UsageError(f"body_bytes_max must be above 0, not {body_bytes_max!r:.60}")
         self._protocol = _protocol_named(protocol)
-        self._chat_of, self._deps_of, self._cluster = chat_of, deps_of, cluster
+        self._chat_of, self._deps_of = chat_of, deps_of
         self._version, self._body_bytes_max = sdk_version, body_bytes_max
         self._router = Router(
             [
@@ -99,11 +97,11 @@ class ChatApp:
         posted = await self._read(request)
         chat = await self._chat(request, posted.chat_id)
         if last := request.headers.get("last-event-id"):
-            return await self._continue(request, chat, posted.chat_id, last, posted)
+            return await self._continue(chat, posted.chat_id, last, posted)
         marks = [await self._decide(chat, one) for one in posted.decisions]
         if marks and not posted.is_last:
             mark = max(marks, key=lambda one: one.start)
-            run, start = await self._own_run(request, chat, mark.run), mark.start
+            run, start = await self._own_run(chat, mark.run), mark.start
         else:
             run, start = await self._ask(request, chat, posted), 0
         return self._stream(chat, posted.chat_id, run, posted, start)
@@ -112,9 +110,9 @@ class ChatApp:
         chat_id = request.path_params["id"]
         chat = await self._chat(request, chat_id)
         if last := request.headers.get("last-event-id"):
-            return await self._continue(request, chat, chat_id, last, None)
+            return await self._continue(chat, chat_id, last, None)
         if pending := await chat.pending():
-            return self._stream(chat, chat_id, self._runs(request).get(pending[0].run), None)
+            return self._stream(chat, chat_id, _runs_of(chat).get(pending[0].run), None)
         return Response(status_code=204)
 
     async def _stop(self, request: Request) -> Response:
@@ -150,12 +148,9 @@ class ChatApp:
         chat: Chat = await _called(self._chat_of, request, chat_id)
         return chat.options(retry=ATTEMPTS_MAX)
 
-    def _runs(self, request: Request) -> Any:
-        return (request.state.cluster if self._cluster is None else self._cluster).runs
-
-    async def _own_run(self, request: Request, chat: Chat, id_: str) -> Run[Any]:
+    async def _own_run(self, chat: Chat, id_: str) -> Run[Any]:
         """Return a run that the browser named, if it is an answer of this chat."""
-        run: Run[Any] = self._runs(request).get(id_)
+        run: Run[Any] = _runs_of(chat).get(id_)
         with suppress(NotFound):
             if (await run.timeline(limit=1))["agent"] == chat.name:
                 return run
@@ -163,10 +158,10 @@ class ChatApp:
 
     async def _ask(self, request: Request, chat: Chat, posted: Posted) -> Run[Any]:
         if posted.message_id.startswith(PENDING):
-            return await self._own_run(request, chat, posted.message_id.removeprefix(PENDING))
+            return await self._own_run(chat, posted.message_id.removeprefix(PENDING))
         if posted.message_id.startswith(KEPT):
             raise Refused("this question has been answered: send a new message")
-        runs, content = self._runs(request), posted.content
+        runs, content = _runs_of(chat), posted.content
         said = [one if isinstance(one, str) else one.base64 for one in content]
         name = f"web-{digest(chat.name, posted.message_id, said)}"
         attempt = 0
@@ -194,14 +189,14 @@ class ChatApp:
     # --- responses --------------------------------------------------------------------------------
 
     async def _continue(
-        self, request: Request, chat: Chat, chat_id: str, last: str, posted: Posted | None
+        self, chat: Chat, chat_id: str, last: str, posted: Posted | None
     ) -> Response:
         mark = Mark.parse(last)
         if mark.detail == END:
             return Response(status_code=204)
         if not mark.detail.isdecimal():
             raise UsageError(f"{last!r:.80} is not an event ID")
-        run = await self._own_run(request, chat, mark.run)
+        run = await self._own_run(chat, mark.run)
         return self._stream(chat, chat_id, run, posted, mark.start, int(mark.detail))
 
     def _stream(
@@ -246,6 +241,11 @@ class ChatApp:
             (asked,) = self._protocol.dump([ModelRequest([UserPromptPart(question.text)])], "")
             messages.append(asked | {"id": PENDING + question.run})
         return messages
+
+
+def _runs_of(proxy: Any) -> Any:
+    """Return `runs` of the host or client that made the proxy."""
+    return proxy._calls.runs
 
 
 def _protocol_named(name: str) -> type[Protocol]:

@@ -5,7 +5,7 @@ import json
 
 import pytest
 from pydantic import BaseModel
-from pydantic_ai import Tool
+from pydantic_ai import BinaryContent, Tool
 from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.models.function import DeltaThinkingPart, DeltaToolCall, FunctionModel
 
@@ -232,5 +232,25 @@ def test_the_end_reports_a_failure_or_a_cancellation_and_bad_input_raises():
             ):
                 with pytest.raises(quorate.UsageError):
                     bad()
+
+    run_scenario(scenario())
+
+
+async def picture(size: int) -> BinaryContent:
+    return BinaryContent(bytes(size), media_type="image/png")
+
+
+class Painter(ai.Chat):
+    model = PARROT
+    tools = (picture,)
+
+
+def test_a_tools_large_file_is_described_in_its_event_and_in_the_history():
+    async def scenario():
+        async with one_on_b(Painter) as (cluster, chat):
+            events = await read(await start(cluster, chat, 'call picture {"size": 50000}'))
+            described = "[image/png, 50000 bytes]"
+            assert (events[1].content, events[1].truncated) == (described, True)
+            assert (await chat.history())[1].text.endswith(f" -> {described}")
 
     run_scenario(scenario())

@@ -109,6 +109,39 @@ def test_a_summary_that_does_not_fit_is_written_in_pieces():
     run_scenario(scenario())
 
 
+async def saving(messages, info):
+    """Repeats the question, in its text and in a tool call."""
+    parts = [part for message in messages for part in message.parts]
+    if sum(len(str(getattr(one, "args", None) or one.content)) for one in parts) > WINDOW_CHARS:
+        raise ModelHTTPError(400, "small", {"message": LLAMA_CPP})
+    if parts[-1].part_kind == "user-prompt":
+        yield parts[-1].content
+        yield {0: DeltaToolCall("save", f'{{"text": "{parts[-1].content}"}}')}
+    else:
+        yield "ok"
+
+
+async def save(text: str) -> None:
+    PAID.append(text)
+
+
+class Saver(Chat):
+    model = FunctionModel(summary, stream_function=saving)
+    tools = (save,)
+
+
+def test_the_models_own_text_and_tool_call_outgrow_the_window():
+    async def scenario():
+        async with one_on_b(Saver) as (_, chat):
+            document = "d" * 600
+            assert (await chat.say(document)).output == "ok"
+            assert [document] == PAID
+            assert [document in one.text for one in await chat.history()] == [True] * 3 + [False]
+            assert (await chat.say("?")).output == "ok"
+
+    run_scenario(scenario())
+
+
 @pytest.mark.parametrize("chars", [400, 5000])
 def test_a_tool_loop_outgrows_the_window_and_is_replayed(chars):
     async def scenario():

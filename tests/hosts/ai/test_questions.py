@@ -139,6 +139,9 @@ def test_settings_change_for_later_answers_only():
             for bad in ({"modle": "test"}, {"model": "no:such"}, {"tools": ["a.b"]}):
                 with pytest.raises(quorate.UsageError):
                     await chat.configure(**bad)
+            for name, value in {"ask_first": ["none"], "output": {"type": "none"}}.items():
+                with pytest.raises(quorate.UsageError, match=name):
+                    await chat.configure(**{name: value})
             assert await chat.configure(reset=["instructions"]) == {"tools": []}
             assert (await chat.say("?")).output == "old"
             await chat.configure(model="test", tools=[])

@@ -57,7 +57,7 @@ async def served(kind, cls=Parrot, **options):
                     raise HTTPException(403, "not yours")
                 return cluster.hosts[host].agents.get(cls, id_)
 
-            app = ChatApp(chat_of, protocol=kind.protocol, cluster=cluster.hosts[host], **options)
+            app = ChatApp(chat_of, protocol=kind.protocol, **options)
             return kind(app, chat_id)
 
         yield cluster, chat, browser
