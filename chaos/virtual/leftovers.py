@@ -63,13 +63,13 @@ def _interrupt(call: Any) -> None:
 
 def _close(work: Any, seen: frozenset[int] = frozenset()) -> None:
     """Close the innermost coroutine first: its caller would drop it if its cleanup waits."""
-    seen |= {id(work)}
+    seen, is_generator = seen | {id(work)}, type(work).__name__ == "generator"
     for _ in range(CLOSE_ATTEMPTS_MAX):
         # Unlike `cr_await`, the referents include a coroutine that a wrapper drives by hand.
         for inner in (*gc.get_referents(work), getattr(work, "coroutine", None)):
             if type(inner) in (CoroutineType, GeneratorType) and id(inner) not in seen:
                 _close(inner, seen)
         with suppress(BaseException):
-            if not isinstance(work, GeneratorType):  # its owner closes it
+            if not is_generator:  # its owner closes it
                 work.close()
             return

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import pydantic_ai
 from pydantic_ai import RetryModelRequest, RunContext
@@ -195,7 +195,7 @@ def _with_clipped_parts(
 ) -> list[ModelMessage]:
     def clipped(part: Any) -> Any:
         if isinstance(part, ToolCallPart):
-            return clip_call(part, chars_max)
+            return clip_call(cast("ToolCallPart", part), chars_max)
         too_long = _part_chars(part, in_question=False) > chars_max
         return replace(part, content=clip(part.content, chars_max)) if too_long else part
 

@@ -58,9 +58,11 @@ def hash_of(ask: Approval) -> str:
 
 def public_text(error: QuorateError) -> str:
     """Log an error, and return what a user may read: errors can quote tools and providers."""
-    if isinstance(error, LimitExceeded | Overloaded):
-        return str(error)
     log.warning("a chat request from a browser failed: %r", error)
+    if isinstance(error, LimitExceeded):
+        return "The answer exceeded a limit. The question or the conversation may be too long."
+    if isinstance(error, Overloaded):
+        return "The service is busy. Try again later."
     return f"The answer failed ({type(error).__name__})."
 
 

@@ -142,10 +142,20 @@ class Writer:
                 self.undecided[event.call_id] = event
             case events.ApprovalDecision():
                 self.undecided.pop(event.call_id, None)
+                if event.ok and event.args is not None:
+                    await self._edit(event.call_id, event.args)
             case events.PartialOutput() if event.output is not None:
                 self._add(self._protocol.output(event.output))
             case _:
                 pass
+
+    async def _edit(self, call_id: str, args: Json) -> None:
+        """Show the arguments that an approval gave a call, if the protocol can."""
+        for at, one in enumerate(self._step):
+            if isinstance(one, events.ToolCall) and one.call_id == call_id:
+                self._step[at] = events.ToolCall(call_id, one.tool, args)
+        if self._protocol.reset_step() is None:
+            await self._snapshot([*self._finished, *self._step], drops_thinking=False)
 
     async def _delta(self, event: events.TextDelta | events.ThinkingDelta) -> None:
         if self._block is None or self._block[0] != event.part:

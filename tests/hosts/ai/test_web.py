@@ -16,6 +16,7 @@ from quorate.hosts.ai.web.writer import Writer
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
+from tests.hosts.ai.test_limits import Small
 from tests.scenarios import run_scenario
 
 pytestmark = pytest.mark.parametrize("kind", [Vercel, AgUi])
@@ -145,6 +146,34 @@ def test_approvals_end_the_response_and_count_once(kind):
             assert a.text(await a.post(a.body(a.message("no", "m3")))) == "re no"
             await a.post(a.body(question, decide=[(old, YES)]))
             assert PAID == [1]
+
+    run_scenario(scenario())
+
+
+def test_the_browser_gets_the_arguments_that_an_approval_edited(kind):
+    async def scenario():
+        async with served(kind) as (_, _, browser):
+            a = browser()
+            question = a.message('call pay {"cents": 1}')
+            (ask,) = a.approvals(await a.post(a.body(question)))
+            frames = await a.post(
+                a.body(question, decide=[(ask, YES | {"editedArgs": {"cents": 9}})])
+            )
+            assert PAID == [9] and "receipt-9" in a.text(frames)
+            *_, shown = (event["messages"] for _, event in frames if "messages" in event)
+            assert shown[-1]["toolCalls"][0]["function"]["arguments"] == '{"cents":9}'
+
+    if kind is AgUi:  # the AI SDK cannot edit arguments
+        run_scenario(scenario())
+
+
+def test_a_limits_error_names_neither_the_chat_nor_the_provider(kind, caplog):
+    async def scenario():
+        async with served(kind, Small) as (_, _, browser):
+            a = browser()
+            text = a.error(await a.post(a.body(a.message("x" * 2000))))
+            assert "too long" in text and "'one'" not in text and "tokens" not in text
+            assert "context size" in caplog.text
 
     run_scenario(scenario())
 
