@@ -14,6 +14,7 @@ from contextlib import suppress
 from copy import copy
 from dataclasses import replace
 from datetime import datetime
+from itertools import zip_longest
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -315,7 +316,8 @@ class Conversation:
     def context(self) -> list[ModelMessage]:
         first, summary = self.window()
         told = [_plain("user", SUMMARY_PREFIX + summary)] if summary else []
-        return told + [one for entry in self.entries[first:] for one in messages_of(entry.event)]
+        kept = [one for entry in self.entries[first:] for one in messages_of(entry.event)]
+        return [*told, *_with_results(kept)]
 
     def context_chars(self) -> int:
         first, summary = self.window()
@@ -356,6 +358,22 @@ class Conversation:
         how = f"as this summary: {summary}" if summary else "no more."
         text = f"The model gets messages 1 to {count} {how}"
         return {"note": text, "covers": covers, "summary": summary}
+
+
+def _with_results(messages: Sequence[ModelMessage]) -> Iterator[ModelMessage]:
+    """Add results where a loaded exchange ends in tool calls."""
+    for message, following in zip_longest(messages, messages[1:]):
+        yield message
+        is_answered = following and any(hasattr(one, "tool_call_id") for one in following.parts)
+        if isinstance(message, ModelResponse) and message.tool_calls and not is_answered:
+            yield ModelRequest([_no_result(call, message.timestamp) for call in message.tool_calls])
+
+
+def _no_result(call: ToolCallPart, timestamp: datetime) -> ToolReturnPart:
+    text = "The conversation has no result of this call. It may or may not have run."
+    return ToolReturnPart(
+        call.tool_name, text, call.tool_call_id, timestamp=timestamp, outcome="interrupted"
+    )
 
 
 def _partial(entry: Entry, said: int) -> Entry:

@@ -1,4 +1,4 @@
-"""Recognises a stream that was cut off, and a request that was too large for the model."""
+"""Recognises a stream that was cut off, and a request that the model cannot take."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ TOO_LARGE: Final = re.compile(
     re.IGNORECASE,
 )
 """The words of providers and compatible servers, and of a budget that a request can never fit."""
+REFUSED: Final = re.compile(r"status_code: (400|415|422)|not support|unsupported", re.IGNORECASE)
 
 
 def is_too_large(error: BaseException) -> bool:
@@ -36,6 +37,12 @@ def is_too_large(error: BaseException) -> bool:
         or TOO_LARGE.search(str(error)) is not None
         or any(map(is_too_large, members))
     )
+
+
+def is_refused(error: BaseException) -> bool:
+    """Return whether a request failed because of its content, also if the error was recorded."""
+    members: Any = getattr(error, "exceptions", ())
+    return REFUSED.search(str(error)) is not None or any(map(is_refused, members))
 
 
 def _served_by(model: Model | None) -> Iterator[Model]:
@@ -60,6 +67,8 @@ def is_cut_off(response: dict[str, Any], model: Model | None) -> bool:
         return response.get("state") == "incomplete"
     # Pydantic AI fills in the "stop" that an OpenAI-compatible server did not send.
     details: dict[str, Any] = response.get("provider_details") or {}
+    if details.get("finish_reason") == "error":  # a gateway's way to report a broken stream
+        return True
     if "finish_reason" in details or response.get("finish_reason") == "content_filter":
         return False
     models = [one for one in _served_by(model) if one.system == response.get("provider_name")]

@@ -97,6 +97,17 @@ def shown(content: object) -> str:
             return str(content)
 
 
+def described(part: Any) -> Any:
+    """Return a part of a message with descriptions in place of its files and URLs."""
+    if part.part_kind == "tool-return" and part.files:
+        return replace(part, content=shown([part.model_response_str(), *part.files]))
+    if isinstance(part, UserPromptPart) and not isinstance(part.content, str):
+        kinds = BinaryContent | FileUrl | UploadedFile
+        content = [shown(one) if isinstance(one, kinds) else one for one in part.content]
+        return part if content == list(part.content) else replace(part, content=content)
+    return part
+
+
 def chars_of(content: object) -> int:
     """Estimate how much of the context some content takes, in characters."""
     if isinstance(content, list | tuple):

@@ -32,7 +32,7 @@ from quorate.core.errors import LimitExceeded
 from quorate.hosts.ai import durability, files
 from quorate.hosts.ai.budget import never_fits
 from quorate.hosts.ai.conversation import SUMMARY_PREFIX, Conversation, Event, clip, clip_call
-from quorate.hosts.ai.endings import is_too_large
+from quorate.hosts.ai.endings import is_refused, is_too_large
 from quorate.hosts.ai.settings import Settings
 
 SUMMARISE: Final = (
@@ -59,6 +59,7 @@ class Shortener(AbstractCapability[Any]):
         self._model = model
         self._conversation = Conversation()
         self._part_chars_max: int | None = None
+        self._describes_files = False
         self.usage = RunUsage()
         self.note: Event | None = None
 
@@ -95,7 +96,7 @@ class Shortener(AbstractCapability[Any]):
                 text = text[piece_chars:]
             except Exception as error:
                 if not is_too_large(error):
-                    if isinstance(error, UnexpectedModelBehavior):
+                    if isinstance(error, UnexpectedModelBehavior) or is_refused(error):
                         break  # a model that writes no summary must not block every question
                     raise
                 piece_chars //= 2
@@ -126,9 +127,16 @@ class Shortener(AbstractCapability[Any]):
     async def on_model_request_error(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception
     ) -> ModelResponse:
-        """Halve the earlier messages or this answer's own parts, whichever take more room."""
+        """Halve the earlier messages or this answer's own parts, whichever take more room.
+
+        A request that was refused for another reason is repeated once without earlier files.
+        """
         if not is_too_large(error):
-            raise error
+            sent = list(request_context.messages)
+            if self._describes_files or not is_refused(error) or _described(sent, ctx) == sent:
+                raise error
+            self._describes_files = True
+            raise RetryModelRequest
         conversation, limit = self._conversation, f"one request can be ({error!s:.300})"
         earlier = conversation.context_chars()
         sizes = [
@@ -171,12 +179,29 @@ class Shortener(AbstractCapability[Any]):
                 messages.insert(0, context[0])
         if self._part_chars_max is not None:
             messages = _with_clipped_parts(messages, ctx.run_id, self._part_chars_max)
+        if self._describes_files:
+            messages = _described(messages, ctx)
         request_context.messages = messages
         return request_context
 
 
 def _own(ctx: RunContext[Any]) -> list[ModelMessage]:
     return [one for one in ctx.messages if one.run_id == ctx.run_id]
+
+
+def _described(messages: Sequence[ModelMessage], ctx: RunContext[Any]) -> list[ModelMessage]:
+    """Replace the files before the question with their descriptions."""
+    own = (one.kind == "response" and one.run_id == ctx.run_id for one in messages)
+    stop = next((at for at, is_own in enumerate(own) if is_own), len(messages))
+    # The question may share its message with the results of an answer that failed.
+    parts = [part for one in messages[:stop] for part in one.parts]
+    question = next((one for one in reversed(parts) if isinstance(one, UserPromptPart)), None)
+
+    def changed(part: Any) -> Any:
+        return part if part is question else files.described(part)
+
+    earlier = (replace(one, parts=[*map(changed, one.parts)]) for one in messages[:stop])
+    return [*earlier, *messages[stop:]]
 
 
 def _part_chars(part: object, in_question: bool) -> int:

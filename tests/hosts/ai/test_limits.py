@@ -98,6 +98,26 @@ def test_the_rule_refuse_holds_for_the_window():
     run_scenario(scenario())
 
 
+async def filtered(messages, info):
+    raise ModelHTTPError(400, "small", {"code": "content_filter"})
+
+
+class Filtered(Small):
+    model = FunctionModel(filtered, stream_function=streamed)
+    context_chars_max = 500
+
+
+def test_the_context_is_cut_if_the_provider_refuses_to_summarise_it():
+    async def scenario():
+        async with one_on_b(Filtered) as (_, chat):
+            for letter in "ab":
+                assert (await chat.say(letter * 300)).output == "ok"
+            assert ASKED[-1] == ["b" * 300]
+            assert "1 to 2 no more" in (await chat.history())[2].text
+
+    run_scenario(scenario())
+
+
 def test_a_summary_that_does_not_fit_is_written_in_pieces():
     async def scenario():
         async with one_on_b(Small) as (_, chat):

@@ -6,12 +6,13 @@ from dataclasses import dataclass
 
 import pytest
 from pydantic_ai import BinaryContent, ImageUrl, RunContext
+from pydantic_ai.exceptions import ModelHTTPError
 from pydantic_ai.messages import ModelMessagesTypeAdapter
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate.ai import Chat
-from quorate.hosts.ai import files
+from quorate.hosts.ai import endings, files
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED
 from tests.hosts.ai.test_chat import Till, texts
@@ -112,6 +113,64 @@ def test_a_file_counts_towards_the_context_by_its_kind():
                     await chat.say(bad)
 
     run_scenario(scenario())
+
+
+async def one_file_only(messages, info):
+    parts = [part for message in messages for part in message.parts]
+    contents = [getattr(part, "content", "") for part in parts]
+    items = [one for said in contents for one in (said if isinstance(said, list) else [said])]
+    ASKED.append(items)
+    await pause(1)
+    if sum(isinstance(one, BinaryContent | ImageUrl) for one in items) > 1:
+        raise ModelHTTPError(400, "picky", {"message": "At most 1 image(s) may be provided"})
+    yield {0: DeltaToolCall("draw", "{}")} if items[-1] == "draw" else "ok"
+
+
+async def draw() -> list[BinaryContent]:
+    return [picture(7), picture(8)]
+
+
+class Picky(Chat):
+    model = FunctionModel(stream_function=one_file_only)
+    tools = (draw,)
+
+
+def test_earlier_files_that_the_model_refuses_are_described():
+    async def scenario():
+        async with one_on_b(Picky) as (cluster, chat):
+            await chat.say([ImageUrl("https://example.com/a.png")])
+            answer = asyncio.ensure_future(chat.say([picture(5)]))
+            await pause(1.5)
+            await cluster.kill("b")
+            assert (await answer).output == "ok"
+            assert ASKED[-1][0] == "[https://example.com/a.png]" and len(ASKED[-1][-1].data) == 5
+            for question in ([picture(1), picture(2)], "draw"):  # the answer's own files stay
+                with pytest.raises(quorate.AgentError, match="At most 1"):
+                    await chat.say(question)
+            assert (await chat.say([picture(6)])).output == "ok"
+            assert "[image/png, 7 bytes]" in ASKED[-1][-2] and len(ASKED[-1][-1].data) == 6
+
+    run_scenario(scenario())
+
+
+def test_a_loaded_tool_call_without_a_result_gets_one():
+    async def scenario():
+        async with one_on_b(Eye) as (cluster, chat):
+            await chat.say("who")
+            (entry,) = [one async for one in chat.export()]
+            loaded = cluster.hosts["a"].agents.get(Picky, "loaded")
+            await loaded.load([{"exchange": json.dumps(json.loads(entry["exchange"])[:2])}])
+            for _ in range(2):
+                assert (await loaded.say("?")).output == "ok"
+                assert "no result of this call" in ASKED[-1][2]
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("reason", ["error", "stop", "length"])
+def test_a_stream_whose_finish_reason_is_error_was_cut_off(reason):
+    response = {"state": "complete", "provider_details": {"finish_reason": reason}}
+    assert endings.is_cut_off(response, None) == (reason == "error")
 
 
 def test_dependencies_belong_to_one_question_and_survive_a_failover():
