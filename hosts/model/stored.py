@@ -32,10 +32,10 @@ def check_id(id_: object, what: str = "a run ID", bytes_max: int = ID_BYTES_MAX)
 def check_size(data: bytes, what: str, bytes_max: int = VALUE_BYTES_MAX) -> bytes:
     """Return `data` if it is within the size limit. Raises `LimitExceeded`."""
     if len(data) > bytes_max:
-        raise LimitExceeded(
-            f"{what} has {len(data)} bytes; the limit is {bytes_max}: keep it in a store, and "
-            "pass its key instead"
-        )
+        advice = "keep it in kv, and pass its key instead"
+        if len(data) > LARGE_VALUE_BYTES_MAX:
+            advice = "split it, or keep it outside the cluster"
+        raise LimitExceeded(f"{what} has {len(data)} bytes; the limit is {bytes_max}: {advice}")
     return data
 
 

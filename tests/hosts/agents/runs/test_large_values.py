@@ -177,7 +177,7 @@ def test_the_limits_of_a_run(monkeypatch):
             agent = await host.agents.start(Files, "one")
             with pytest.raises(quorate.LimitExceeded, match="the limit is"):
                 await host.runs.start(agent.convert(bytes(LARGE_VALUE_BYTES_MAX)))
-            with pytest.raises(quorate.LimitExceeded, match="the limit is"):
+            with pytest.raises(quorate.LimitExceeded, match=r"the limit is \d+: split it"):
                 await agent.sizes(LARGE_VALUE_BYTES_MAX)
             assert await uploads_left(cluster, 0) == {0}
             monkeypatch.setattr(journal, "LARGE_BYTES_MAX", 2_000_000)
