@@ -158,6 +158,8 @@ class ChatApp:
 
     async def _ask(self, request: Request, chat: Chat, posted: Posted) -> Run[Any]:
         if posted.message_id.startswith(PENDING):
+            if posted.regenerate:
+                raise Refused("a reloaded question cannot be asked again: send a new message")
             return await self._own_run(chat, posted.message_id.removeprefix(PENDING))
         if posted.message_id.startswith(KEPT):
             raise Refused("this question has been answered: send a new message")
