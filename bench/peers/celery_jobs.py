@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+from collections import deque
 from importlib import import_module
 from typing import Any
 
@@ -43,18 +44,25 @@ async def load(command: Command) -> dict[str, Any]:
     """Run a closed loop of jobs.
 
     Celery's client blocks, and a thread per caller would cost more than the jobs do. The callers
-    therefore share one thread: each submits its job, lets the others submit, and then waits.
+    therefore share one thread: in turn, each waits for its job and submits the next. The first
+    jobs are submitted before the window, which would otherwise begin with a time without results.
     """
     value = os.urandom(command["value_bytes"] // 2).hex()
 
     async def job(n: int) -> None:
-        result = nothing.delay(value)
         await asyncio.sleep(0)
-        result.get(timeout=CALL_TIMEOUT_S)
+        try:
+            sent.popleft().get(timeout=CALL_TIMEOUT_S)
+        finally:
+            sent.append(nothing.delay(value))
 
-    await job(0)
+    nothing.delay(value).get(timeout=CALL_TIMEOUT_S)
+    sent = deque(nothing.delay(value) for _ in range(command["in_flight"]))
     window = {name: command[name] for name in ("in_flight", "warmup_s", "seconds")}
-    return (await closed_loop(job, **window)).to_json()
+    measured = await closed_loop(job, **window)
+    for result in sent:
+        result.get(timeout=CALL_TIMEOUT_S)
+    return measured.to_json()
 
 
 if __name__ == "__main__":

@@ -24,6 +24,7 @@ from celery.contrib.testing.worker import start_worker
 
 import quorate.sync
 from quorate.hosts.adapters.celery.link import parse
+from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
 
@@ -216,6 +217,30 @@ def test_a_result_ends_a_wait_without_polling_and_expires(site: Site) -> None:
     brief = quorate.celery.Backend(site.app, site.url, expires=0.5)
     brief.store_result("brief", 1, "SUCCESS")
     until(lambda: brief.get_task_meta("brief", cache=False)["status"] == "PENDING")
+
+
+def test_results_that_are_ready_are_read_together(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend, read, reads = site.app.backend, quorate.KV.range, []
+    monkeypatch.setattr(backend, "_ahead", ahead := ReadAhead())
+    results = [site.task("add", n, 0, queue="ahead").delay() for n in range(8)]
+    for n, result in enumerate(results):
+        backend.store_result(result.id, n, "SUCCESS" if n else "STARTED")
+    assert results[1].get(WAIT_S) == 1
+    until(lambda: not ahead._is_reading)
+    monkeypatch.setattr(quorate.KV, "range", lambda *a, **k: reads.append(a) or read(*a, **k))
+    seen: list[Any] = []
+    assert [result.get(WAIT_S, on_message=seen.append) for result in results[3:]] == [3, 4, 5, 6, 7]
+    assert (len(seen), reads) == (5, [])
+
+    backend.store_result(results[0].id, "later", "SUCCESS")
+    assert results[0].get(WAIT_S) == "later"
+    backend.forget(results[2].id)
+    with pytest.raises(exceptions.TimeoutError):
+        results[2].get(0.01)
+    site.task("add", 0, 0, queue="ahead").delay()
+    assert not ahead._expected
 
 
 def test_a_task_and_its_result_can_be_large(site: Site) -> None:

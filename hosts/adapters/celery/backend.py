@@ -23,6 +23,7 @@ from celery.result import GroupResult, allow_join_result
 import quorate
 from quorate import Else, If, Then, exists, get, put, revision
 from quorate.hosts.adapters.celery.link import Link, link_to, parse, with_token
+from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from quorate.hosts.adapters.celery.transport import job_ids
 
 log = logging.getLogger("quorate.celery")
@@ -68,6 +69,7 @@ class Backend(KeyValueStoreBackend):
     def __init__(self, app: Any = None, url: str | None = None, **options: Any) -> None:
         super().__init__(app=app, url=url, **options)
         self._address = parse(url or "")
+        self._ahead = ReadAhead()
 
     def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
         return super().__reduce__(args, {**(kwargs or {}), "url": self.url})
@@ -99,6 +101,7 @@ class Backend(KeyValueStoreBackend):
 
     def delete(self, key: str) -> None:
         link = self._link
+        self._ahead.pop(key)
         link.call(lambda: link.kv.delete(key))
 
     def _store_result(
@@ -129,12 +132,26 @@ class Backend(KeyValueStoreBackend):
 
     # --- waiting ----------------------------------------------------------------------------------
 
+    def on_task_call(self, producer: Any, task_id: str) -> Any:
+        self._ahead.expect(self.get_key_for_task(task_id))
+
+    def remove_pending_result(self, result: Any) -> Any:
+        self._ahead.pop(f"{self.task_keyprefix}{result.id}")  # the ID of a group can be None
+        return result
+
     def wait_for_pending(
         self, result: Any, callback: Any = None, propagate: bool = True, **options: Any
     ) -> Any:
         self._ensure_not_eager()
-        for _, meta in self.get_many([result.id], **options):
+        payload = self._ahead.pop(self.get_key_for_task(result.id))
+        meta = payload and self.decode_result(payload)
+        if meta and meta["status"] == states.SUCCESS:  # any other state may have changed since
+            if on_message := options.get("on_message"):
+                on_message(meta)
             result._maybe_set_cache(meta)
+        else:
+            for _, meta in self.get_many([result.id], **options):
+                result._maybe_set_cache(meta)
         return result.maybe_throw(propagate=propagate, callback=callback)
 
     def get_many(
@@ -152,6 +169,7 @@ class Backend(KeyValueStoreBackend):
         until = math.inf if timeout is None else time.monotonic() + timeout
         waiting = {self.get_key_for_task(one): one for one in task_ids}
         changes = _Changes(self._link, self.task_keyprefix, waiting)
+        is_single = len(waiting) == 1
         for iteration in itertools.count(1):
             wait_s = max(0.0, min(interval or INTERVAL_S, until - time.monotonic()))
             for key, payload in changes.next(wait_s) if waiting else ():
@@ -159,6 +177,8 @@ class Backend(KeyValueStoreBackend):
                 if on_message is not None:
                     on_message(meta)
                 if meta["status"] in READY_STATES and key in waiting:
+                    if is_single and iteration == 1:  # the caller is behind the workers
+                        self._ahead.start(self._link, payload)
                     self._cache[waiting[key]] = meta
                     yield waiting.pop(key), meta
             if not waiting or iteration == max_iterations:

@@ -149,10 +149,10 @@ class Link:
         if self.is_ours:
             self._loop.call_soon_threadsafe(act, *args)
 
-    def batch(self, act: Callable[[], object], *, is_last: bool) -> None:
-        """Call a function on the loop with others, after `BATCH_S` or when the last has come."""
+    def batch(self, act: Callable[[], object], size: int) -> None:
+        """Call a function on the loop with others, after `BATCH_S` or when `size` are waiting."""
         self._batch.append(act)
-        if is_last:
+        if len(self._batch) >= size:
             self.soon(self.flush)
         elif not self._is_flush_due:
             self._is_flush_due = True

@@ -26,6 +26,7 @@ from kombu.utils import json
 
 import quorate
 from quorate.hosts.adapters.celery.consumers import (
+    PREFETCH_JOBS_MAX,
     Delivery,
     Inbox,
     JobConsumer,
@@ -294,7 +295,9 @@ class Channel(virtual.Channel):
     def _decide(self, delivery_tag: str, how: Verdict) -> None:
         if (verdict := self._unacknowledged.pop(delivery_tag, None)) is not None:
             is_last = self.connection is None or self.connection.inbox.is_empty
-            self._opened_on.batch(partial(decide, verdict, how), is_last=is_last)
+            # Half of the prefetched tasks are replaced while the other half run.
+            size = 1 if is_last else (self._prefetch or PREFETCH_JOBS_MAX) // 2
+            self._opened_on.batch(partial(decide, verdict, how), size)
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if multiple and delivery_tag in (tags := list(self._unacknowledged)):

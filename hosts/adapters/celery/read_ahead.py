@@ -1,0 +1,57 @@
+"""Reads the results of several tasks in one request, for a caller that gets them one at a time.
+
+Invariant: a value is never used for a task that was sent or forgotten after its read began.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import islice
+from typing import Any, Final
+
+import quorate
+from quorate.hosts.adapters.celery.link import Link
+
+EXPECTED_KEYS_MAX: Final = 10_000
+READ_KEYS_MAX: Final = 64
+SMALL_BYTES: Final = 16 * 1024
+"""Larger results are not kept, and do not start a read of others."""
+
+
+class ReadAhead:
+    """The results that a caller can still ask for. Any thread can call it, also from `__del__`."""
+
+    def __init__(self) -> None:
+        self._expected: dict[str, list[Any]] = {}
+        """By key, oldest first. A list holds the value once it has been read."""
+        self._is_reading = False
+
+    def expect(self, key: str) -> None:
+        if len(self._expected) >= EXPECTED_KEYS_MAX:
+            self._expected.clear()
+        self._expected[key] = []
+
+    def pop(self, key: str) -> Any:
+        """Stop expecting a key, and return its value if it has been read."""
+        found = self._expected.pop(key, None)
+        return found[0] if found else None
+
+    def start(self, link: Link, last: Any) -> None:
+        """Read the oldest results in the background. `last` is the one that the caller just got."""
+        if self._is_reading or len(last) > SMALL_BYTES:
+            return
+        unread = (one for one in self._expected.copy().items() if not one[1])
+        if len(wanted := dict(islice(unread, READ_KEYS_MAX))) > 1:
+            self._is_reading = True
+            link.soon(link.spawn, self._read(link.kv, wanted))
+
+    async def _read(self, kv: quorate.KV, wanted: dict[str, list[Any]]) -> None:
+        found: dict[str, Any] = dict.fromkeys(wanted)  # after an error, each key is read singly
+        try:
+            with suppress(quorate.QuorateError):
+                found = await kv.get_many(wanted)
+            for key, value in found.items():
+                is_small = isinstance(value, str | bytes) and len(value) <= SMALL_BYTES
+                wanted[key].append(value if is_small else None)
+        finally:
+            self._is_reading = False
