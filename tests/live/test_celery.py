@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -23,8 +24,10 @@ from celery.app.task import Context
 from celery.contrib.testing.worker import start_worker
 
 import quorate.sync
+from quorate.hosts.adapters.celery import link
 from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
+from quorate.hosts.client.dial import REFUSALS
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
 
@@ -339,6 +342,53 @@ def test_a_token_is_not_shown() -> None:
     assert shown == [*["quorate://:**@a:1,b:2/x?ttl=5"] * 2, "quorate://a:1,b:2/x?ttl=5"]
     assert connection.clone().transport.address == parse(url)
     assert "secret" not in app.conf.humanize()
+
+
+def test_failover_urls_name_the_hosts_of_one_backend() -> None:
+    url = "quorate://:secret@a:1/x;quorate://:secret@b:2/x"
+    app = Celery(broker=url, backend=url, set_as_current=False)
+    assert app.backend.as_uri() == url.replace("secret", "**")
+    assert "secret" not in app.connection().as_uri() + app.conf.humanize()
+    assert parse(url) == parse("quorate://:secret@a:1,b:2/x")
+    with pytest.raises(quorate.ConfigError, match="only in their hosts"):
+        parse("quorate://a:1/x;quorate://b:2/y")
+
+
+def test_a_refused_token_is_explained_in_terms_of_the_url(monkeypatch: pytest.MonkeyPatch) -> None:
+    start = AsyncMock(side_effect=quorate.ConfigError(REFUSALS[401]))
+    monkeypatch.setattr(link, "connect", lambda *_, **__: Mock(start=start))
+    with pytest.raises(quorate.ConfigError, match="pass it as quorate://:TOKEN@"):
+        kombu.Connection("quorate://a:1").connect()
+
+
+@pytest.mark.parametrize("queue", ["a*b", "é" * 300], ids=["star", "long"])
+def test_a_queue_can_have_any_name(site: Site, queue: str) -> None:
+    site.app.control.add_consumer(queue, destination=["solo@test"])
+    assert site.task("add", 1, 2, queue=queue).delay().get(WAIT_S) == 3
+    assert len({link.fitted(name) for name in (queue, f"{queue}x", "a_b", "a\nb")}) == 4
+
+
+def test_a_task_id_that_is_too_long_is_refused(site: Site) -> None:
+    header = [site.task("add", 1, 1, task_id="x" * 255)]
+    assert chord(header)(site.task("total", "long-id")).get(WAIT_S) == [2]
+    with pytest.raises(quorate.LimitExceeded, match="task ID"):
+        site.task("add", 1, 1).apply_async(task_id="x" * 256)
+
+
+def test_a_busy_worker_acknowledges_when_half_of_its_prefetch_has_run(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(link, "BATCH_S", 2 * WAIT_S)
+    with kombu.Connection(site.url.replace("tries=3", "tries=4")) as connection:  # its own link
+        queue, got = kombu.Queue("half"), []
+        for n in range(4):
+            connection.Producer().publish(n, routing_key="half")
+        with connection.Consumer(queue, on_message=got.append, prefetch_count=4):
+            until(lambda: len(connection.transport.inbox._items) == 4)
+            for _ in range(2):
+                connection.drain_events(timeout=WAIT_S)
+                got[-1].ack()
+            until(lambda: site.figures("half")["depth"] == 2)
 
 
 @pytest.mark.parametrize("rest", ["", "a:1?ttl=soon", "a:1?timeout=0", "a:1?visibility_timeout=5"])

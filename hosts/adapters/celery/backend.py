@@ -29,6 +29,7 @@ from quorate.hosts.adapters.celery.transport import job_ids
 log = logging.getLogger("quorate.celery")
 
 TTL_MIN_S: Final = 0.5
+TASK_ID_BYTES_MAX: Final = 255
 READ_KEYS_MAX: Final = 1000
 INTERVAL_S: Final = 0.5
 """How often a wait calls Celery's `on_interval`. A result ends the wait at once."""
@@ -133,6 +134,10 @@ class Backend(KeyValueStoreBackend):
     # --- waiting ----------------------------------------------------------------------------------
 
     def on_task_call(self, producer: Any, task_id: str) -> Any:
+        if len(str(task_id).encode()) > TASK_ID_BYTES_MAX:  # a worker could not store its result
+            raise quorate.LimitExceeded(
+                f"a task ID can have at most {TASK_ID_BYTES_MAX} bytes: {task_id!r:.60}"
+            )
         self._ahead.expect(self.get_key_for_task(task_id))
 
     def remove_pending_result(self, result: Any) -> Any:

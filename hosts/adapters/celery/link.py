@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import hashlib
 import math
 import os
+import re
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
@@ -25,6 +27,9 @@ T = TypeVar("T")
 SCHEME: Final = "quorate"
 NUMBERS: Final = {"timeout": 10.0, "ttl": 30.0, "silence": 3.0, "tries": 10.0}
 """The numeric parameters of a URL, with their defaults."""
+FAILOVER: Final = re.compile(r";\s*(?=\w+://)")
+"""Separates URLs in Celery's failover syntax. kombu splits those of a broker itself."""
+NAME_BYTES_MAX: Final = 128
 AGAIN_S: Final = 0.05
 BATCH_S: Final = 0.05
 """How long an acknowledgement can wait for others, so that they share a commit."""
@@ -45,6 +50,13 @@ class Address(NamedTuple):
 
 def parse(url: str, token: str | None = None) -> Address:
     """Parse a URL. `token` applies if the URL has none. Raises `ConfigError`."""
+    if len(urls := FAILOVER.split(url)) > 1:
+        each = [parse(one, token) for one in urls]
+        if len({one._replace(hosts="") for one in each}) > 1:
+            raise quorate.ConfigError(
+                "quorate:// URLs that are separated by ';' must differ only in their hosts"
+            )
+        return each[0]._replace(hosts=",".join(one.hosts for one in each))
     parts = urlsplit(url if "://" in url else f"{SCHEME}://{url}")
     user, _, hosts = parts.netloc.rpartition("@")
     options = dict(parse_qsl(parts.query))
@@ -73,9 +85,20 @@ def _number(name: str, given: str | float) -> float:
 
 def with_token(url: str, token: str | None) -> str:
     """Return a URL with its token replaced, or removed if `token` is None."""
+    if len(urls := FAILOVER.split(url)) > 1:
+        return ";".join(with_token(one, token) for one in urls)
     parts = urlsplit(url)
     user = "" if token is None else f":{quote(token, safe='*')}@"
     return parts._replace(netloc=user + parts.netloc.rpartition("@")[2]).geturl()
+
+
+def fitted(name: str) -> str:
+    """Return a name if quorate accepts it, and otherwise its start followed by its hash."""
+    data = name.encode(errors="backslashreplace")
+    if len(data) <= NAME_BYTES_MAX and "*" not in name and name.isprintable():
+        return name
+    start = re.sub(r"[^\w.-]", "_", name, flags=re.ASCII)[: NAME_BYTES_MAX - 17]
+    return f"{start}~{hashlib.sha256(data).hexdigest()[:16]}"
 
 
 class Link:
@@ -107,7 +130,11 @@ class Link:
         client = connect(
             to.hosts, token=to.token, ca=to.ca, timeout=to.timeout, ttl=to.ttl, silence=to.silence
         )
-        await client.start()
+        try:
+            await client.start()
+        except quorate.QuorateError as error:
+            error.args = (str(error).replace("as token=", "as quorate://:TOKEN@host:port"),)
+            raise
         return client
 
     @property
@@ -118,7 +145,8 @@ class Link:
     def queue(self, name: str, **options: Any) -> quorate.Queue[Any]:
         """Return the handle of a queue of this namespace. `options` apply at the first call."""
         if name not in self._queues:
-            self._queues[name] = self.client.queue(f"{self.address.namespace}.{name}", **options)
+            full_name = fitted(f"{self.address.namespace}.{name}")
+            self._queues[name] = self.client.queue(full_name, **options)
         return self._queues[name]
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:

@@ -34,7 +34,7 @@ from quorate.hosts.adapters.celery.consumers import (
     Verdict,
     decide,
 )
-from quorate.hosts.adapters.celery.link import SCHEME, Link, link_to, parse, with_token
+from quorate.hosts.adapters.celery.link import SCHEME, Link, fitted, link_to, parse, with_token
 
 log = logging.getLogger("quorate.celery")
 
@@ -63,7 +63,7 @@ def _delay_s(eta: Any) -> float:
 
 
 def _word(text: str | None) -> str:
-    return quote(text or "", safe="") or "%"
+    return fitted(quote(text or "", safe="") or "%")
 
 
 class Channel(virtual.Channel):
@@ -93,7 +93,7 @@ class Channel(virtual.Channel):
         return self._link.queue(name, retry=retry, ttl=FINISHED_TTL_S)
 
     def _topic(self, exchange: str) -> quorate.Topic[Any]:
-        name = f"{self._address.namespace}.{_word(exchange)}"
+        name = fitted(f"{self._address.namespace}.{_word(exchange)}")
         return self._link.client.topic(name, ttl=BROADCAST_TTL_S)
 
     # --- queues and bindings ----------------------------------------------------------------------
