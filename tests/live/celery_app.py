@@ -11,7 +11,8 @@ from typing import Any
 
 from celery import Celery, chord
 
-import quorate.celery  # noqa: F401
+import quorate.celery
+from quorate.hosts.adapters.celery import link
 
 
 def make_app(url: str, folder: Path) -> Celery:
@@ -61,6 +62,21 @@ def make_app(url: str, folder: Path) -> Celery:
     def grow(self: Any) -> int:
         self.add_to_chord(add.s(5, 5))
         return 1
+
+    @task(name="outage", bind=True, shared=False)
+    def outage(self: Any) -> int:
+        """Make the next calls of this process fail for longer than Celery repeats a publish."""
+        call, failures = link.Link.call, [quorate.NoQuorum("the timeout has passed")] * 10
+
+        def fail(*args: Any) -> Any:
+            if failures:
+                raise failures.pop()
+            return call(*args)
+
+        link.Link.call = fail
+        if not self.request.retries:
+            raise self.retry(countdown=0)
+        return self.request.retries
 
     @task(name="die", shared=False)
     def die(name: str) -> None:

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from itertools import count
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -165,10 +166,12 @@ def test_a_countdown_waits_in_the_cluster_and_can_be_revoked(site: Site) -> None
     soon = site.task("mark", "countdown").apply_async(countdown=1)
     dated = site.task("mark", "eta").apply_async(eta=datetime.now(UTC) + timedelta(seconds=1))
     site.task("mark", "tomorrow").apply_async(countdown=86400)
+    naive = datetime.now(UTC).replace(tzinfo=None) + timedelta(hours=1)
+    site.task("mark", "naive").apply_async(eta=naive)
     assert min(soon.get(WAIT_S), dated.get(WAIT_S)) >= began + 1
-    until(lambda: site.figures("celery")["depth"] == 1)
-    assert len(site.cluster.queue("shop.celery").list(status="waiting").result()) == 1
-    assert site.app.control.purge() == 1
+    until(lambda: site.figures("celery")["depth"] == 2)
+    assert len(site.cluster.queue("shop.celery").list(status="waiting").result()) == 2
+    assert site.app.control.purge() == 2
 
     workers = [f"{queue}@test" for queue in POOLS]
     site.app.control.revoke("gone", reply=True, destination=workers, timeout=WAIT_S)
@@ -278,6 +281,33 @@ def test_a_publish_whose_answer_is_lost_adds_one_job(
     monkeypatch.setattr(quorate.Queue, "put", put_and_lose)
     site.task("mark", "lost", queue="unserved").delay()
     assert (lost, site.figures("unserved")["depth"]) == ([], 1)
+
+
+def test_a_worker_stores_its_result_after_an_outage(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend, call, calls = quorate.celery.Backend(site.app, site.url), link.Link.call, count()
+
+    def fail_twice_in_three(*args: Any) -> Any:
+        if next(calls) % 3 < 2:
+            raise quorate.NoQuorum("the timeout has passed")
+        return call(*args)
+
+    request = Context(id="outage", group="outage", group_index=0, chord={"task": "total"})
+    monkeypatch.setattr(link.Link, "call", fail_twice_in_three)
+    backend.mark_as_done("outage", 1, request)
+    kv = site.cluster.kv.namespace("shop")
+    assert kv.get("results/outage") and kv.get("chords/outage/ended") == "outage"
+    kv.delete_prefix("chords/outage/")
+    backend.max_retries = 0
+    for asker in (request, None):
+        with pytest.raises(quorate.NoQuorum):
+            backend.store_result("other", 1, "SUCCESS", request=asker)
+
+
+def test_a_chain_and_a_retry_continue_after_an_outage(site: Site) -> None:
+    first = site.task("outage", queue="solo")
+    assert chain(first, site.task("add", 1, queue="solo"))().get(WAIT_S) == 2
 
 
 def test_a_task_that_kills_its_process_is_dead_lettered(site: Site) -> None:

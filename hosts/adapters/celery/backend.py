@@ -12,8 +12,9 @@ import itertools
 import logging
 import math
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from celery import exceptions, maybe_signature, states
@@ -22,7 +23,7 @@ from celery.result import GroupResult, allow_join_result
 
 import quorate
 from quorate import Else, If, Then, exists, get, put, revision
-from quorate.hosts.adapters.celery.link import Link, link_to, parse, with_token
+from quorate.hosts.adapters.celery.link import Link, insist, link_to, parse, with_token
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from quorate.hosts.adapters.celery.transport import job_ids
 
@@ -86,6 +87,11 @@ class Backend(KeyValueStoreBackend):
     def exception_safe_to_retry(self, exc: Exception) -> Any:
         return isinstance(exc, quorate.Unavailable)
 
+    def _insist(self, attempt: Callable[[quorate.KV], Awaitable[Any]]) -> Any:
+        """Make a worker's call outlast an outage: after an error Celery acknowledges the task."""
+        retries_max = math.inf if self.max_retries is None else self.max_retries
+        return insist(lambda: self._link.call(partial(attempt, self._link.kv)), retries_max)
+
     # --- results ----------------------------------------------------------------------------------
 
     def get(self, key: str) -> Any:
@@ -115,7 +121,7 @@ class Backend(KeyValueStoreBackend):
         **_: Any,
     ) -> Any:
         meta = self._get_result_meta(result, state, traceback, request) | {"task_id": str(task_id)}
-        link, key, seconds = self._link, self.get_key_for_task(task_id), self.expires
+        key, seconds = self.get_key_for_task(task_id), self.expires
         if state in states.PROPAGATE_STATES:
             seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
         if getattr(request, "chord", None) and seconds:
@@ -123,7 +129,10 @@ class Backend(KeyValueStoreBackend):
         then, unchanged = Then(put(key, self.encode(meta), ttl=_ttl(seconds))), ~exists(key)
         while True:  # each round means that another write of this result came first
             parts = (If(unchanged), then, Else(get(key)))
-            done = link.call(lambda parts=parts: link.kv.txn(*parts))
+            if request is None:
+                done = self._link.call(partial(self._link.kv.txn, *parts))
+            else:
+                done = self._insist(lambda kv, parts=parts: kv.txn(*parts))
             if done.succeeded:
                 return result
             stored = done.results[0]
@@ -218,17 +227,16 @@ class Backend(KeyValueStoreBackend):
 
         A counter is the version of its key, and its value is the task that was counted last.
         """
-        link, key, ttl = self._link, f"{chord}{counter}/{task_id}", _ttl(self.chord_expires)
+        key, ttl = f"{chord}{counter}/{task_id}", _ttl(self.chord_expires)
         reads = [get(chord + name) for name in ("ended", "added", "size")]
         then = Then(put(key, value, ttl=ttl), put(chord + counter, task_id, ttl=ttl), *reads)
-        return list(link.call(lambda: link.kv.txn(If(~exists(key)), then, Else(*reads))).results)[
-            -len(reads) :
-        ]
+        done = self._insist(lambda kv: kv.txn(If(~exists(key)), then, Else(*reads)))
+        return list(done.results)[-len(reads) :]
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
         if not request.group or not request.id:
             return
-        link, chord = self._link, self.get_key_for_chord(request.group, "/")
+        chord = self.get_key_for_chord(request.group, "/")
         part = [request.group_index, self.encode([state, self.encode_result(result, state)])]
         ended, added, size = self._count(chord, "ended", request.id, part)
         if size is None or ended is None or ended.value != request.id:
@@ -251,16 +259,15 @@ class Backend(KeyValueStoreBackend):
         finally:
             job_ids.reset(ids)
         with suppress(quorate.Unavailable):  # the keys also expire
+            link = self._link
             link.call(lambda: link.kv.delete(f"{chord}size"))  # first, so nothing is sent again
             link.call(lambda: link.kv.delete_prefix(chord))
 
     def _header_values(self, group_id: str, chord: str, count: int) -> list[Any]:
-        link = self._link
+        async def read(kv: quorate.KV) -> list[quorate.Record]:
+            return [row async for row in kv.range(f"{chord}ended/")]
 
-        async def read() -> list[quorate.Record]:
-            return [row async for row in link.kv.range(f"{chord}ended/")]
-
-        rows, values = link.call(read), []
+        rows, values = self._insist(read), []
         if len(rows) != count:
             raise exceptions.ChordError(f"Results of the header {group_id} have expired")
         rows.sort(

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import hashlib
+import logging
 import math
 import os
 import re
@@ -22,6 +23,8 @@ from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 import quorate
 from quorate import connect  # loads the client now, instead of in each forked child
+
+log = logging.getLogger("quorate.celery")
 
 T = TypeVar("T")
 SCHEME: Final = "quorate"
@@ -99,6 +102,18 @@ def fitted(name: str) -> str:
         return name
     start = re.sub(r"[^\w.-]", "_", name, flags=re.ASCII)[: NAME_BYTES_MAX - 17]
     return f"{start}~{hashlib.sha256(data).hexdigest()[:16]}"
+
+
+def insist(act: Callable[[], T], retries_max: float) -> T:
+    """Repeat an idempotent call that has waited for an unavailable cluster for `timeout`."""
+    while True:
+        try:
+            return act()
+        except quorate.Unavailable as error:
+            if retries_max < 1:
+                raise
+            log.warning("a task waits for the cluster: %s", error)
+        retries_max -= 1
 
 
 class Link:

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
@@ -20,6 +21,7 @@ from typing import Any, Final, Literal
 from urllib.parse import quote
 
 from amqp.protocol import queue_declare_ok_t
+from celery import current_task
 from kombu.transport import virtual
 from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 from kombu.utils import json
@@ -34,7 +36,15 @@ from quorate.hosts.adapters.celery.consumers import (
     Verdict,
     decide,
 )
-from quorate.hosts.adapters.celery.link import SCHEME, Link, fitted, link_to, parse, with_token
+from quorate.hosts.adapters.celery.link import (
+    SCHEME,
+    Link,
+    fitted,
+    insist,
+    link_to,
+    parse,
+    with_token,
+)
 
 log = logging.getLogger("quorate.celery")
 
@@ -55,15 +65,24 @@ def _new_id() -> str:
 
 
 def _delay_s(eta: Any) -> float:
-    """Return the seconds until an ETA. The worker waits for one that has no time zone."""
+    """Return the seconds until an ETA. As for a worker, one without a time zone is in UTC."""
     with suppress(TypeError, ValueError):
-        wait_s = (datetime.fromisoformat(eta) - datetime.now(UTC)).total_seconds()
+        at = datetime.fromisoformat(eta)
+        wait_s = (at.replace(tzinfo=at.tzinfo or UTC) - datetime.now(UTC)).total_seconds()
         return min(max(0.0, wait_s), DELAY_MAX_S)
     return 0.0
 
 
 def _word(text: str | None) -> str:
     return fitted(quote(text or "", safe="") or "%")
+
+
+def _retries_max() -> float:
+    """A running task outlasts an outage, or Celery would drop its retry or its chain."""
+    task: Any = current_task
+    if not task or task.request.called_directly or task.request.is_eager:
+        return 0
+    return math.inf if task.app.conf.task_publish_retry else 0
 
 
 class Channel(virtual.Channel):
@@ -85,7 +104,10 @@ class Channel(virtual.Channel):
 
     @property
     def _link(self) -> Link:
-        return link_to(self._address)
+        return insist(partial(link_to, self._address), _retries_max())
+
+    def _call(self, attempt: Callable[[], Awaitable[Any]]) -> Any:
+        return insist(partial(self._link.call, attempt), _retries_max())
 
     def _queue(self, name: str) -> quorate.Queue[Any]:
         tries = max(1, int(self._address.tries))
@@ -106,7 +128,7 @@ class Channel(virtual.Channel):
         return queue_declare_ok_t(queue, 0 if ends and not passive else self._size(queue), 0)
 
     def _size(self, queue: str) -> int:
-        return self._link.call(self._queue(queue).describe)["depth"]
+        return self._call(self._queue(queue).describe)["depth"]
 
     def _purge(self, queue: str) -> int:
         if queue in self.connection.subscriptions:
@@ -130,7 +152,7 @@ class Channel(virtual.Channel):
         self.state.binding_declare(queue, exchange, routing_key or "", declared["type"])
         if not self._is_temporary(queue, declared):
             key = _binding_key(exchange, queue, routing_key)
-            link.call(lambda: link.kv.put(key, binding))
+            self._call(lambda: link.kv.put(key, binding))
             return
         watches = self.connection.subscriptions.setdefault(queue, Subscription()).watches
         topic = self._topic(exchange)
@@ -209,7 +231,7 @@ class Channel(virtual.Channel):
         if is_event:  # a worker sends several for each task, and must not wait for them
             link.soon(link.spawn, publish_event())
         else:
-            link.call(publish)
+            self._call(publish)
 
     async def _route(self, exchange: str, routing_key: str) -> set[str]:
         rows = [row.value async for row in self._link.kv.range(f"bindings/{_word(exchange)}/")]
