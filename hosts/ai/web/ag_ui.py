@@ -78,6 +78,9 @@ class AgUi(Protocol):
     def output(self, value: Any) -> Any:
         return core.CustomEvent(name="output", value=value)
 
+    def decided(self, approval_id: str, call_id: str, ok: bool | None) -> list[Any]:
+        return []
+
     async def paused(self, asks: dict[str, Approval]) -> AsyncIterator[Any]:
         interrupts = [
             core.Interrupt(

@@ -10,9 +10,16 @@ import inspect
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final, Literal, cast
 
-from pydantic_ai.messages import ModelMessagesTypeAdapter, ModelRequest, UserPromptPart
+from pydantic_ai.messages import (
+    ModelMessage,
+    ModelMessagesTypeAdapter,
+    ModelRequest,
+    ToolReturnPart,
+    UserPromptPart,
+)
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response, StreamingResponse
@@ -30,7 +37,7 @@ from quorate.core.errors import (
 from quorate.hosts.admin.problems import status_of
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.chat import Chat
-from quorate.hosts.ai.web.protocol import Decision, Json, Posted, Protocol
+from quorate.hosts.ai.web.protocol import Content, Decision, Json, Posted, Protocol
 from quorate.hosts.ai.web.response import END, AnswerResponse, Mark, digest, hash_of, public_text
 from quorate.hosts.ai.web.writer import Writer
 
@@ -160,7 +167,10 @@ class ChatApp:
         if posted.message_id.startswith(PENDING):
             if posted.regenerate:
                 raise Refused("a reloaded question cannot be asked again: send a new message")
-            return await self._own_run(chat, posted.message_id.removeprefix(PENDING))
+            id_ = posted.message_id.removeprefix(PENDING)
+            line = [one.run for one in await chat.pending()]
+            # The first answer may wait for an approval, which the browser must get to see.
+            return await self._own_run(chat, line[0] if id_ in line else id_)
         if posted.message_id.startswith(KEPT):
             raise Refused("this question has been answered: send a new message")
         runs, content = _runs_of(chat), posted.content
@@ -212,7 +222,7 @@ class ChatApp:
     ) -> Response:
         async def earlier() -> list[Json]:
             if posted is not None:
-                return posted.shown
+                return await self._before_answer(chat, run.id, posted)
             messages = await self._history(chat)
             questions = (number for number, one in enumerate(messages, 1) if one["role"] == "user")
             return messages[: max(questions, default=0)]
@@ -228,21 +238,55 @@ class ChatApp:
             media_type="text/event-stream",
         )
 
+    async def _before_answer(self, chat: Chat, run: str, posted: Posted) -> list[Json]:
+        """Return the messages above an answer, also if the request left the earlier ones out."""
+        if sum(one["role"] == "user" for one in posted.shown) > 1:
+            return posted.shown
+        messages, own_id = await self._history(chat), PENDING + run
+        if all(one["id"] != own_id for one in messages):  # the answer has ended
+            messages = [one for one in messages if one["id"].startswith(KEPT)]
+            last = max((at for at, one in enumerate(messages) if one["role"] == "user"), default=0)
+            if messages and messages[last] == self._question(posted.content, messages[last]["id"]):
+                del messages[last:]
+            messages.append(self._question(posted.content, own_id))
+        if len(messages) == 1:
+            return posted.shown
+        if posted.message_id.startswith(PENDING):
+            return messages
+        # A client leaves a message with a known ID in its place, so the question needs a new one.
+        question = posted.shown[-1] | {"id": own_id}
+        return [question if one["id"] == own_id else one for one in messages]
+
+    def _question(self, content: Content, id_: str) -> Json:
+        (message,) = self._protocol.dump([ModelRequest([UserPromptPart(content)])], "")
+        return message | {"id": id_}
+
     async def _history(self, chat: Chat) -> list[Json]:
-        """Return the conversation, followed by the question that is being answered."""
+        """Return the conversation, followed by the open questions."""
         for _ in range(ATTEMPTS_MAX):
-            current = (await chat.pending())[:1]
+            first = (await chat.pending())[:1]
             exchanges = [entry.get("exchange", "[]") async for entry in chat.export()]
-            if current == (await chat.pending())[:1]:  # no answer has ended in between
+            line = await chat.pending()
+            if first == line[:1]:  # no answer has ended in between
                 break
         else:
             raise Unavailable("the conversation kept changing; retry the request")
         kept = [one for text in exchanges for one in ModelMessagesTypeAdapter.validate_json(text)]
-        messages = self._protocol.dump(kept, KEPT)
-        for question in current:
-            (asked,) = self._protocol.dump([ModelRequest([UserPromptPart(question.text)])], "")
-            messages.append(asked | {"id": PENDING + question.run})
-        return messages
+        messages = self._protocol.dump([_with_failures(one) for one in kept], KEPT)
+        return messages + [self._question([one.text], PENDING + one.run) for one in line]
+
+
+def _with_failures(message: ModelMessage) -> ModelMessage:
+    """Mark calls that did not return as failed. Pydantic AI would show them as successful."""
+    if not isinstance(message, ModelRequest):
+        return message
+    parts = [
+        replace(part, outcome="failed")
+        if isinstance(part, ToolReturnPart) and part.outcome in ("interrupted", "skipped")
+        else part
+        for part in message.parts
+    ]
+    return replace(message, parts=parts)
 
 
 def _runs_of(proxy: Any) -> Any:

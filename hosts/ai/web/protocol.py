@@ -117,6 +117,13 @@ class Protocol(ABC):
         """Return the event for the structured output so far."""
 
     @abstractmethod
+    def decided(self, approval_id: str, call_id: str, ok: bool | None) -> list[Any]:
+        """Return the events for a decided call that waits for the decisions on other calls.
+
+        `ok` is None if the decision has not been read yet.
+        """
+
+    @abstractmethod
     def paused(self, asks: dict[str, Approval]) -> AsyncIterator[Any]:
         """Yield the last events of a response that asks for approvals, given by their IDs."""
 

@@ -7,6 +7,7 @@ import json
 import logging
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Self
 from urllib.parse import quote, unquote
@@ -91,6 +92,7 @@ class AnswerResponse:
                 if isinstance(event, events.End):
                     raise UsageError("the ID lies beyond the end of the answer")
                 await self.writer.write(event)
+            self.writer.asked.clear()  # the browser has had these requests
             if self.resync and not self.skip:
                 yield "".join(await self.writer.snapshot())
             while True:
@@ -99,7 +101,8 @@ class AnswerResponse:
                 if not (await asyncio.wait([reading], timeout=wait_s))[0]:
                     asks = await self._waiting(stream.cursor)
                     if asks and not reading.done():
-                        yield self._last(await self.writer.pause(asks))
+                        id_of = partial(self._decided_id, stream.cursor)
+                        yield self._last(await self.writer.pause(asks, id_of))
                         return
                     yield ": keepalive\n\n"
                     continue
@@ -125,6 +128,10 @@ class AnswerResponse:
             if request is None or not (request.truncated or request.args == ask.args):
                 return {}
         return {str(Mark(self.run.id, cursor, hash_of(ask))): ask for ask in asks}
+
+    def _decided_id(self, cursor: int, call_id: str) -> str:
+        """Return an approval ID that matches no waiting call."""
+        return str(Mark(self.run.id, cursor, digest(call_id)))
 
     async def _ending(self, end: events.End) -> list[str]:
         if end.reply is not None:

@@ -29,6 +29,14 @@ class ResetStepChunk(chunks.BaseChunk):
     type: Literal["reset-step"] = "reset-step"
 
 
+class ApprovalResponseChunk(chunks.BaseChunk):
+    """Marks an approval request as answered. AI SDK 7 has it, and Pydantic AI does not."""
+
+    type: Literal["tool-approval-response"] = "tool-approval-response"
+    approval_id: str
+    approved: bool
+
+
 class Vercel(Protocol):
     id_fields = ("id",)
 
@@ -67,6 +75,13 @@ class Vercel(Protocol):
 
     def output(self, value: Any) -> Any:
         return chunks.DataChunk(type="data-output", id="output", data=value)
+
+    def decided(self, approval_id: str, call_id: str, ok: bool | None) -> list[Any]:
+        # The SDK sends no decision while a call of the step seems to be running.
+        request = chunks.ToolApprovalRequestChunk(approval_id=approval_id, tool_call_id=call_id)
+        if ok is None or self._version < 7:
+            return [request]
+        return [request, ApprovalResponseChunk(approval_id=approval_id, approved=ok)]
 
     async def paused(self, asks: dict[str, Approval]) -> AsyncIterator[Any]:
         for id_, ask in asks.items():

@@ -44,6 +44,8 @@ class Writer:
         self._calls: dict[str, str] = {}
         """The tool of each call that has no result yet."""
         self.undecided: dict[str, events.ApprovalRequest] = {}
+        self.asked: dict[str, bool | None] = {}
+        """The decision, if any, on each call that needed approval and has no result yet."""
 
     async def start(self) -> list[str]:
         await self._send(self._stream.before_stream())
@@ -67,8 +69,14 @@ class Writer:
             await self._show(event)
         return self._take()
 
-    async def pause(self, asks: dict[str, Approval]) -> list[str]:
+    async def pause(self, asks: dict[str, Approval], id_of: Callable[[str], str]) -> list[str]:
+        """End with approval requests. `id_of` gives the approval ID of a decided call."""
         await self._end_block()
+        waiting = {ask.call_id for ask in asks.values()}
+        for call_id, ok in self.asked.items():
+            if call_id not in waiting:
+                for event in self._protocol.decided(id_of(call_id), call_id, ok):
+                    self._add(event)
         await self._send(self._protocol.paused(asks))
         return self._take()
 
@@ -140,8 +148,11 @@ class Writer:
                 if event.call_id not in self._calls:  # a hidden tool
                     await self._show(events.ToolCall(event.call_id, event.tool, event.args))
                 self.undecided[event.call_id] = event
+                self.asked[event.call_id] = None
             case events.ApprovalDecision():
                 self.undecided.pop(event.call_id, None)
+                if event.call_id in self.asked:
+                    self.asked[event.call_id] = event.ok
                 if event.ok and event.args is not None:
                     await self._edit(event.call_id, event.args)
             case events.PartialOutput() if event.output is not None:
@@ -175,6 +186,7 @@ class Writer:
 
     async def _result(self, part: native.ToolReturnPart) -> None:
         del self._calls[part.tool_call_id]
+        self.asked.pop(part.tool_call_id, None)
         await self._handle(native.FunctionToolResultEvent(part))
 
     async def _handle(self, event: native.AgentStreamEvent) -> None:

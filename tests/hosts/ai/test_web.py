@@ -150,6 +150,88 @@ def test_approvals_end_the_response_and_count_once(kind):
     run_scenario(scenario())
 
 
+@pytest.mark.parametrize("version", [6, 7])
+def test_a_reload_between_two_decisions(kind, version):
+    async def scenario():
+        async with served(kind, sdk_version=version) as (_, _, browser):
+            a = browser()
+            question = a.message('call pay {"cents": 1};call pay {"cents": 20}')
+            first, _ = a.approvals(await a.post(a.body(question)))
+            await a.post(a.body(question, decide=[(first, YES)]))
+            events = [event for _, event in await a.resume()]
+            old, left = (e["approvalId"] for e in events if e["type"] == "tool-approval-request")
+            answered = [(e["approvalId"], e["approved"]) for e in events if "approved" in e]
+            assert answered == ([(old, True)] if version == 7 else [])
+            body = a.body(*await a.history(), decide=[(old, NO), (left, YES)])
+            assert "receipt-20" in a.text(await a.post(body)) and sorted(PAID) == [1, 20]
+
+    if kind is Vercel:  # AG-UI's client needs only the open interrupts
+        run_scenario(scenario())
+
+
+def test_a_snapshot_keeps_the_messages_that_the_request_left_out(kind):
+    async def scenario():
+        async with served(kind) as (_, _, browser):
+            a = browser()
+            await a.post(a.body(a.message("one")))
+            question = a.message('call pay {"cents": 1}', "m2")
+            (ask,) = a.approvals(await a.post(a.body(question)))
+            for _ in ("while the answer is open", "after it has ended"):
+                frames = await a.post(a.body(question, decide=[(ask, YES)]))
+                (shown,) = (event["messages"] for _, event in frames if "messages" in event)
+                assert [one["role"] for one in shown] == ["user", "assistant"] * 2
+                assert [one["content"] for one in shown[:3]] == [
+                    "one",
+                    "re one",
+                    question["content"],
+                ]
+
+    if kind is AgUi:  # the AI SDK has no snapshots
+        run_scenario(scenario())
+
+
+def test_a_call_that_never_ran_is_an_error_after_a_reload(kind):
+    async def free() -> str:
+        return "done"
+
+    class Mixed(Parrot):
+        tools = (pay, free)
+
+    async def scenario():
+        async with served(kind, Mixed) as (_, _, browser):
+            a = browser()
+            await a.post(a.body(a.message('call free {};call pay {"cents": 1}')))
+            await a.http.delete("/one/stream")
+            await pause(1)
+            history = await a.history()
+            if kind is Vercel:
+                failed = [one["state"] == "output-error" for one in history[1]["parts"]]
+            else:
+                failed = ["error" in one for one in history if one["role"] == "tool"]
+            assert failed == [False, True] and not PAID
+
+    run_scenario(scenario())
+
+
+def test_a_queued_question_survives_a_reload(kind):
+    class Patient(Parrot):
+        when_unapproved = "wait"
+
+    async def scenario():
+        async with served(kind, Patient) as (_, _, browser):
+            a = browser()
+            await a.post(a.body(a.message('call pay {"cents": 1}')))
+            queued = asyncio.ensure_future(a.post(a.body(a.message("second", "m2"))))
+            await pause(1)
+            history = await a.history()
+            assert len(history) == 2 and "second" in str(history[1])
+            (ask,) = a.approvals(await a.post(a.body(*history)))
+            assert "receipt-1" in a.text(await a.post(a.body(*history, decide=[(ask, YES)])))
+            assert a.text(await queued) == "re second"
+
+    run_scenario(scenario())
+
+
 def test_the_browser_gets_the_arguments_that_an_approval_edited(kind):
     async def scenario():
         async with served(kind) as (_, _, browser):
