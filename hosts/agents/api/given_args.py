@@ -14,7 +14,7 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
-from quorate.core.errors import QuorateError
+from quorate.core.errors import AgentNotFound, QuorateError, Unavailable
 
 if TYPE_CHECKING:
     from quorate.core.group.own_loop import OwnLoop
@@ -43,22 +43,28 @@ class GivenArgs:
             if key not in self._checked:
                 if len(self._checked) >= CHECKS_KEPT:
                     self._checked.clear()
-                self._own_loop.call(lambda: self._begin(name, args, advice))
+                self._own_loop.call(lambda: self._begin(key, args, advice))
                 self._checked.add(key)
 
-    def _begin(self, name: str, args: Mapping[str, Any], advice: str) -> None:
+    def _begin(self, key: tuple[str, int], args: Mapping[str, Any], advice: str) -> None:
         # An empty context keeps the call out of the caller's turn or run.
         loop = asyncio.get_running_loop()
-        task = Context().run(lambda: loop.create_task(self._ask(name, args, advice)))
+        task = Context().run(lambda: loop.create_task(self._ask(key, args, advice)))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _ask(self, name: str, args: Mapping[str, Any], advice: str) -> None:
-        with suppress(QuorateError):  # the agent does not exist yet, or an older release runs it
-            if unused := await self._proxy_of(name).unused_args(args):
-                log.warning(
-                    "agent %r already exists, so these args were not applied: %s; %s",
-                    name,
-                    ", ".join(unused),
-                    advice,
-                )
+    async def _ask(self, key: tuple[str, int], args: Mapping[str, Any], advice: str) -> None:
+        try:
+            unused = await self._proxy_of(key[0]).unused_args(args)
+        except (AgentNotFound, Unavailable):
+            self._checked.discard(key)  # another caller may still start it with other args
+            return
+        except QuorateError:
+            return  # an older release runs it
+        if unused:
+            log.warning(
+                "agent %r already exists, so these args were not applied: %s; %s",
+                key[0],
+                ", ".join(unused),
+                advice,
+            )

@@ -225,3 +225,18 @@ def test_args_that_are_not_applied_are_reported_once(caplog):
     run_scenario(scenario())
     told = [one.args[1] for one in caplog.records if "were not applied" in one.getMessage()]
     assert told == ["instructions", "user"]
+
+
+def test_args_are_checked_again_if_the_chat_did_not_exist(caplog):
+    async def scenario():
+        async with one_on_b(Till, Eye) as (cluster, _):
+            agents = cluster.hosts["a"].agents
+            agents.get(Eye, "chat", args={"instructions": "mine"})
+            await pause(1)
+            await agents.start(Eye, "chat")
+            agents.get(Eye, "chat", args={"instructions": "mine"})
+            await pause(1)
+
+    run_scenario(scenario())
+    told = [one.args[1] for one in caplog.records if "were not applied" in one.getMessage()]
+    assert told == ["instructions"]
