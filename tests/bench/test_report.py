@@ -218,7 +218,11 @@ def test_every_question_with_rows_is_compared_and_what_may_be_chance_is_marked()
         level["ops_per_s_each"] = [each * 3 for each in level["ops_per_s_each"]]
     lines = as_text(compare(before, after)).splitlines()
     heads = [line for line in lines if "  now" in line]
-    assert [head.split("  ")[0] for head in heads[:-1]] == [part.title for part in PARTS]
+    # The full run does not include the adapters.
+    titles = [
+        part.title for part in PARTS if part.path.split(".")[0] not in ("langgraph", "celery")
+    ]
+    assert [head.split("  ")[0] for head in heads[:-1]] == titles
     tripled = next(line for line in lines if line.startswith("quorate, eventual"))
     assert "3.00  " in tripled and "3.00 ~" not in tripled and "1.00" in tripled
     same = next(line for line in lines if line.startswith("quorate, 1, leader"))

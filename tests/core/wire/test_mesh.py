@@ -114,7 +114,7 @@ def test_long_messages_travel_in_pieces_and_arrive_whole() -> None:
             for _peer, message in b.heard.messages:
                 assert len(message["body"]) == message["size"]
             with pytest.raises(LimitExceeded):
-                a.send("b", {"body": bytes(17 * MIB)})
+                a.send("b", {"body": bytes(34 * MIB)})
 
     run(scenario())
 

@@ -97,6 +97,7 @@ CHANGES: dict[str, tuple[str, object]] = {
     "put_v1_queues_name": ("queues/other", {"key_limit": 2}),
     "delete_v1_queues_name": ("queues/other", None),
     "post_v1_queues_name_jobs_purge": ("queues/other/jobs:purge", {}),
+    "post_v1_queues_name_jobs_retry": ("queues/other/jobs:retry", None),
     "post_v1_queues_name_jobs_id_extend": ("queues/q/jobs/extend/extend", None),
     "post_v1_queues_name_jobs_id_done": ("queues/q/jobs/done/done", None),
     "post_v1_queues_name_jobs_id_fail": ("queues/q/jobs/fail/fail", None),
