@@ -124,7 +124,8 @@ def test_chords_that_nest_grow_and_fail(site: Site) -> None:
         [2, 4],
         0,
     ]
-    assert chord([task("grow")])(task("total", "n")).get(WAIT_S) == [1, 10]
+    # An added task shares the position of the task that added it, and either can finish first.
+    assert sorted(chord([task("grow")])(task("total", "n")).get(WAIT_S)) == [1, 10]
     failing = chord([task("add", 1, "a"), task("add", 1, 1)])(task("total", "never"))
     with pytest.raises(exceptions.ChordError, match="TypeError"):
         failing.get(WAIT_S, follow_parents=False)
