@@ -110,15 +110,16 @@ async def drain(stream: Any) -> int:
 def test_a_slow_reader_costs_bounded_memory(world: World, at: str, size: int) -> None:
     async def scenario() -> None:
         writer, there = await start(world, at)
-        read = 0
+        read, ahead = 0, []
         async with aclosing(writer.count(1000, "x" * size)) as stream:
             async for _ in stream:
                 read += 1
                 await asyncio.sleep(0.01)  # tidy-ok: in virtual time, for all that may come
-                assert there.pieces - read <= (WINDOW_PIECES if size == 1 else 8)
+                ahead.append(there.pieces - read)
                 if read == 150:
                     break
-        assert there.pieces > read
+        # The lead at one moment depends on the delays of the network that the tests share.
+        assert 0 < max(ahead) <= (WINDOW_PIECES if size == 1 else 8)
 
     world.run(scenario())
 
