@@ -36,6 +36,8 @@ REPLICAS_MAX_HOSTS = 64
 SIBLINGS_LIMIT_VALUES = 4096
 ASK_S = 5.0
 PROVISIONAL_AFTER_S = 1.0
+DEFINITION_WAIT_S = 1.0
+DEFINITION_POLL_S = 0.01
 """Seconds that a call first waits for the group to confirm a store's definition or the ring."""
 
 
@@ -248,6 +250,8 @@ class HostStores:
         Raises `QuorateError`, or an error such as `TypeError` for malformed arguments.
         """
         await self._placed()
+        if method != wire.WRITE:
+            await self._declared(check_store_name(args[0]))
         parts = self._asked_for(args[0])
         if method == wire.KEYS:
             _, prefix, after, limit = args
@@ -287,6 +291,16 @@ class HostStores:
             if not await plane.notification.until(lambda: plane.placement is not None, wait_until):
                 plane.check()
                 raise NotCommitted(f"host {plane.host_id!r} does not know yet who owns which keys")
+
+    async def _declared(self, name: str) -> None:
+        """Wait briefly for a new store's definition, which the requester may have applied first."""
+        plane = self.plane
+        until = plane.clock.monotonic() + DEFINITION_WAIT_S
+        while name not in plane.catalog.agreed and plane.catalog.peek(name) is None:
+            if not plane.left(until):
+                return
+            await plane.notification.wait(plane.clock.monotonic() + DEFINITION_POLL_S)
+            plane.check()
 
     def _asked_for(self, name: Any) -> Parts:
         parts, catalog = self._parts.get(check_store_name(name)), self.plane.catalog

@@ -172,3 +172,16 @@ def test_owners_that_are_slow_or_do_not_know_pings_are_still_used() -> None:
         assert await s.store.get(s.key) == 1
 
     play(scenario)
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_a_new_store_is_read_before_its_owners_have_heard_of_it(replicas: int) -> None:
+    """The owners apply the store's definition later than the host that declares it."""
+
+    async def scenario(s: Scene) -> None:
+        for host in s.cluster.hosts.values():
+            for key in range(4):
+                store = host.store(f"new-{host.id}-{key}", replicas=replicas)
+                assert await store.get(str(key), level="local") is None
+
+    play(scenario)
