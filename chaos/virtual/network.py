@@ -67,6 +67,10 @@ class Weather:
     duplicate_probability: float = 0.0
     """The probability that a Raft message is delivered again, up to `ghost_delay_s` later."""
     reset_notice_s: tuple[float, float] = (0.0005, 0.01)
+    socket_bytes_max: int | None = None
+    """The bytes that one connection can have in flight. Defaults to `SOCKET_BYTES_MAX`."""
+    limits: WireLimits | None = None
+    """The sizes of chunks and queues. Defaults to `SIM_LIMITS`."""
 
 
 class Connection:
@@ -90,6 +94,8 @@ class Fault:
     slow_s: float = 0.0
     jitter_s: float = 0.0
     """The most by which a delay differs from `slow_s`."""
+    bytes_per_s: float | None = None
+    """The bandwidth, at which bytes are sent one after another. None means unlimited."""
 
 
 class Link:
@@ -100,11 +106,13 @@ class Link:
         self._network = network
         self.fault = Fault()
         self.connection: Connection | None = None
-        self.lanes = network.make_lanes()
+        self.lanes = network.make_lanes(network.limits)
         self.generation = 0
         """Nothing arrives from a connection of an earlier generation."""
         self.redialling = False
         self.idle_since: float | None = None
+        self.busy_until = 0.0
+        """When a link with limited bandwidth will have sent the bytes that it has accepted."""
         self.messages = 0
         self.bytes = 0
 
@@ -125,8 +133,9 @@ class Link:
         connection = self.connection
         if connection is None:
             return
-        while self.lanes and connection.in_flight_bytes < SOCKET_BYTES_MAX:
-            data = b"".join(self.lanes.take(SOCKET_BYTES_MAX - connection.in_flight_bytes))
+        window_bytes = self._network.weather.socket_bytes_max or SOCKET_BYTES_MAX
+        while self.lanes and connection.in_flight_bytes < window_bytes:
+            data = b"".join(self.lanes.take(window_bytes - connection.in_flight_bytes))
             connection.in_flight_bytes += len(data)
             self._network.carry(self, connection, data)
 
@@ -143,11 +152,15 @@ class Network:
     rng: random.Random
     transcript: Transcript
     weather: Weather = field(default_factory=Weather)
-    make_lanes: Callable[[], Lanes] = lambda: Lanes(SIM_LIMITS)
+    make_lanes: Callable[[WireLimits], Lanes] = Lanes
     link_class: type[Link] = Link
     on_malformed: Callable[[str, str, str], object] = lambda source, target, text: None
     hosts: dict[str, Host] = field(default_factory=dict[str, Host])
     links: dict[tuple[str, str], Link] = field(default_factory=dict[tuple[str, str], Link])
+
+    @property
+    def limits(self) -> WireLimits:
+        return self.weather.limits or SIM_LIMITS
 
     # --- hosts ------------------------------------------------------------------------------------
 
@@ -188,6 +201,10 @@ class Network:
         weather, rng = self.weather, self.rng
         delay = rng.uniform(weather.delay_min_s, weather.delay_max_s)
         delay += len(data) / weather.bytes_per_s + link.fault.slow_s
+        if link.fault.bytes_per_s is not None:
+            sending_s = len(data) / link.fault.bytes_per_s
+            link.busy_until = max(link.busy_until, self.queue.now) + sending_s
+            delay += link.busy_until - self.queue.now
         if link.fault.jitter_s:
             delay += max(-link.fault.slow_s, rng.uniform(-1, 1) * link.fault.jitter_s)
         if rng.random() < weather.spike_probability:
@@ -246,7 +263,7 @@ class Network:
         """Close the link's connection. The source notices after `notice_s`."""
         connection, link.connection = link.connection, None
         link.lanes.clear()
-        link.idle_since = None
+        link.idle_since, link.busy_until = None, 0.0
         if connection is not None:
             self._bury(link, connection)
             source = self.hosts[link.source]
@@ -288,8 +305,8 @@ class Network:
         if link.fault.blocked or source.life.paused:
             self._plan_redial(link)
             return
-        decoder = Decoder(SIM_LIMITS)
-        decoder.restrict(FROM_DIALLER, SIM_LIMITS.frame_bytes_max)
+        decoder = Decoder(self.limits)
+        decoder.restrict(FROM_DIALLER, self.limits.frame_bytes_max)
         link.connection = Connection(decoder, link.generation)
         link.connection.last_arrival = self.queue.now
         life = source.life
@@ -326,6 +343,7 @@ class Network:
         """Restore all links."""
         for link in self.links.values():
             link.fault.slow_s = link.fault.jitter_s = 0.0
+            link.fault.bytes_per_s = None
             self.unblock(link)
 
     def idle_too_long(self) -> Link | None:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
+from quorate.core.clock import Scheduler
 from quorate.core.errors import UsageError
 from quorate.core.storage.sorted_table import SortedTable
 
@@ -15,6 +16,9 @@ Op = tuple[str, bytes, bytes | None, bool]
 """(table, key or start, value or stop, is a put)"""
 
 Tables = dict[str, dict[bytes, bytes]]
+
+HUNG_POLL_S = 0.05
+"""A write that waits for a hung disk completes at most this long after the disk recovers."""
 
 
 class CrashPolicy(Enum):
@@ -43,7 +47,8 @@ class DiskModel:
 
     Each commit's latency is drawn uniformly. While `full` is set, commits fail with `StorageFull`.
     `failing` makes the next commit fail permanently with `StorageFailed`. With `fsync_lies`,
-    commits are acknowledged immediately but become durable only after their latency.
+    commits are acknowledged immediately but become durable only after their latency. While
+    `hung` is set, no commit completes, including one that is already in flight.
     """
 
     rng: random.Random
@@ -53,6 +58,7 @@ class DiskModel:
     failing: bool = False
     fsync_lies: bool = False
     stalled_s: float = 0.0
+    hung: bool = False
     copies: dict[Path, DiskImage] = field(default_factory=dict[Path, DiskImage])
     """What `copy_to` wrote."""
 
@@ -60,6 +66,19 @@ class DiskModel:
         """Draw the next commit's latency in seconds. A pending stall is added once."""
         stalled, self.stalled_s = self.stalled_s, 0.0
         return stalled + self.rng.uniform(self.latency_min_s, self.latency_max_s)
+
+    def complete_after(
+        self, scheduler: Scheduler, latency_s: float, complete: Callable[[], object]
+    ) -> None:
+        """Call `complete` after `latency_s`, or later if the disk hangs at that time."""
+
+        def poll() -> None:
+            if self.hung:
+                scheduler.call_later(HUNG_POLL_S, poll)
+            else:
+                complete()
+
+        scheduler.call_later(latency_s, poll)
 
 
 def no_table(table: str, tables: Iterable[str]) -> UsageError:

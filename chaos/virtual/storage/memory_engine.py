@@ -123,7 +123,7 @@ class MemoryEngine:
                 self._platter = self.image().tables
             self._scheduler.call_later(latency_s, partial(self._settle, writer.ops))
             latency_s = 0.0
-        self._scheduler.call_later(latency_s, partial(self._finish, writer))
+        self.disk.complete_after(self._scheduler, latency_s, partial(self._finish, writer))
 
     def commit_blocking(self) -> None:
         if self._in_flight is not None:
@@ -270,8 +270,8 @@ class MemoryEngine:
         if self._refusal is not None:
             self._soon(partial(done, self._refusal))
             return
-        self._scheduler.call_later(
-            self.disk.latency_s(), partial(self._copied, path, self.image(), done)
+        self.disk.complete_after(
+            self._scheduler, self.disk.latency_s(), partial(self._copied, path, self.image(), done)
         )
 
     def _copied(self, path: Path, image: DiskImage, done: Done) -> None:

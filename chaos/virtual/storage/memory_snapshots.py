@@ -177,7 +177,7 @@ class MemorySnapshotStore:
             if not self._crashed:
                 callback()
 
-        self._scheduler.call_later(self._disk.latency_s(), unless_crashed)
+        self._disk.complete_after(self._scheduler, self._disk.latency_s(), unless_crashed)
 
     def statistics(self) -> dict[str, object]:
         latest = self.latest()
