@@ -6,8 +6,8 @@ copies expire if the requests stop. A host of an earlier release answers with a 
     backup.prepare [number, seconds]: catch up with the other hosts, to shorten the pause
     backup.hold [number, seconds] -> whether no agent turn is partly committed here now
     backup.release [number] -> whether the pause lasted until now
-    backup.copy [number, seconds]: copy the stores, once this host has everything that the others
-        had accepted before the request
+    backup.copy [number, seconds] -> the members whose updates the copy may lack: copy the stores,
+        once this host has everything that the reachable members had accepted before the request
     backup.about [number] -> [stores, applied, actors, size in bytes, {store: its non-empty
         partitions}], or None if the copy is not ready
     backup.states [number, store, partition, start] -> [rows, start of the next chunk]
@@ -151,8 +151,12 @@ class BackupHandler:
         replica.flush(lambda _: None if flushed.done() else flushed.set_result(None))
         await flushed
 
-    async def _catch_up(self, seconds: float) -> None:
-        """Wait until this host has every update that a reachable member has accepted so far."""
+    async def _catch_up(self, seconds: float) -> list[str]:
+        """Wait until this host has every update that a reachable member has accepted so far.
+
+        Returns:
+            The other members, whose latest updates this host may lack.
+        """
         host, replica, plane = self._host, self._stores.parts.replica, self._stores.parts.plane
         began = host.clock.monotonic()
 
@@ -166,16 +170,18 @@ class BackupHandler:
                 f"host {host.host_id!r} did not catch up with the other hosts in time: retry when "
                 "replication has caught up; nothing was written"
             )
+        return [peer for peer in replica.others() if replica.freshness.fresh_at([peer]) < began]
 
-    async def _copy(self, args: list[Any]) -> None:
+    async def _copy(self, args: list[Any]) -> list[str]:
         number = int(args[0])
         if self._stopped:
             raise Unavailable("the host is stopped or stopping")
         if len(self._served) >= COPIES_MAX:
             raise Overloaded(f"this host is already taking part in {COPIES_MAX} backups")
-        await self._catch_up(float(args[1]))
+        unreachable = await self._catch_up(float(args[1]))
         served = self._served[number] = _Served(await self.copies.stores(f"{number:x}"))
         self._look_after(number, served)
+        return unreachable
 
     def _look_after(self, number: int, served: _Served) -> None:
         """Restart the timer that deletes an idle copy."""

@@ -29,7 +29,10 @@ class BackupInfo:
     """The number of keys in each store, including tombstones."""
     conflicts: int = 0
     missing: tuple[str, ...] = ()
-    """Members that were unreachable. Updates that only they had are not in the backup."""
+    """Members that one of the copied hosts could not reach.
+
+    The backup may lack eventual and CRDT updates that these members had accepted.
+    """
 
     def as_dict(self) -> dict[str, Any]:
         """Convert the summary for JSON output.
@@ -62,8 +65,9 @@ class BackupInfo:
         if not self.missing:
             return ""
         return (
-            f"not reached: {', '.join(self.missing)}. The backup lacks any updates that only "
-            "these hosts had; updates that they had replicated to the others are included"
+            f"not reached: {', '.join(self.missing)}. The backup may be incomplete: it can lack "
+            "updates that these hosts had accepted but not yet delivered to the keys' owners. "
+            "Make another backup when all hosts can reach each other"
         )
 
 

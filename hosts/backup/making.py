@@ -8,9 +8,9 @@ The steps, in order:
 - Copy the group's state at an entry that is later than everything in those copies.
 - Resume the turns, and stream the copies into the file in chunks.
 
-The file therefore has every update that was acknowledged before the backup began, unless only
-unreachable members have it. It has each agent turn completely or not at all, and the group's state
-as of one entry.
+The file therefore has every update that was acknowledged before the backup began, unless it was
+accepted by a member in `missing`: one that this host or a copied host could not reach. It has each
+agent turn completely or not at all, and the group's state as of one entry.
 
 Each key is read from one of its owners. If every store is on all hosts, only this host is copied.
 """
@@ -171,7 +171,10 @@ class Making:
         if not all(answer is True or isinstance(answer, UsageError) for answer in held.values()):
             return False
         self._asked = asked
-        await self._from_all(asked, handler.COPY)
+        # A key's owner may be cut off from a member that accepted an update for it, even though
+        # this host reaches both. A host of an earlier release answers None.
+        for unreachable in await self._from_all(asked, handler.COPY):
+            self.missing = tuple(sorted({*self.missing, *(unreachable or ())}))
         await self._group.reads.wait_read_point(self._left())
         self._copy = await self._runtime.backups.copies.group(f"{self._number:x}")
         holding = [host for host, answer in held.items() if answer is True]
@@ -186,14 +189,15 @@ class Making:
             return False  # the hosts that were copied may not be the owners any more
         return all(answer is True for answer in released.values())
 
-    async def _from_all(self, hosts: list[str], method: str) -> None:
-        """Send a request to all of `hosts`, and raise the first error."""
+    async def _from_all(self, hosts: list[str], method: str) -> list[Any]:
+        """Send a request to all of `hosts`. Return their answers, or raise the first error."""
         answers = await self._everywhere(
             hosts, lambda host: self._ask(host, method, [self._left()], self._left())
         )
         for answer in answers.values():
             if isinstance(answer, QuorateError):
                 raise answer
+        return list(answers.values())
 
     # --- choosing the hosts to copy ---------------------------------------------------------------
 

@@ -25,7 +25,7 @@ def test_a_new_store_with_one_replica_is_complete(when, tmp_path, monkeypatch):
             async def fill_first(making, hosts, method):
                 monkeypatch.undo()
                 await fill()
-                await from_all(making, hosts, method)
+                return await from_all(making, hosts, method)
 
             await a.store("first").put("k", 1, wait_for=3)
             if when == "before":
