@@ -3,7 +3,8 @@
 Property tests use the same examples every time, so that failures are reproducible. Soak runs
 (`QUORATE_SOAK=1`) use new examples.
 
-The tests in `slow.txt` are skipped, except in soak runs.
+The tests in `slow.txt` are skipped, except in soak runs and in the fifth that `QUORATE_SLOW_PART`
+names (`slow_tests.py`).
 
 In-process hosts use a clock that excludes time spent waiting for a CPU (`fair_time.py`).
 
@@ -15,14 +16,13 @@ from __future__ import annotations
 
 import os
 import signal
-from pathlib import Path
 
 import pytest
 from hypothesis import Phase, settings
 from hypothesis.internal.conjecture import providers
 
 from quorate.hosts.settings.interpreter import tune_interpreter
-from tests import fair_time
+from tests import fair_time, slow_tests
 
 # Explaining a failure traces every line of every example, which holds up hosts in this process.
 PHASES = [phase for phase in Phase if phase is not Phase.explain]
@@ -39,14 +39,12 @@ tune_interpreter()  # these processes run almost nothing but hosts
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-SLOW = {
-    line
-    for line in Path(__file__).with_name("slow.txt").read_text().splitlines()
-    if not line.startswith("#")
-}
+
+def pytest_configure():
+    slow_tests.selected_parts(os.environ)  # refuse a wrong value before anything is collected
 
 
 def pytest_itemcollected(item):
-    is_slow = item.nodeid in SLOW or item.nodeid.partition("[")[0] in SLOW
-    if is_slow and os.environ.get("QUORATE_SOAK") != "1":
-        item.add_marker(pytest.mark.skip(reason="slow: set QUORATE_SOAK=1"))
+    part = slow_tests.part_of(item.nodeid)
+    if part is not None and part not in slow_tests.selected_parts(os.environ):
+        item.add_marker(pytest.mark.skip(reason=f"slow: set QUORATE_SLOW_PART={part}"))
