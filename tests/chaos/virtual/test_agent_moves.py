@@ -77,7 +77,14 @@ class Move(AgentsSubject):
         source = self._cast["source"]
         mover_of(source).on_step = self._on_step
         short = self.options.more["hurt"] == "deafen source"
-        self._move(source, self._cast["target"].id, MOVE_S if short else 1.0)
+        timeout_s = MOVE_S if short else 1.0
+        self._move(source, self._cast["target"].id, timeout_s)
+        self.world.queue.after(timeout_s + LOOK_S, self._retry_move)
+
+    def _retry_move(self) -> None:
+        """A move can time out before it reaches the step, while it waits for a long turn."""
+        if not self.reached and not self.nemesis.over:
+            self._place()
 
     def _move(self, by: Machine, to: str, timeout_s: float) -> None:
         async def move(host: Machine, call: AgentCall) -> None:
@@ -89,6 +96,8 @@ class Move(AgentsSubject):
 
     def _on_step(self, name: str, step: str) -> None:
         if self.reached or name != NAME or step != self.options.more["step"]:
+            return
+        if self.nemesis.over:  # the check after healing moves the agent too, and expects no fault
             return
         self.reached = True
         how, _, who = self.options.more["hurt"].partition(" ")
