@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded
 from quorate.core.group.pending import ProposerLimits
+from quorate.core.group.requests import URGENT
 from quorate.core.raft.config import RaftConfig
+from quorate.core.raft.leader import heartbeat_of
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth, ServerTls, SharedSecret
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.links import Links
@@ -31,6 +33,10 @@ SMALL = frozenset(
 
 `append` is excluded even when it is small, because appends to one follower must stay in order.
 """
+BACKLOG_BYTES_MAX: Final = 64 * 1024
+"""An append message that waits behind more bytes than this is preceded by an urgent heartbeat."""
+URGENT_REQUESTS: Final = "urgent_requests"
+"""The handshake field of a host that accepts urgent requests ahead of earlier ones."""
 
 
 class RaftNet:
@@ -45,9 +51,28 @@ class RaftNet:
     def send(self, peer: str, message: dict[str, Any], *, bulk: bool = False) -> bool:
         lane = Lane.BULK if bulk else Lane.URGENT if message["type"] in SMALL else Lane.NORMAL
         try:
-            return self._mesh.send(peer, message, lane)
+            queued = self._mesh.send(peer, message, lane)
         except LimitExceeded:
             return False
+        if message["type"] == "append" and self._mesh.queued_bytes(peer, lane) > BACKLOG_BYTES_MAX:
+            # The append keeps its place in the queue, where it reveals any lost one before it.
+            self._mesh.send(peer, heartbeat_of(message), Lane.URGENT)
+        return queued
+
+
+class RequestNet:
+    """Sends requests and responses between hosts, with lease renewals in the urgent lane."""
+
+    def __init__(self, mesh: Links) -> None:
+        self._mesh = mesh
+
+    def send(self, peer: str, message: dict[str, Any]) -> bool:
+        """Queue a request or a response. Return False if it was certainly not sent."""
+        if URGENT not in message:
+            return self._mesh.send(peer, message)
+        # Earlier releases would drop the requests that an urgent one has overtaken.
+        overtakes = message["type"] == "res" or URGENT_REQUESTS in self._mesh.about(peer)
+        return self._mesh.send(peer, message, Lane.URGENT if overtakes else Lane.NORMAL)
 
 
 def auth_of(settings: Settings) -> Auth:

@@ -5,7 +5,8 @@ Both sides limit the number of pending requests. When a peer disconnects, its re
 immediately with an unknown outcome. A malformed message is counted and dropped, and never raises.
 
 The messages are `{'type': 'req', 'id', 'run', 'method', 'args', 'deadline_ms'}` and `{'type':
-'res', 'id', 'ok' | 'error'}`.
+'res', 'id', 'ok' | 'error'}`. Those of a lease renewal also have the field `urgent`, and may
+overtake the others.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.deadlines import Deadlines
+from quorate.core.group.transport import KEEPALIVE
 
+URGENT = "urgent"
+"""The field that marks a message which must not wait behind data."""
 PENDING_REQUESTS_MAX = 4096
 ANSWERING_REQUESTS_MAX = 256
 DEADLINE_MS_MAX = 24 * 3_600_000
@@ -83,9 +87,10 @@ class _PendingRequest:
 class _Answer:
     """The reply callback of one request. It responds at most once, and only before the deadline."""
 
-    __slots__ = ("_id", "_peer", "_requests", "bucket")
+    __slots__ = ("_id", "_peer", "_requests", "_urgent", "bucket")
 
-    def __init__(self, requests: Requests, peer: str, id_: int) -> None:
+    def __init__(self, requests: Requests, peer: str, id_: int, *, urgent: bool) -> None:
+        self._urgent = urgent
         self._requests: Requests | None = requests
         self._peer = peer
         self._id = id_
@@ -94,7 +99,7 @@ class _Answer:
     def __call__(self, answer: object) -> None:
         requests = self._close()
         if requests is not None:
-            requests.respond(self._peer, self._id, answer)
+            requests.respond(self._peer, self._id, answer, urgent=self._urgent)
 
     def on_deadline(self, now: float) -> None:
         self._close()
@@ -148,9 +153,9 @@ class Requests:
         self._asked: dict[int, _PendingRequest] = {}
         self._answering: dict[str, int] = {}
         self._run_id = run_id
-        self._heard: dict[str, dict[int, int]] = {}
-        """The highest request ID received, by peer and incarnation. The current incarnation is
-        last.
+        self._heard: dict[tuple[str, bool], dict[int, int]] = {}
+        """The highest request ID received, by (peer, urgent) and incarnation. The current
+        incarnation is last.
         """
         self._next_id = 1 + run_id
         """Differs between incarnations, because a response to the previous one may still arrive."""
@@ -196,7 +201,7 @@ class Requests:
         asked.bucket = self._deadlines.add(self._clock.monotonic() + timeout_s, asked)
         self._counts["asked"] += 1
         deadline_ms = min(DEADLINE_MS_MAX, max(1, int(timeout_s * 1000)))
-        message = {
+        message: dict[str, Any] = {
             "type": "req",
             "id": asked.id,
             "run": self._run_id,
@@ -204,6 +209,8 @@ class Requests:
             "args": args,
             "deadline_ms": deadline_ms,
         }
+        if method == KEEPALIVE:
+            message[URGENT] = True
         try:
             if peer == self._host_id:
                 self._on_request(peer, message)
@@ -236,14 +243,14 @@ class Requests:
         ):
             self._counts["malformed"] += 1
             return
-        if not self._is_new(peer, message.get("run", 0), id_):
+        if not self._is_new(peer, message.get("run", 0), id_, urgent=URGENT in message):
             self._counts["repeated"] += 1
             return
         arguments = cast(list[Any], args)
         seconds = min(max(deadline_ms, 0), DEADLINE_MS_MAX) / 1000
         waiting = self._answering.get(peer, 0)
         self._answering[peer] = waiting + 1
-        reply = _Answer(self, peer, id_)
+        reply = _Answer(self, peer, id_, urgent=method == KEEPALIVE)
         reply.bucket = self._deadlines.add(self._clock.monotonic() + seconds, reply)
         handler = self._handlers.get(method)
         if handler is None:
@@ -265,15 +272,15 @@ class Requests:
                 self._counts["malformed"] += 1
                 reply(UsageError(f"{method}: malformed arguments ({type(error).__name__})"))
 
-    def _is_new(self, peer: str, run: Any, id_: int) -> bool:
+    def _is_new(self, peer: str, run: Any, id_: int, *, urgent: bool) -> bool:
         """Return False for a late duplicate or an abandoned request (hazard S2 of `docs/raft.md`).
 
-        The requests of one incarnation arrive in order, so any that is out of order is one of
-        those.
+        The requests of one incarnation and one urgency arrive in order, so any that is out of order
+        is one of those.
         """
         if peer == self._host_id:
             return True
-        runs = self._heard.setdefault(peer, {})
+        runs = self._heard.setdefault((peer, urgent), {})
         if type(run) is not int:
             return False
         if run in runs:
@@ -288,9 +295,11 @@ class Requests:
         """Record that a request from `peer` is no longer pending."""
         self._answering[peer] = max(0, self._answering.get(peer, 0) - 1)
 
-    def respond(self, peer: str, id_: int, answer: object) -> None:
+    def respond(self, peer: str, id_: int, answer: object, *, urgent: bool = False) -> None:
         """Send a response. A `QuorateError` is sent as an error."""
         message: dict[str, Any] = {"type": "res", "id": id_}
+        if urgent:
+            message[URGENT] = True
         if isinstance(answer, QuorateError):
             kind = answer.outcome
             if isinstance(answer, UsageError | Refused):

@@ -32,6 +32,15 @@ from quorate.core.raft.reads import ReadDone, ReadRounds
 Done = Callable[[QuorateError | None], None]
 
 
+def heartbeat_of(append: Message) -> Message:
+    """Return a heartbeat with the term, commit index and read round of an append message.
+
+    The heartbeat names no entry, so it may overtake earlier appends: no follower rejects it, and a
+    follower commits only what those appends have verified.
+    """
+    return {**append, "prev": 0, "prev_term": 0, "entries": [], "notice": False}
+
+
 class LeaderRules(ElectionRules):
     """The rules that apply only to a leader."""
 

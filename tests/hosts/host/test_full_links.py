@@ -1,0 +1,69 @@
+"""Heartbeats and lease renewals overtake the data on a link that is full."""
+
+import asyncio
+import logging
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster, run
+from quorate.core.group import requests
+from quorate.core.wire.limits import WireLimits
+from quorate.hosts import runtime, wiring
+
+BYTES_PER_S = 1e6
+
+
+async def fill_links(source_role: str) -> tuple[bool, bool]:
+    """Queue 4 s of data on a host's links. Return whether the term and a lease survive that."""
+    cluster = VirtualCluster.local(3)
+    network = cluster.world.network
+    network.weather.limits = WireLimits()
+    for link in network.links.values():
+        link.lanes = network.make_lanes(network.limits)
+    async with cluster:
+        leader = await cluster.leader()
+        follower = next(host for host in cluster.hosts.values() if host is not leader)
+        lease = await follower.leases.grant(ttl=1.5)
+        term = leader.runtime.raft.engine.term
+        source = leader if source_role == "leader" else follower
+        uploads = []
+        for peer in source.mesh.peers:
+            network.links[source.id, peer].fault.bytes_per_s = BYTES_PER_S
+            target = cluster.hosts[peer].group.requests
+            target.handle("sink", lambda peer, args, reply: reply(None))
+            uploads.append(source.group.requests.ask_nowait(peer, "sink", [bytes(4_000_000)], 20))
+            uploads.append(source.group.requests.ask_nowait(peer, "sink", [], 20))
+
+        await asyncio.gather(*uploads)  # a renewal that overtook them has not displaced them
+        await asyncio.sleep(1)
+        same_term = leader.runtime.raft.engine.term == term and leader.group.leads
+        return same_term, leader.group.machine.lease(lease.id) is not None
+
+
+@pytest.fixture(autouse=True)
+def quiet(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.CRITICAL, quorate.__name__)
+
+
+@pytest.mark.parametrize("source_role", ["leader", "follower"])
+def test_full_link_costs_no_leader_and_no_lease(source_role: str) -> None:
+    assert run(fill_links(source_role)) == (True, True)
+
+
+def test_heartbeats_behind_the_data_depose_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(wiring, "BACKLOG_BYTES_MAX", 2**40)
+    same_term, _ = run(fill_links("leader"))
+    assert not same_term
+
+
+def test_renewals_behind_the_data_end_the_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(requests, "KEEPALIVE", "no method is urgent")
+    assert run(fill_links("follower")) == (True, False)
+
+
+def test_renewals_do_not_overtake_on_the_way_to_an_earlier_release(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(runtime, "URGENT_REQUESTS", "unknown_field")
+    assert run(fill_links("follower")) == (True, False)
