@@ -8,11 +8,13 @@ from dataclasses import replace
 from typing import Final, cast
 
 from quorate.chaos.experiment import phrases
-from quorate.chaos.experiment.model import ROLES, Action, ActionKind
+from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action, ActionKind
 from quorate.chaos.experiment.source import Source
 from quorate.core.errors import UsageError
 
 ACTIONS_MAX: Final = 1000
+SYNC_DELAY_MAX_S: Final = 10.0
+"""A delayed sync outlasts the end of its fault, and must not hold up the final reads."""
 ENTRY: Final = re.compile(
     rf"at (\S+(?: (?:{'|'.join(phrases.UNITS)}))?),? (\S+) ?(.*?)(?: ?\bfor (.+))?"
 )
@@ -24,6 +26,12 @@ FORMS: Final = {
         r"(.+?)(?: with (.+?) jitter)? between (.+?) and (.+)",
         "add DURATION [with DURATION jitter] between HOSTS and HOSTS",
     ),
+    "limit": (
+        r"(?:the )?bandwidth to (.+?) between (.+?) and (.+)",
+        "limit the bandwidth to RATE between HOSTS and HOSTS",
+    ),
+    "slow": (r"the disks? of (.+) by (.+)", "slow the disk of HOSTS by DURATION"),
+    "stall": (r"the disks? of (.+)", "stall the disk of HOSTS"),
     "heal": (r"", "heal"),
     "kill": (r"(.+)", "kill HOSTS"),
     "stop": (r"(.+)", "stop HOSTS"),
@@ -33,7 +41,13 @@ FORMS: Final = {
     "rolling-restart": (r"(.*)", "rolling-restart [HOSTS]"),
 }
 """For each verb, the pattern of what follows it, and its form for messages."""
-NETWORK: Final = ("isolate", "partition", "cut", "latency")
+KINDS: Final = {
+    "add": "latency",
+    "limit": "bandwidth",
+    "slow": "slow-disk",
+    "stall": "stalled-disk",
+}
+"""The kinds of action that are not named after their verb."""
 
 
 def read_timeline(source: Source, hosts: Sequence[str], duration_s: float) -> tuple[Action, ...]:
@@ -75,7 +89,7 @@ def parse_action(entry: object, hosts: Sequence[str]) -> Action:
     if rest is None or (for_s is not None and verb in ("heal", "start")):
         raise UsageError(f'write "at TIME {form}", not {text!r}')
     known = (*hosts, *ROLES)
-    action = Action(cast(ActionKind, "latency" if verb == "add" else verb), at_s, for_s)
+    action = Action(cast(ActionKind, KINDS.get(verb, verb)), at_s, for_s)
     if verb == "add":
         delay_s = phrases.seconds(rest[1], "the latency")
         jitter_s = phrases.seconds(rest[2] or "0 s", "the jitter", zero=True)
@@ -83,6 +97,17 @@ def parse_action(entry: object, hosts: Sequence[str]) -> Action:
             raise UsageError("the jitter must not be above the latency")
         groups = tuple(phrases.targets(side, known) for side in rest.groups()[2:])
         action = replace(action, groups=groups, delay_s=delay_s, jitter_s=jitter_s)
+    elif verb == "limit":
+        groups = tuple(phrases.targets(side, known) for side in rest.groups()[1:])
+        action = replace(action, groups=groups, rate_kb_s=phrases.kilobytes_per_s(rest[1]))
+    elif verb == "slow":
+        delay_s = phrases.seconds(rest[2], "the delay of each sync")
+        if delay_s > SYNC_DELAY_MAX_S:
+            raise UsageError(
+                f"the delay of each sync must be at most {SYNC_DELAY_MAX_S:g} s, not {rest[2]}: "
+                'for a longer wait, write "stall the disk of HOSTS for DURATION"'
+            )
+        action = replace(action, hosts=phrases.targets(rest[1], known), delay_s=delay_s)
     elif verb in ("partition", "cut"):
         sides = rest.groups() if verb == "cut" else rest[1].split(" from ")
         action = replace(action, groups=tuple(phrases.targets(side, known) for side in sides))
@@ -94,10 +119,10 @@ def parse_action(entry: object, hosts: Sequence[str]) -> Action:
 
 def _check_targets(action: Action, hosts: Sequence[str]) -> None:
     named = [*action.hosts, *(name for group in action.groups for name in group)]
-    if action.kind in NETWORK and len(hosts) < 2:
+    if action.kind in LINK_ACTIONS and len(hosts) < 2:
         raise UsageError("a network fault needs at least two hosts")
     if "all" in named:
-        if len(named) > 1 and not (action.kind == "latency" and len(named) == 2):
+        if len(named) > 1 and not (action.kind in ("latency", "bandwidth") and len(named) == 2):
             raise UsageError("'all' includes the other hosts of this action: write 'the others'")
         return
     for name in named:
@@ -127,8 +152,11 @@ def _check_time(action: Action, duration_s: float) -> None:
 def _check_order(action: Action, earlier: Sequence[Action]) -> None:
     """Refuse an action that cannot have an effect, as far as that is known without the roles."""
     lasting = [one for one in earlier if one.for_s is None or one.at_s + one.for_s > action.at_s]
-    if action.kind == "heal" and not any(one.kind in (*NETWORK, "pause") for one in lasting):
-        raise UsageError("there is no network fault or pause to heal; 'start' starts a host")
+    healable = (*LINK_ACTIONS, *DISK_ACTIONS, "pause")
+    if action.kind == "heal" and not any(one.kind in healable for one in lasting):
+        raise UsageError(
+            "there is no network fault, disk fault or pause to heal; 'start' starts a host"
+        )
     down: dict[str, Action] = {}
     for one in lasting:
         if one.kind in ("kill", "stop"):
@@ -141,7 +169,7 @@ def _check_order(action: Action, earlier: Sequence[Action]) -> None:
             for name in action.hosts:
                 if name not in down:
                     raise UsageError(f"cannot start {name!r}: it is not down at that time")
-    elif action.kind in ("kill", "stop", "pause", "restart", "rolling-restart"):
+    elif action.kind in ("kill", "stop", "pause", "restart", "rolling-restart", *DISK_ACTIONS):
         for name in action.hosts:
             if name in down and name not in ROLES:
                 raise UsageError(f"{name!r} is down at that time, since line {down[name].line}")

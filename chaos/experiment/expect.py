@@ -1,8 +1,9 @@
 """Evaluates the expectations of an experiment against what its run recorded.
 
 A host is excused while it is down or paused. For operations that need a majority, it is also
-excused while it cannot reach one. Nobody is excused while that would leave no host to serve the
-operations, or if the expectation names its hosts. An expectation with nothing to judge is unknown.
+excused while it cannot reach one. A host whose disk is slow or stalled is excused too. Nobody is
+excused while that would leave no host to serve the operations, or if the expectation names its
+hosts. An expectation with nothing to judge is unknown.
 """
 
 from __future__ import annotations
@@ -86,7 +87,8 @@ def _checked(expectation: Expectation, recorded: Recorded, verdicts: Sequence[Ve
     if wrong := [one for one in verdict.anomalies if kind in (None, one.kind)]:
         return "broken", wrong[0].text + (f" (and {len(wrong) - 1} more)" if wrong[1:] else "")
     if verdict.verdict != "held":  # a list of other violations may be incomplete
-        return "unknown", "; ".join(verdict.notes) or f"the {model} check found other violations"
+        result = "found other violations" if verdict.anomalies else "was inconclusive"
+        return "unknown", "; ".join(verdict.notes) or f"the {model} check {result}"
     done = [call for call in recorded.calls if call.outcome == "ok"]
     if kind is None:
         count = sum(call.level == "linearizable" for call in done)
@@ -174,7 +176,9 @@ class _Timing:
             "cut" not in (frame.links.get((host, other)), frame.links.get((other, host)))
             for other in running
         )
-        return host in running and (level in WITHOUT_MAJORITY or 2 * reached > len(self._hosts))
+        return host not in frame.hosts and (
+            level in WITHOUT_MAJORITY or 2 * reached > len(self._hosts)
+        )
 
     def _outages(self, min_s: float) -> Iterator[tuple[Outage, str]]:
         """Yield the parts of all outages that count, each with its description."""

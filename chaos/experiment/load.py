@@ -22,7 +22,7 @@ from quorate.hosts.settings.config import Settings, check_host_id, make_settings
 from quorate.hosts.wiring import raft_config_of
 
 KEYS: Final = (
-    *("description", "hosts", "duration", "seed", "agents", "timeline", "expect"),
+    *("description", "hosts", "duration", "seed", "replicas", "agents", "timeline", "expect"),
     *("operations", "settings", "host_settings"),
 )
 SEED_BITS_MAX: Final = 63
@@ -66,6 +66,11 @@ def load(path: str | Path) -> Experiment:
         source.raise_mistakes()
     agents = _agents(source, file.parent)
     mix = read_mix(source, hosts, file.parent, duration_s or 0.0)
+    if "replicas" in values:
+        with source.at("replicas"):
+            what = f"replicas, in a cluster of {len(hosts)},"
+            replicas = phrases.integer(values["replicas"], what, 1, len(hosts))
+            mix = mix and tuple(dataclasses.replace(entry, replicas=replicas) for entry in mix)
     experiment = Experiment(
         name=re.sub(r"[^\w.-]+", "-", file.stem)[:NAME_CHARS_MAX],
         path=file,
@@ -91,7 +96,7 @@ def _lift_misplaced(source: Source) -> None:
     if isinstance(own, dict):
         tables += [(("host_settings", h), one) for h, one in cast("dict[str, Any]", own).items()]
     for place, table in tables:
-        for key in ("description", "duration", "seed", "agents", "timeline", "expect"):
+        for key in ("description", "duration", "seed", "replicas", "agents", "timeline", "expect"):
             if isinstance(table, dict) and key in table:
                 source.report((*place, key), f"move `{key}` above the first [table] of the file")
                 del table[key]

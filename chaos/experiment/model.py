@@ -16,6 +16,9 @@ ActionKind = Literal[
     "partition",
     "cut",
     "latency",
+    "bandwidth",
+    "slow-disk",
+    "stalled-disk",
     "heal",
     "kill",
     "stop",
@@ -28,6 +31,8 @@ ExpectationKind = Literal[
     "no-lost-writes", "resumes", "never-stops", "linearizable", "converges", "latency"
 ]
 
+LINK_ACTIONS: Final = ("isolate", "partition", "cut", "latency", "bandwidth")
+DISK_ACTIONS: Final = ("slow-disk", "stalled-disk")
 WRITE_LEVELS: Final = ("strong", "session", "eventual", "crdt")
 READ_LEVELS: Final = ("linearizable", "bounded", "session", "local")
 ROLES: Final = ("leader", "follower", "followers", "others", "all")
@@ -69,6 +74,8 @@ class Operation:
     args: tuple[Any, ...] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict[str, Any])
     line: int = 0
+    replicas: int = 3
+    """The number of hosts that keep each key of the store."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,13 +91,15 @@ class Action:
     restarts are spread.
     """
     hosts: tuple[str, ...] = ()
-    """The targets of `isolate`, `kill`, `stop`, `start`, `restart`, `pause`, `rolling-restart`."""
+    """The targets of `isolate`, and of the actions on processes and disks."""
     groups: tuple[tuple[str, ...], ...] = ()
-    """The groups of a `partition`, the (from, to) of a `cut`, or the two ends of a `latency`."""
+    """The groups of a `partition`, the (from, to) of a `cut`, or the two ends of slow links."""
     delay_s: float = 0.0
-    """The latency added in each direction."""
+    """The latency added in each direction of a link, or to each sync of a disk."""
     jitter_s: float = 0.0
     line: int = 0
+    rate_kb_s: int = 0
+    """The bandwidth of each direction of a link, in kilobytes per second."""
 
 
 @dataclass(frozen=True, slots=True)

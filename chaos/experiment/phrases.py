@@ -17,6 +17,9 @@ UNITS: Final = {
     **dict.fromkeys(("s", "sec", "second", "seconds"), 1.0),
     **dict.fromkeys(("min", "minute", "minutes"), 60.0),
 }
+RATE_UNITS: Final = {"kB/s": 1, "KB/s": 1, "MB/s": 1000, "kbit/s": 0.125, "Mbit/s": 125}
+"""Each unit in kilobytes per second, which is the resolution of Toxiproxy."""
+RATE_MAX_KB_S: Final = 1_000_000
 RESERVED: Final = (*ROLES, "and", "another", "for", "from", "on", "the", "to")
 """Words of the timeline, which therefore cannot name a host."""
 
@@ -35,6 +38,22 @@ def seconds(value: object, what: str, *, zero: bool = False) -> float:
     if not amount and not zero:
         raise UsageError(f"{what} must be above 0")
     return amount
+
+
+def kilobytes_per_s(text: str) -> int:
+    """Parse a bandwidth such as "100 kB/s", and round it to whole kilobytes per second."""
+    parts = re.fullmatch(r"([0-9]*\.?[0-9]+) ?(\S+)", text)
+    if parts is None or parts[2] not in RATE_UNITS:
+        raise UsageError(
+            f"the bandwidth must be a number with one of the units {', '.join(RATE_UNITS)}, "
+            f"not {text!r}"
+        )
+    rate_kb_s = float(parts[1]) * RATE_UNITS[parts[2]]
+    if not 1 <= rate_kb_s <= RATE_MAX_KB_S:
+        raise UsageError(
+            f"the bandwidth must be from 1 kB/s to {RATE_MAX_KB_S // 1000} MB/s, not {text}"
+        )
+    return round(rate_kb_s)
 
 
 def integer(value: object, what: str, low: int, high: int) -> int:

@@ -1,7 +1,8 @@
 """Executes the timeline of an experiment on a `Stage`, which is a real or a simulated cluster.
 
 Roles are resolved when an action starts. Faults may overlap, and each ends on its own: a link stays
-cut while any fault cuts it, delays add up, and a host stays paused while any fault pauses it.
+cut while any fault cuts it, delays add up, the lowest bandwidth applies, and a host stays paused
+while any fault pauses it. Pauses and disk faults end when their host is killed or stopped.
 
 The events are those of `nemesis.py`. They also have `id`, which links an end to its beginning, and
 `text`, which says what the fault means. An action that cannot be applied is reported as `skipped`.
@@ -12,14 +13,16 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import combinations, count
+from math import inf
 from typing import Any, Protocol
 
-from quorate.chaos.experiment.model import ROLES, Action
+from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action
 from quorate.chaos.live.faults.cuts import around, between
 from quorate.chaos.live.lab.links import OPEN, Condition, Pair
 from quorate.chaos.process.errors import LabError
+from quorate.chaos.report import units
 
 LEADER_S = 5.0
 """How long an action waits for an election, if it needs to know the leader."""
@@ -45,6 +48,10 @@ class Stage(Protocol):
 
     async def leader(self, within_s: float) -> str: ...
     async def set_links(self, links: Mapping[Pair, Condition]) -> None: ...
+    async def set_disk(self, host: str, delay_s: float) -> None:
+        """Delay each sync of a running host. 0 is a healthy disk, and infinity a stalled one."""
+        ...
+
     async def kill(self, host: str) -> None: ...
     async def stop(self, host: str) -> None: ...
     async def start(self, host: str) -> None: ...
@@ -63,6 +70,7 @@ class _Fault:
     hosts: Sequence[str]
     pairs: Sequence[Pair] = ()
     condition: Condition = OPEN
+    sync_delay_s: float = 0.0
 
 
 class Timeline:
@@ -76,6 +84,8 @@ class Timeline:
         self._ids = count(1)
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         """Orders the actions on each host's process, because starting and stopping take time."""
+        self._sync_delays_s: dict[str, float] = {}
+        """The delay that is in effect in each host's process."""
         self._duration_s = 0.0
         self.began_s = self.ended_s = stage.now()
         self.failures: list[str] = []
@@ -113,7 +123,7 @@ class Timeline:
                 await _together(map(self._end, healed))
                 return
             groups, leader = await self._resolve(action)
-            if action.kind in ("isolate", "partition", "cut", "latency"):
+            if action.kind in LINK_ACTIONS:
                 await self._disturb_links(action, groups, leader)
             elif action.kind == "start":
                 await self._start(groups[0])
@@ -121,7 +131,8 @@ class Timeline:
                 await self._roll(action, groups[0], leader)
             else:
                 hosts = self._targets(action, groups[0])
-                await _together(self._disturb_host(action, host, leader) for host in hosts)
+                disturb = self._disturb_disk if action.kind in DISK_ACTIONS else self._disturb_host
+                await _together(disturb(action, host, leader) for host in hosts)
         except LabError as error:
             line = f"line {action.line}: " if action.line else ""
             why = f"{line}{action.kind} at {action.at_s:g} s could not be applied: {error}"
@@ -159,6 +170,10 @@ class Timeline:
         elif action.kind == "cut":
             pairs = [(sender, receiver) for sender in groups[0] for receiver in groups[1]]
             text = f"cut from {names[0]} to {names[1]}"
+        elif action.kind == "bandwidth":
+            pairs = between(*groups)
+            condition = Condition("narrow", rate_kb_s=action.rate_kb_s)
+            text = f"limit to {action.rate_kb_s} kB/s between {names[0]} and {names[1]}"
         else:
             pairs = between(*groups)
             delay_ms, jitter_ms = round(action.delay_s * 1000), round(action.jitter_s * 1000)
@@ -169,8 +184,20 @@ class Timeline:
             raise LabError(f"{text!r} affects no link")
         if action.kind == "partition" and sum(map(len, groups)) > len(set[str]().union(*groups)):
             raise LabError(f"{text!r} has a host on two sides")
-        fault = self._begin(action.kind, text, hosts, pairs, condition)
+        fault = self._begin(action.kind, text, hosts, pairs=pairs, condition=condition)
         await self._set_links(pairs)
+        await self._hold(action, fault)
+
+    async def _disturb_disk(self, action: Action, host: str, leader: str) -> None:
+        disk = f"the disk of {_named([host], leader)}"
+        delay_s, text = inf, f"stall {disk}"
+        if action.kind == "slow-disk":
+            delay_s, text = action.delay_s, f"slow {disk} by {units.seconds(action.delay_s)}"
+        async with self._turns[host]:
+            if not self._stage.running(host):
+                raise LabError(f"host {host} is not running")
+            fault = self._begin(action.kind, text, [host], sync_delay_s=delay_s)
+            await self._set_disk(host)
         await self._hold(action, fault)
 
     async def _disturb_host(self, action: Action, host: str, leader: str) -> None:
@@ -182,15 +209,17 @@ class Timeline:
             if action.kind == "pause":
                 self._stage.pause(host)
             else:
-                pauses = [one for one in self._faults_of(host) if one.name == "pause"]
-                for one in pauses:
-                    self._active.remove(one)
-                    self._tell(one, "end")
+                for ended in self._faults_of(host):
+                    if ended.name not in DOWN:
+                        self._active.remove(ended)
+                        self._tell(ended, "end")
                 if action.kind == "kill":
                     await self._stage.kill(host)
                 else:
                     self._stage.resume(host)
+                    await self._set_disk(host)
                     await self._stage.stop(host)
+                self._sync_delays_s.pop(host, None)
         if action.kind == "restart":
             await self._until(min(self._elapsed_s() + (action.for_s or 0.0), self._duration_s))
         if verb == "restart":
@@ -219,8 +248,8 @@ class Timeline:
     def _faults_of(self, host: str) -> list[_Fault]:
         return [fault for fault in self._active if not fault.pairs and host in fault.hosts]
 
-    def _begin(self, name: str, text: str, hosts: Sequence[str], *links: Any) -> _Fault:
-        fault = _Fault(next(self._ids), name, text, hosts, *links)
+    def _begin(self, name: str, text: str, hosts: Sequence[str], **effect: Any) -> _Fault:
+        fault = _Fault(next(self._ids), name, text, hosts, **effect)
         self._active.append(fault)
         self._tell(fault, "begin")
         return fault
@@ -243,9 +272,23 @@ class Timeline:
             if fault.name in DOWN:
                 async with self._turns[host]:
                     await self._stage.start(host)
-            elif not self._faults_of(host):
-                self._stage.resume(host)
+            else:
+                if not self._is_paused(host):
+                    self._stage.resume(host)
+                async with self._turns[host]:
+                    await self._set_disk(host)
         self._tell(fault, "end")
+
+    def _is_paused(self, host: str) -> bool:
+        return any(fault.name == "pause" for fault in self._faults_of(host))
+
+    async def _set_disk(self, host: str) -> None:
+        """Apply the host's disk faults. A paused host takes no commands, so it gets them later."""
+        delay_s = sum(fault.sync_delay_s for fault in self._faults_of(host))
+        reachable = self._stage.running(host) and not self._is_paused(host)
+        if reachable and delay_s != self._sync_delays_s.get(host, 0.0):
+            await self._stage.set_disk(host, delay_s)
+            self._sync_delays_s[host] = delay_s
 
     async def _set_links(self, pairs: Sequence[Pair]) -> None:
         await self._stage.set_links({pair: self._condition(pair) for pair in pairs})
@@ -255,11 +298,16 @@ class Timeline:
         active = [fault.condition for fault in self._active if pair in fault.pairs]
         if not active or CUT in active:
             return CUT if active else OPEN
-        return Condition(
+        delays = [condition for condition in active if condition.kind == "slow"]
+        rates = [condition.rate_kb_s for condition in active if condition.kind == "narrow"]
+        if not delays:
+            return Condition("narrow", rate_kb_s=min(rates))
+        slow = Condition(
             "slow",
-            latency_ms=sum(one.latency_ms for one in active),
-            jitter_ms=sum(one.jitter_ms for one in active),
+            latency_ms=sum(delay.latency_ms for delay in delays),
+            jitter_ms=sum(delay.jitter_ms for delay in delays),
         )
+        return replace(slow, kind="congested", rate_kb_s=min(rates)) if rates else slow
 
     def _tell(self, fault: _Fault, phase: str) -> None:
         event: dict[str, Any] = {"k": "fault", "name": fault.name, "phase": phase, "id": fault.id}

@@ -61,6 +61,8 @@ class _Subject(WorkloadSubject):
         super().__init__(world, options, run.workload)
         self._run = run
         self._stopping: set[str] = set()
+        self._healthy_sync_s: dict[str, tuple[float, float]] = {}
+        """The shortest and longest sync of each host without a disk fault."""
         hardware = Hardware(world.queue, skew_s=0, rate=1)
         self._outside = Process(world.queue, hardware, clock_offset_s=0)
         peers = {host: f"{host}:1" for host in run.experiment.hosts}
@@ -152,7 +154,9 @@ class _Subject(WorkloadSubject):
     async def set_links(self, links: Mapping[Pair, Condition]) -> None:
         network = self.world.network
         for pair, condition in links.items():
-            link, slow = network.links[pair], condition.kind == "slow"
+            link, slow = network.links[pair], condition.kind in ("slow", "congested")
+            narrow = condition.kind in ("narrow", "congested")
+            link.fault.bytes_per_s = condition.rate_kb_s * 1000 if narrow else None
             link.fault.slow_s = condition.latency_ms / 1000 if slow else 0.0
             link.fault.jitter_s = condition.jitter_ms / 1000 if slow else 0.0
             if condition.cuts:
@@ -160,8 +164,18 @@ class _Subject(WorkloadSubject):
             else:
                 network.unblock(link)
 
+    async def set_disk(self, host: str, delay_s: float) -> None:
+        disk = self.world.machines[host].disk.model
+        low_s, high_s = self._healthy_sync_s.setdefault(
+            host, (disk.latency_min_s, disk.latency_max_s)
+        )
+        disk.hung = delay_s == inf
+        added_s = 0.0 if disk.hung else delay_s
+        disk.latency_min_s, disk.latency_max_s = low_s + added_s, high_s + added_s
+
     async def kill(self, host: str) -> None:
         self.nemesis.kill(self.world.machines[host])
+        await self.set_disk(host, 0.0)  # a live disk fault ends with its process too
 
     async def stop(self, host: str) -> None:
         machine, tasks = self.world.machines[host], self._tasks[host]

@@ -27,6 +27,7 @@ from quorate.consistency.store.levels import bounded
 if TYPE_CHECKING:
     from quorate.chaos.live.lab.client import Client
     from quorate.consistency.store.receipts import Entry, Version
+    from quorate.consistency.store.store import Store
 
 ROTATE_S = 1.0
 SETUP_S = 30.0
@@ -56,12 +57,14 @@ class MixWorkload(Workload):
     def __init__(self, operations: Sequence[Operation], hosts: Sequence[str], folder: Path) -> None:
         self._operations, self._hosts, self._folder = operations, hosts, folder
         self._stores = sorted({one.store for one in operations if one.kind != "call"})
+        self._replicas = {operation.store: operation.replicas for operation in operations}
         self._sessions: dict[str, deque[_Session]] = {}
         """The idle sessions of each host process."""
 
     async def setup(self, client: Client) -> None:
-        for store in self._stores:
-            await client.host.store(store).get("setup", timeout=SETUP_S)
+        for name in self._stores:
+            store = client.host.store(name, replicas=self._replicas[name])
+            await store.get("setup", timeout=SETUP_S)
 
     def clients_of(self, host: str, count: int, rate: float) -> list[tuple[Invoke, float]]:
         return [
@@ -90,7 +93,7 @@ class MixWorkload(Workload):
     async def final_reads(self, client: Client) -> None:
         """Record every store in pages. An empty page shows that nothing was left out."""
         for name in self._stores:
-            store, after = client.host.store(name), ""
+            store, after = client.host.store(name, replicas=self._replicas[name]), ""
             options: dict[str, Any] = {"timeout": FINAL_S, "on_partition": "pause"}
             options["level"] = "linearizable" if name == "strong" else bounded(ms=FINAL_BOUND_MS)
             while True:
@@ -139,13 +142,17 @@ def workload_for(
 # --- operations -----------------------------------------------------------------------------------
 
 
+def _store(operation: Operation, client: Client) -> Store[Any]:
+    return client.host.store(operation.store, replicas=operation.replicas)
+
+
 def _shared_key(operation: Operation, client: Client, ago_s: float = 0.0) -> str:
     period = int((client.now() - ago_s) / ROTATE_S)
     return f"{operation.store}/{period}/{client.rng.randrange(operation.keys)}"
 
 
 async def _write(operation: Operation, session: _Session | None, client: Client) -> None:
-    store, value = client.host.store(operation.store), client.unique()
+    store, value = _store(operation, client), client.unique()
     new = operation.kind == "insert"
     key = f"{operation.store}/{value}" if new else _shared_key(operation, client)
     options: dict[str, Any] = {"consistency": operation.level, "timeout": operation.timeout_s}
@@ -176,7 +183,7 @@ async def _read(operation: Operation, session: _Session | None, client: Client) 
         if session.written.startswith(f"{operation.store}/") and client.rng.random() < 0.5:
             key = session.written
     async with client.op("read", key, bound, **more) as op:
-        entry = await client.host.store(operation.store).get_entry(key, **options)
+        entry = await _store(operation, client).get_entry(key, **options)
         # A degraded read promises no freshness, so it gets no rank to be checked by.
         op.ok(_value(entry), witness=None if entry.degraded else (0, _rank(entry.version)))
 

@@ -4,14 +4,18 @@ An outage starts when a call is waiting or has failed, and ends with the next ac
 in which nobody called does not start an outage, unless the hosts were down or paused. A measurement
 is therefore only as precise as the interval between calls. The wait for the first acknowledgement
 is startup, not an outage, if it ends before the first fault.
+
+Latency is not an outage. While links or disks are slow, a wait in which no call fails is an outage
+only if it is much longer than the calls that succeed under the same faults.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, pairwise
+from statistics import median
 from typing import Any, Literal
 
 from quorate.chaos.report import units
@@ -24,6 +28,10 @@ Period = tuple[float, float]
 
 OUTAGE_MIN_S = 0.25
 """A shorter wait counts as latency, not as an outage."""
+LATENCY_FACTOR = 2
+"""On slow links or disks, a wait of up to this many median latencies counts as latency too."""
+LATENCY_CALLS_MIN = 3
+"""Fewer acknowledged calls do not show that the service works at their latency."""
 LISTED_OUTAGES_MAX = 100
 """The number of outages of one level and host that `run.json` lists."""
 READS = ("read", "get", "look", "scan", "list")
@@ -149,6 +157,11 @@ def measure(
         (frame.begin, frame.end, set(frame.hosts))
         for frame in film([one for one in faults if one.condition in ("down", "paused")], end_s)
     ]
+    slowed = [
+        (frame.begin, frame.end)
+        for frame in film(faults, end_s)
+        if "impaired" in frame.links.values() or "degraded" in frame.hosts.values()
+    ]
     first_fault = min((fault.begin for fault in faults), default=float("-inf"))
     found: list[Service] = []
     for level, kind in sorted(groups, key=_rank):
@@ -160,7 +173,7 @@ def measure(
             called = hosts if host is None else [host]
             down = [(begin, end) for begin, end, gone in stopped if gone.issuperset(called)]
             acknowledged = sum(call.outcome == "ok" for call in own)
-            gaps = _gaps(own, down, min_s, first_fault)
+            gaps = _without_latency(_gaps(own, down, min_s, first_fault), own, slowed)
             found.append(Service(level, kind, host, len(own), acknowledged, gaps, noun))
     return found
 
@@ -198,6 +211,30 @@ def _gaps(
             stopped = any(begin < end and start < until for begin, until in down)
             found.append(Outage(start, end, following == end, stopped))
     return tuple(found)
+
+
+def _without_latency(
+    gaps: Sequence[Outage], calls: Sequence[Call], slowed: Sequence[Period]
+) -> tuple[Outage, ...]:
+    """Drop the gaps that are no longer than is usual for a period with slow links or disks."""
+    served = sorted((call.start, _end(call)) for call in calls if call.outcome == "ok")
+    failures = sorted(_end(call) for call in calls if call.outcome != "ok")
+    usual: list[tuple[float, float, float]] = []
+    for begin, end in slowed:
+        started = served[bisect_left(served, (begin,)) : bisect_left(served, (end,))]
+        latencies = [finish - start for start, finish in started if finish <= end]
+        if len(latencies) >= LATENCY_CALLS_MIN:
+            usual.append((begin, end, LATENCY_FACTOR * median(latencies)))
+
+    def is_latency(gap: Outage) -> bool:
+        if gap.down or bisect_left(failures, gap.start) < bisect_right(failures, gap.end):
+            return False
+        return any(
+            begin < gap.end and gap.start < end and gap.seconds <= limit_s
+            for begin, end, limit_s in usual
+        )
+
+    return tuple(gap for gap in gaps if not is_latency(gap))
 
 
 def summary(services: Sequence[Service]) -> list[list[str]]:

@@ -34,7 +34,8 @@ def outage_section(record: Recorded, services: Sequence[Service], cells: Grid) -
     said = (
         "An outage lasts from the first call that waits or fails until the next one succeeds. "
         "The bold rows show the cluster, which serves while any host does. A host has its own "
-        f"row if it had an outage. Waits below {units.seconds(OUTAGE_MIN_S)} count as latency."
+        f"row if it had an outage. Waits below {units.seconds(OUTAGE_MIN_S)} count as latency, "
+        "and so do the usual waits of successful calls on slow links or disks."
     )
     heads, *rows = summary(services[:SERVICES_MAX])
     named = [("works", "no outage"), ("cut", "outage")]

@@ -100,8 +100,13 @@ def reasons_of(record: Recorded) -> list[str]:
     for verdict in verdicts_of(run):
         if verdict.get("verdict") != "held" and not objects(verdict.get("anomalies")):
             found += strings_of(verdict.get("notes"))
+    found += [
+        f"Not decided: {expectation.get('text')}. Reason: {expectation.get('reason')}."
+        for expectation in expectations_of(run)
+        if expectation.get("verdict") == "unknown"
+    ]
     if not found and word_of(run) == "unknown":
-        found.append("The run was interrupted before its history was checked.")
+        found.append(f"The run recorded no {'reason' if run.get('verdict') else 'verdict'}.")
     return list(dict.fromkeys(found))
 
 

@@ -22,6 +22,7 @@ COLOURS: Mapping[Kind, str] = {
     "slow": "#ef6c00",
     "stalled": "#6a1b9a",
     "narrow": "#f9a825",
+    "congested": "#e65100",
     "sliced": "#00838f",
     "limited": "#5d4037",
 }

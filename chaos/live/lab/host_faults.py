@@ -101,9 +101,21 @@ async def fsync_fails(host: Host, order: Order) -> Answer:
 
 
 async def fsync_slow(host: Host, order: Order) -> Answer:
-    """Delay every commit by `delay_ms`, until `heal`."""
+    """Delay every commit by `delay_ms`, until `heal`. This replaces a stall."""
     _disk(host).delay_s = float(order["delay_ms"]) / 1000
+    end_stall(host)
     return {}
+
+
+async def fsync_stalls(host: Host, order: Order) -> Answer:
+    """Block every commit, until `heal` or `fsync-slow`."""
+    _disk(host).stall()
+    return {}
+
+
+def end_stall(host: Host) -> None:
+    """Let blocked commits continue. A host cannot stop while its disk is stalled."""
+    _disk(host).resume()
 
 
 async def clock_jump(host: Host, order: Order) -> Answer:
@@ -218,6 +230,7 @@ INJECTIONS: Final[Mapping[str, Callable[[Host, Order], Awaitable[Answer]]]] = {
     "disk-full": disk_full,
     "fsync-fails": fsync_fails,
     "fsync-slow": fsync_slow,
+    "fsync-stalls": fsync_stalls,
     "clock-jump": clock_jump,
     "compaction": compaction,
     "transfer": transfer,

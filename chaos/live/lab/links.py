@@ -31,12 +31,13 @@ Kind = Literal[
     "slow",
     "stalled",
     "narrow",
+    "congested",
     "sliced",
     "limited",
 ]
 KINDS: Final[tuple[Kind, ...]] = (
     *("open", "black_hole", "refused", "reset"),
-    *("slow", "stalled", "narrow", "sliced", "limited"),
+    *("slow", "stalled", "narrow", "congested", "sliced", "limited"),
 )
 BREAKING: Final = frozenset({"black_hole", "refused", "reset", "limited"})
 """Conditions that lose bytes. Removing one also closes the link's connections."""
@@ -50,7 +51,10 @@ TRIES_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """The fault on a link. `Condition()` is a healthy link. Each field applies to one kind."""
+    """The fault on a link. `Condition()` is a healthy link. Each field applies to one kind.
+
+    A `congested` link is both `slow` and `narrow`.
+    """
 
     kind: Kind = "open"
     latency_ms: int = 100
@@ -84,6 +88,8 @@ class Condition:
                 return (Toxic("bandwidth", {"rate": 0}),)
             case "narrow":
                 return (Toxic("bandwidth", {"rate": self.rate_kb_s}),)
+            case "congested":
+                return replace(self, kind="narrow").toxics() + replace(self, kind="slow").toxics()
             case "sliced":
                 numbers = {
                     "average_size": self.size_bytes,

@@ -241,6 +241,7 @@ async def main(settings: Answer, workload: Workload | None = None) -> int:
         worker = LabWorker(host, workload, settings)
         with suppress(asyncio.CancelledError):
             await worker.serve()
+        host_faults.end_stall(host)
         await host.stop(hand_over=worker.hand_over)
     except QuorateError as error:
         tell_error("host", f"{type(error).__name__}: {error}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from math import inf
 from random import Random
 from typing import Any
 
@@ -26,9 +27,14 @@ class Stage:
         self.down: set[str] = set()
         self.paused: set[str] = set()
         self.links: dict[Pair, Condition] = {}
+        self.disk_changes: list[tuple[int, str, float]] = []
+        self._began_s: float | None = None
 
     def now(self) -> float:
-        return asyncio.get_running_loop().time()
+        now = asyncio.get_running_loop().time()
+        if self._began_s is None:
+            self._began_s = now
+        return now - self._began_s
 
     def running(self, host: str) -> bool:
         return host not in self.down
@@ -41,6 +47,10 @@ class Stage:
 
     async def set_links(self, links: Mapping[Pair, Condition]) -> None:
         self.links = {pair: one for pair, one in {**self.links, **links}.items() if one != OPEN}
+
+    async def set_disk(self, host: str, delay_s: float) -> None:
+        assert host not in self.down | self.paused
+        self.disk_changes.append((round(self.now()), host, delay_s))
 
     async def kill(self, host: str) -> None:
         self.down.add(host)
@@ -178,3 +188,45 @@ def test_every_fault_of_a_generated_timeline_ends_once(seed: int) -> None:
     )
     assert begun == ended
     assert not (played.stage.links or played.stage.down or played.stage.paused)
+
+
+def test_disk_faults_add_up_and_end_independently() -> None:
+    played = Played(
+        Action("slow-disk", 1, None, ("leader",), delay_s=0.5),
+        Action("slow-disk", 2, 4, ("a",), delay_s=2),
+        Action("stalled-disk", 3, 1, ("a",)),
+        Action("heal", 8),
+    )
+    delays = [(at_s, delay_s) for at_s, _, delay_s in played.stage.disk_changes]
+    assert delays == [(1, 0.5), (2, 2.5), (3, inf), (4, 2.5), (6, 0.5), (8, 0)]
+    assert played.texts[0] == "slow the disk of the leader (a) by 500 ms"
+
+
+def test_a_paused_host_gets_its_disk_fault_when_it_resumes() -> None:
+    played = Played(Action("pause", 1, 3, ("b",)), Action("stalled-disk", 2, 4, ("b",)))
+    assert played.stage.disk_changes == [(4, "b", inf), (6, "b", 0)]
+    assert played.paused[3:5] == ["b", ""]
+
+
+@pytest.mark.parametrize(("kind", "healed"), [("kill", []), ("stop", [(2, "b", 0)])])
+def test_a_disk_fault_ends_with_its_process(kind: Any, healed: list[Any]) -> None:
+    played = Played(
+        Action("stalled-disk", 1, None, ("b",)),
+        Action(kind, 2, 1, ("b",)),
+        Action("stalled-disk", 5, 1, ("b",)),
+    )
+    assert played.stage.disk_changes == [(1, "b", inf), *healed, (5, "b", inf), (6, "b", 0)]
+    assert played.failures == []
+
+
+def test_the_lowest_bandwidth_applies_together_with_the_latency() -> None:
+    ends = (("a",), ("b",))
+    played = Played(
+        Action("bandwidth", 1, 4, groups=ends, rate_kb_s=100),
+        Action("bandwidth", 2, 1, groups=ends, rate_kb_s=10),
+        Action("latency", 4, 2, groups=ends, delay_s=0.08),
+    )
+    toxics = [links.get(("b", "a"), OPEN).toxics() for links in played.links[1:7]]
+    fast, slow, late = {"rate": 100}, {"rate": 10}, {"latency": 80, "jitter": 0}
+    seen = [[toxic.attributes for toxic in each] for each in toxics]
+    assert seen == [[fast], [slow], [fast], [fast, late], [late], []]

@@ -128,7 +128,7 @@ def test_the_word_of_a_run(run: dict[str, object], word: str) -> None:
 
 def test_a_run_that_left_nothing_has_a_page() -> None:
     root = parse(page(recorded("nothing")))
-    assert "interrupted before its history was checked" in root.by_id("verdict").text
+    assert "The run recorded no verdict." in root.by_id("verdict").text
     assert "run.json is missing" in root.text
 
 
