@@ -43,11 +43,11 @@ def virtual_mutants(*subjects: str) -> list[Mutant]:
     Args:
         subjects: Return only the bugs that these subjects must detect. Defaults to all subjects.
     """
-    from quorate.chaos.mutants import disasters, simulated
+    from quorate.chaos.mutants import disasters, liveness, simulated
 
     return [
         mutant
-        for mutant in (*_PORTABLE, *simulated.MUTANTS, *disasters.MUTANTS)
+        for mutant in (*_PORTABLE, *simulated.MUTANTS, *disasters.MUTANTS, *liveness.MUTANTS)
         if mutant.subject and (not subjects or mutant.subject in subjects)
     ]
 

@@ -13,6 +13,7 @@ from quorate.chaos.virtual.coordination.subject import (
 from quorate.chaos.virtual.disasters.subject import DisastersSubject
 from quorate.chaos.virtual.features import JobsSubject, MessagesSubject, RunsSubject, TopicsSubject
 from quorate.chaos.virtual.group.subject import GroupSubject
+from quorate.chaos.virtual.liveness.subject import LivenessSubject
 from quorate.chaos.virtual.mixed.subject import MixedSubject
 from quorate.chaos.virtual.stores.subject import StoresSubject
 from quorate.chaos.virtual.subject import Subject
@@ -34,6 +35,7 @@ SUBJECTS: dict[str, type[Subject]] = {
     JobsSubject.name: JobsSubject,
     AttemptsSubject.name: AttemptsSubject,
     DisastersSubject.name: DisastersSubject,
+    LivenessSubject.name: LivenessSubject,
 }
 """All subjects, by name."""
 MUTANTS = {mutant.name: mutant for mutant in virtual_mutants()}

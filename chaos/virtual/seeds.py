@@ -23,6 +23,7 @@ from quorate.chaos.virtual.catalogue import MUTANTS, subject_of
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.faults import possible
 from quorate.chaos.virtual.heap import collected_once
+from quorate.chaos.virtual.liveness import configuration as liveness
 from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration, draw_options
 from quorate.chaos.virtual.options import SECONDS, Options
 from quorate.chaos.virtual.run import Report, Run
@@ -64,6 +65,9 @@ class Task:
         elif subject == attempts.ATTEMPTS:
             more.setdefault("hosts", self.hosts)
             options = attempts.draw_options(seed, **more)
+        elif subject == liveness.LIVENESS:
+            more.setdefault("hosts", self.hosts)
+            options = liveness.draw_options(seed, **more)
         else:
             kinds = subject_of(subject).kinds
             if self.hosts is not None:

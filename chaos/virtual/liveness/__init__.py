@@ -1,0 +1,1 @@
+"""The subject `liveness`: a healthy majority must keep serving while faults last."""

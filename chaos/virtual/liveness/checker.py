@@ -1,0 +1,109 @@
+"""Decides whether the healthy hosts were served while a fault lasted."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from quorate.chaos.virtual.liveness.configuration import (
+    AGENT_RECOVERY_S,
+    LARGE_VALUE_BYTES,
+    LARGE_WRITERS,
+    LARGE_WRITES_S,
+    RECOVERY_S,
+    Conditions,
+)
+from quorate.hosts.settings.config import Settings
+
+OPERATIONS = ("key", "store", "strong store", "lock", "agent", "step", "job")
+CALL_S = 1.0
+"""The time that a call may take in addition to its round trips."""
+ROUND_TRIPS = 12
+"""Enough for the longest operations, a run and a job, which commit several times in sequence."""
+SLOW_SYNCS = 6
+"""The syncs that a key's write may wait for when all disks are slow."""
+
+
+@dataclass(slots=True)
+class Call:
+    """One call of a client. `target` is the host whose agent or queue it uses."""
+
+    operation: str
+    caller: str
+    target: str
+    began: float
+    ended: float = math.inf
+    error: str = ""
+
+
+@dataclass(slots=True)
+class Checker:
+    """Collects what happens during a fault, and lists the violations."""
+
+    conditions: Conditions
+    fault_at: float = math.inf
+    faulty: tuple[str, ...] = ()
+    all_syncs_s: float = 0.0
+    """The sync time if all disks are slow. No host then counts as faulty."""
+    calls: list[Call] = field(default_factory=list[Call])
+    leaders: list[str] = field(default_factory=list[str])
+    """The leader when the fault began, and each later one."""
+    activations: defaultdict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
+    """The hosts on which each agent was activated. An agent is named after its first host."""
+
+    def limit_s(self, call: Call) -> float:
+        """Return the time within which `call` must succeed, or infinity if it may fail."""
+        conditions, since_fault_s = self.conditions, call.began - self.fault_at
+        round_trip_s = conditions.round_trip_s + 2 * conditions.sync_s
+        if conditions.large_writes and since_fault_s < LARGE_WRITES_S + RECOVERY_S:
+            round_trip_s += LARGE_WRITERS * LARGE_VALUE_BYTES / conditions.bytes_per_s
+        limit_s = CALL_S + ROUND_TRIPS * round_trip_s
+        if call.caller in self.faulty or since_fault_s < RECOVERY_S:
+            return math.inf
+        if self.all_syncs_s:  # other operations contain calls whose default timeout may expire
+            return limit_s + SLOW_SYNCS * self.all_syncs_s if call.operation == "key" else math.inf
+        if call.target in self.faulty:  # the agent may stay on a slow host, if it answers
+            return limit_s + Settings().timeout_s if since_fault_s >= AGENT_RECOVERY_S else math.inf
+        return limit_s
+
+    def violations(self, now: float) -> Iterator[str]:
+        """Yield a message for each requirement that has been violated by `now`."""
+        yield from self._late_calls(now)
+        if now > self.fault_at + AGENT_RECOVERY_S:
+            yield from self._silent_agents()
+        if self._oscillates(self.leaders):
+            yield f"the leadership moved too often: {' > '.join(self.leaders)}"
+        for agent, hosts in self.activations.items():
+            if agent not in self.faulty and len(hosts) > 1:
+                yield f"healthy host {agent} lost its agent, which restarted on {hosts[-1]}"
+            elif self._oscillates(hosts):
+                yield f"the agent of {agent} moved too often: {' > '.join(hosts)}"
+
+    def _late_calls(self, now: float) -> Iterator[str]:
+        for call in self.calls:
+            limit_s = self.limit_s(call)
+            if limit_s < math.inf and (call.error or min(call.ended, now) > call.began + limit_s):
+                yield (
+                    f"the {call.operation} call from {call.caller} (target {call.target}) that "
+                    f"began {call.began - self.fault_at:.1f} s after the fault "
+                    + (f"failed with {call.error}" if call.error else f"took over {limit_s:.1f} s")
+                )
+
+    def _silent_agents(self) -> Iterator[str]:
+        answered = {
+            call.target
+            for call in self.calls
+            if call.caller not in self.faulty and not call.error
+            if self.fault_at <= call.began and call.ended <= self.fault_at + AGENT_RECOVERY_S
+        }
+        for host in self.faulty:
+            if host not in answered:
+                yield f"the agent of {host} did not answer within {AGENT_RECOVERY_S:g} s"
+
+    def _oscillates(self, hosts: list[str]) -> bool:
+        """Return whether a role went back to a host, or moved more often than faults explain."""
+        visited = [host for at, host in enumerate(hosts) if at == 0 or host != hosts[at - 1]]
+        moves_max = len(self.faulty) + 1 if self.faulty else 0
+        return len(set(visited)) < len(visited) or len(visited) - 1 > moves_max

@@ -1,0 +1,74 @@
+"""The subject `liveness`: its checker's rules, seeded runs and injected bugs."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.chaos.mutants.catalogue import virtual_mutants
+from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.virtual.liveness.checker import Call, Checker
+from quorate.chaos.virtual.liveness.configuration import Conditions
+from quorate.chaos.virtual.seeds import Task
+from quorate.core.errors import UsageError
+
+TASK = Task(("liveness",))
+FINDINGS = {"commit-waits-for-all": "took over"}
+"""A fragment of the violation that each injected bug must cause."""
+
+
+def checker_with(*calls: Call, faulty: tuple[str, ...] = ("c",)) -> Checker:
+    conditions = Conditions(0.001, 0.001, 1e8, large_writes=False, leader_is_faulty=True)
+    return Checker(conditions, fault_at=0, faulty=faulty, calls=list(calls))
+
+
+@pytest.mark.parametrize(
+    ("call", "is_violation"),
+    [
+        (Call("key", "a", "b", 2.9, 8, "Timeout"), False),
+        (Call("key", "a", "b", 3, 3.1, "Timeout"), True),
+        (Call("key", "a", "b", 3, 3.9), False),
+        (Call("key", "a", "b", 3, 4.2), True),
+        (Call("job", "a", "b", 3), True),
+        (Call("key", "c", "b", 5, 6, "Timeout"), False),
+        (Call("agent", "a", "c", 14, 19, "Timeout"), False),
+        (Call("agent", "a", "c", 15, 19, "Timeout"), True),
+    ],
+)
+def test_calls_of_healthy_hosts_must_succeed_in_time(call: Call, is_violation: bool) -> None:
+    checker = checker_with(Call("agent", "a", "c", 1, 2), call)
+    assert bool(list(checker.violations(20))) == is_violation
+
+
+def test_the_agent_of_a_faulty_host_must_answer_within_15_seconds() -> None:
+    checker = checker_with(Call("agent", "a", "c", 14, 15.5))
+    assert list(checker.violations(16)) == ["the agent of c did not answer within 15 s"]
+
+
+@pytest.mark.parametrize(
+    ("leaders", "faulty", "is_violation"),
+    [("ca", ("c",), False), ("cac", ("c",), True), ("cabd", ("c",), True), ("ca", (), True)],
+)
+def test_the_leadership_must_settle(
+    leaders: str, faulty: tuple[str, ...], is_violation: bool
+) -> None:
+    checker = checker_with(faulty=faulty)
+    checker.leaders = list(leaders)
+    assert bool(list(checker.violations(10))) == is_violation
+
+
+def test_only_the_agent_of_a_faulty_host_may_restart() -> None:
+    checker = checker_with()
+    checker.activations.update(a=["a", "a"], b=["b"], c=["c", "b"])
+    assert list(checker.violations(10)) == ["healthy host a lost its agent, which restarted on a"]
+
+
+def test_two_hosts_are_refused() -> None:
+    with pytest.raises(UsageError, match="at least 3 hosts"):
+        Task(("liveness",), hosts=2).options(0)
+
+
+@pytest.mark.parametrize("mutant", virtual_mutants("liveness"), ids=lambda mutant: mutant.name)
+def test_the_mutant_is_found(mutant: Mutant) -> None:
+    task = Task(("liveness",), plant=mutant.name, hosts=3)
+    findings = (text for seed in range(5) for text in task.run(task.options(seed)).findings)
+    assert any(FINDINGS[mutant.name] in text for text in findings)
