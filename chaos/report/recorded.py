@@ -151,7 +151,7 @@ def faults_of(events: Iterable[Mapping[str, Any]], zero_s: float) -> list[Fault]
 
 def _run(text: str, notes: list[str]) -> dict[str, Any]:
     if not text.strip():
-        notes.append("run.json is missing: the run ended before it was written")
+        notes.append("run.json is missing")
         return {}
     try:
         body: Any = json.loads(text)
@@ -237,7 +237,7 @@ def _events(rows: Iterable[str], counts: dict[str, int]) -> Iterator[Event]:
             continue
         yield event
     if unread:
-        _count(counts, "a line is truncated (its writer stopped in the middle) and was left out")
+        _count(counts, "a line is truncated and was left out")
 
 
 def _pairable(events: Sequence[Event], counts: dict[str, int]) -> Iterator[Event]:

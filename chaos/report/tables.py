@@ -298,7 +298,7 @@ def fault_table(recoveries: Sequence[recovery.Recovery], services: Sequence[Serv
         "level succeeded on any host, until one succeeded on every host that worked before, and "
         "until throughput over half a second reached 80 % of its level before the first fault. "
         "“Not seen” means not before the next fault or the end of the run. A dash means not "
-        "measured, because another fault was active or there was no time."
+        "measured, as happens when another fault is active or too little time remains."
     )
     more = len(recoveries) - len(rows)
     note += f" And {units.many(more, 'more fault', 'more faults')}." if more else ""

@@ -144,3 +144,12 @@ def test_a_run_ends_with_its_outages_expectations_verdict_and_report(tmp_path):
     assert "failover, in virtual time Expectations not met: 1 of 1." in page.by_id("verdict").text
     assert "strong writes <never> stop they stopped" in page.by_id("expectations").text
     assert "strong writes 680 ms" in page.by_id("headline").text
+
+
+def test_on_slow_links_only_unusual_waits_and_failures_are_outages():
+    slow = [("a", "write", "strong", start, start + 1, "ok") for start in (0, 1, 2, 3, 7, 9)]
+    long_wait = ("a", "write", "strong", 4, 7, "ok")
+    refusal = ("a", "write", "strong", 8, 8.5, "fail")
+    calls = history(*slow, long_wait, refusal)
+    fault = {"name": "latency", "t": 0, "pairs": [["a", "b"]], "kinds": ["slow"]}
+    assert periods(outages(calls, [fault]))["strong writes", "a"] == [(4, 7), (8, 10)]
