@@ -12,6 +12,7 @@ from quorate.core.raft.leader import heartbeat_of
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth, ServerTls, SharedSecret
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.links import Links
+from quorate.core.wire.relay import Relay
 from quorate.hosts.model.environment import AgentSettings
 from quorate.hosts.settings.config import Settings
 
@@ -61,15 +62,20 @@ class RaftNet:
 
 
 class RequestNet:
-    """Sends requests and responses between hosts, with lease renewals in the urgent lane."""
+    """Sends requests and responses between hosts, with lease renewals in the urgent lane.
 
-    def __init__(self, mesh: Links) -> None:
+    Renewals are not relayed. A host that cannot reach the leader cannot commit, so its leases must
+    end.
+    """
+
+    def __init__(self, mesh: Links, relay: Relay) -> None:
         self._mesh = mesh
+        self._relay = relay
 
     def send(self, peer: str, message: dict[str, Any]) -> bool:
         """Queue a request or a response. Return False if it was certainly not sent."""
         if URGENT not in message:
-            return self._mesh.send(peer, message)
+            return self._relay.send(peer, message)
         # Earlier releases would drop the requests that an urgent one has overtaken.
         overtakes = message["type"] == "res" or URGENT_REQUESTS in self._mesh.about(peer)
         return self._mesh.send(peer, message, Lane.URGENT if overtakes else Lane.NORMAL)

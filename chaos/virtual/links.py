@@ -202,6 +202,11 @@ class VirtualLinks:
     def is_up(self, peer: str) -> bool:
         return peer in self._up
 
+    def silent_s(self, peer: str) -> float:
+        """Return how long the link has been blocked, as if a ping was acknowledged just before."""
+        fault = self._network.links[self.host_id, peer].fault
+        return self._network.queue.now - fault.blocked_at if fault.blocked else 0.0
+
     def rtt(self, peer: str) -> float | None:
         return RTT_S if peer in self._up else None
 

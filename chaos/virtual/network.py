@@ -91,6 +91,7 @@ class Fault:
     """The current fault state of a link."""
 
     blocked: bool = False
+    blocked_at: float = 0.0
     slow_s: float = 0.0
     jitter_s: float = 0.0
     """The most by which a delay differs from `slow_s`."""
@@ -318,7 +319,7 @@ class Network:
         """Block the link. The source notices after `notice_s` and closes the connection."""
         if link.fault.blocked:
             return
-        link.fault.blocked = True
+        link.fault.blocked, link.fault.blocked_at = True, self.queue.now
         connection = link.connection
 
         def notice() -> None:

@@ -152,7 +152,7 @@ class Requests:
         self._handlers: dict[str, Handler] = {}
         self._asked: dict[int, _PendingRequest] = {}
         self._answering: dict[str, int] = {}
-        self._run_id = run_id
+        self.run_id = run_id
         self._heard: dict[tuple[str, bool], dict[int, int]] = {}
         """The highest request ID received, by (peer, urgent) and incarnation. The current
         incarnation is last.
@@ -204,7 +204,7 @@ class Requests:
         message: dict[str, Any] = {
             "type": "req",
             "id": asked.id,
-            "run": self._run_id,
+            "run": self.run_id,
             "method": method,
             "args": args,
             "deadline_ms": deadline_ms,

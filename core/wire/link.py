@@ -199,11 +199,15 @@ class Link:
             self.reach.forget_pings()
         if not self.up:
             return
-        silence = self.reach.silent_s(max(self.up_since_s, self._awake_since_s), now_s)
+        silence = self.silent_s(now_s)
         if silence > self._shared.limits.link_silence_max_s:
             self.redial(f"nothing was acknowledged for {silence:.1f} s")
         else:
             self._ping(now_s)
+
+    def silent_s(self, now_s: float) -> float:
+        """Return how long nothing was acknowledged, not counting a stall of this host."""
+        return self.reach.silent_s(max(self.up_since_s, self._awake_since_s), now_s)
 
     def _ping(self, now_s: float) -> None:
         number = self.reach.ping(now_s)

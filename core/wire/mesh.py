@@ -319,6 +319,11 @@ class Mesh:
         link = self._links.get(peer)
         return link is not None and link.up
 
+    def silent_s(self, peer: str) -> float:
+        """The seconds since `peer` acknowledged a ping, or 0 if its link is not up."""
+        link = self._links.get(peer)
+        return link.silent_s(self._clock.monotonic()) if link is not None and link.up else 0.0
+
     def rtt(self, peer: str) -> float | None:
         """The smoothed round-trip time in seconds; None when unknown."""
         link = self._links.get(peer)

@@ -279,12 +279,23 @@ class Finder:
         last = 0.0
         for message in hold.messages():
             if message.deadline <= now:
-                text = f"{message.method}: no host for agent {target!r} was found in time"
-                why = self._directory.missing_class(target)
-                self.end_badly(target, message, Timeout(f"{text}: {why}" if why else text))
+                error = Timeout(f"{message.method}: {self._why_undelivered(target)}")
+                self.end_badly(target, message, error)
             elif not message.ended:
                 last = max(last, message.deadline)
         return last
+
+    def _why_undelivered(self, target: str) -> str:
+        record = self._directory.look(target)
+        host = record.host if record is not None and self._directory.runs(record) else self._host_id
+        if host != self._host_id and not self._world.is_up(host):
+            return (
+                f"agent {target!r} is on host {host!r}, but the link from {self._host_id!r} to "
+                f"{host!r} is down and no other host can relay the call"
+            )
+        text = f"no host for agent {target!r} was found in time"
+        why = self._directory.missing_class(target)
+        return f"{text}: {why}" if why else text
 
     async def _back_off(self, target: str, hold: Hold, until: float) -> None:
         """Back off exponentially if messages keep being returned."""

@@ -1,0 +1,273 @@
+"""Routes messages through a third host while the direct link to their target is broken.
+
+A route is checked from end to end by probes, so it leads only through and to hosts that support
+relaying. It has one intermediate host at most.
+
+Invariants:
+
+- A message is sent on one route only, and is never resent, so it is delivered at most once.
+- A sender numbers its routes to each target. The target drops a message from an earlier route once
+  it has received one from a later route, so a change of route does not reorder messages.
+- A change of route that may have lost messages is reported like a reconnect: down, then up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final, cast
+
+from quorate.core import codec
+from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.errors import LimitExceeded
+from quorate.core.wire.frames import ProtocolError
+from quorate.core.wire.limits import Lane
+from quorate.core.wire.links import Links
+
+RELAY: Final = "relay"
+"""The type of relayed messages, and the handshake field that holds the host's incarnation."""
+CHECK_INTERVAL_S: Final = 0.25
+SILENCE_MAX_S: Final = 1.5
+"""A link or a route is avoided after this long without an acknowledgement."""
+PROBED_HOSTS_MAX: Final = 3
+"""How many hosts are tried as the relay for one target in each check."""
+HELD_BYTES_MAX: Final = 8 * 1024 * 1024
+"""The size of the messages to one target that may wait for the return to the direct link."""
+SENDERS_REMEMBERED_MAX: Final = 1024
+
+Message = dict[str, Any]
+
+
+@dataclass(slots=True)
+class _Detour:
+    """A route through the host `via`."""
+
+    via: str
+    confirmed_at: float
+    drain_probe: float | None = None
+    """The last probe of a route that is being left. Later messages are held until it returns."""
+    held: list[bytes] = field(default_factory=list[bytes])
+    held_bytes: int = 0
+
+
+class Relay:
+    """Chooses the route to each peer, and forwards messages between other hosts.
+
+    Args:
+        host_id: This host.
+        links: The direct connections.
+        clock: Measures the age of probes.
+        scheduler: Runs the periodic check.
+        deliver: Called with (sender, message) for each message to this host.
+        on_route: Called with (peer, up) when a route to the peer appears or may have lost messages.
+    """
+
+    def __init__(
+        self,
+        host_id: str,
+        links: Links,
+        clock: Clock,
+        scheduler: Scheduler,
+        *,
+        deliver: Callable[[str, Message], object],
+        on_route: Callable[[str, bool], object],
+    ) -> None:
+        self._host_id = host_id
+        self._links = links
+        self._clock = clock
+        self._scheduler = scheduler
+        self._deliver = deliver
+        self._on_route = on_route
+        self._incarnation = 0
+        self._detours: dict[str, _Detour] = {}
+        self._offers: dict[str, str] = {}
+        """By target, a host through which a probe has returned since the last check."""
+        self._route_numbers: dict[str, int] = {}
+        self._newest_routes: dict[tuple[str, object], int] = {}
+        """The highest route number received, by (sender, incarnation)."""
+        self._forwarded: dict[str, dict[str, None]] = {}
+        """By target, the senders whose messages this host has forwarded."""
+        self._checks = 0
+        self._timer: Timer | None = None
+
+    def start(self, incarnation: int) -> None:
+        """Begin to check the routes. `incarnation` must differ for each start of this host."""
+        self._incarnation = incarnation
+        self._timer = self._scheduler.call_later(CHECK_INTERVAL_S, self._check_routes)
+
+    def stop(self) -> None:
+        """Stop checking the routes. Safe to call twice."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def about(self) -> dict[str, int]:
+        """Return the handshake field that announces support for relaying."""
+        return {RELAY: self._incarnation}
+
+    # --- sending ----------------------------------------------------------------------------------
+
+    def is_up(self, peer: str) -> bool:
+        """Return whether this host can send to `peer`, directly or through another host."""
+        return peer in self._detours or self._links.is_up(peer)
+
+    def send(self, peer: str, message: Message, lane: Lane = Lane.NORMAL) -> bool:
+        """Queue a message on the current route. The result and errors are those of `Mesh.send`."""
+        number = self._route_numbers.get(peer)
+        if number is None:
+            return self._links.send(peer, message, lane)
+        message = {**message, "route": [self._incarnation, number]}
+        detour = self._detours.get(peer)
+        if detour is None:
+            return self._links.send(peer, message, lane)
+        body = codec.dumps(message)
+        if detour.drain_probe is None:
+            # One lane for all, because the sender cannot see the queues of the second link.
+            return self._post(detour.via, peer, {"body": body}, Lane.NORMAL)
+        if detour.held_bytes + len(body) > HELD_BYTES_MAX:
+            return False
+        detour.held.append(body)
+        detour.held_bytes += len(body)
+        return True
+
+    def _post(self, via: str, target: str, fields: Message, lane: Lane = Lane.URGENT) -> bool:
+        envelope = {"type": RELAY, "from": self._host_id, "to": target, "lane": int(lane)}
+        return self._links.send(via, {**envelope, **fields}, lane)
+
+    # --- choosing routes --------------------------------------------------------------------------
+
+    def _works(self, peer: str) -> bool:
+        return self._links.is_up(peer) and self._links.silent_s(peer) <= SILENCE_MAX_S
+
+    def _check_routes(self) -> None:
+        self._timer = self._scheduler.call_later(CHECK_INTERVAL_S, self._check_routes)
+        self._checks += 1
+        now = self._clock.monotonic()
+        # Offers wait for this check, by which time a peer that was only stalled has acknowledged.
+        offers, self._offers = self._offers, {}
+        for peer, detour in list(self._detours.items()):
+            if now - detour.confirmed_at > SILENCE_MAX_S:
+                self._reset_route(peer, None)
+            elif detour.drain_probe is None and self._works(peer):
+                detour.drain_probe = now
+                self._post(detour.via, peer, {"probe": now}, Lane.NORMAL)
+            elif detour.drain_probe is None:
+                self._post(detour.via, peer, {"probe": now})
+        peers = self._links.peers
+        for peer in peers:
+            if peer in self._detours or self._works(peer):
+                continue
+            if peer in offers and self._works(offers[peer]):
+                self._reset_route(peer, _Detour(offers[peer], now))
+                continue
+            relays = [via for via in peers if RELAY in self._links.about(via) and self._works(via)]
+            for step in range(min(PROBED_HOSTS_MAX, len(relays))):
+                via = relays[(self._checks * PROBED_HOSTS_MAX + step) % len(relays)]
+                self._post(via, peer, {"probe": now})
+
+    def _reset_route(self, peer: str, detour: _Detour | None) -> None:
+        """Replace a route that may have lost messages. None selects the direct link."""
+        was_up = self.is_up(peer)
+        self._route_numbers[peer] = self._route_numbers.get(peer, 0) + 1
+        if detour is None:
+            del self._detours[peer]
+        else:
+            self._detours[peer] = detour
+        if was_up:
+            self._on_route(peer, False)
+        if self.is_up(peer):
+            self._on_route(peer, True)
+
+    def _on_echo(self, via: str, peer: str, probe: object) -> None:
+        detour = self._detours.get(peer)
+        if detour is None:
+            self._offers.setdefault(peer, via)
+        elif detour.via == via:
+            detour.confirmed_at = self._clock.monotonic()
+            if probe == detour.drain_probe:
+                self._return_to_link(peer, detour)
+
+    def _return_to_link(self, peer: str, detour: _Detour) -> None:
+        """Leave a detour whose messages have all arrived, without failing the calls under way."""
+        sent = all(self._links.send(peer, codec.loads(body)) for body in detour.held)
+        if sent and self._links.is_up(peer):
+            del self._detours[peer]
+        else:
+            self._reset_route(peer, None)
+
+    def on_link(self, peer: str, *, up: bool) -> None:
+        """Handle the direct link to `peer` going up or down."""
+        if peer not in self._detours:
+            self._on_route(peer, up)
+        if up:
+            return
+        for target, detour in list(self._detours.items()):
+            if detour.via == peer:
+                self._reset_route(target, None)
+        for sender in self._forwarded.pop(peer, ()):
+            self._report_loss(sender, peer)
+
+    # --- receiving --------------------------------------------------------------------------------
+
+    def on_message(self, peer: str, message: Message) -> None:
+        """Handle what `peer` sent through its relay. Raises `ProtocolError` if it is malformed."""
+        if message.get("type") != RELAY:
+            self._accept(peer, message)
+            return
+        sender, target, lane = message.get("from"), message.get("to"), message.get("lane")
+        if type(sender) is not str or type(target) is not str or lane not in (0, 1):
+            raise ProtocolError(f"host {peer!r} sent a malformed {RELAY!r} message")
+        if target != self._host_id:
+            if sender == peer:
+                self._forward(sender, target, message, Lane(lane))
+        elif sender not in self._links.peers:
+            return
+        elif "body" in message:
+            self._accept(sender, _decoded(peer, message["body"]))
+        elif "probe" in message:
+            self._post(peer, sender, {"echo": message["probe"]})
+        elif "echo" in message:
+            self._on_echo(peer, sender, message["echo"])
+        elif "lost" in message and sender in self._detours and self._detours[sender].via == peer:
+            self._reset_route(sender, None)
+
+    def _accept(self, sender: str, message: Message) -> None:
+        """Deliver a message, unless one from a later route has overtaken it."""
+        if "route" not in message and not self._newest_routes:
+            self._deliver(sender, message)
+            return
+        connected = self._links.about(sender).get(RELAY, 0)
+        match message.pop("route", [connected, 0]):
+            case [int(incarnation), int(number)]:
+                key = sender, incarnation
+            case _:
+                raise ProtocolError(f"host {sender!r} sent a message with a malformed route")
+        newest = self._newest_routes.get(key, 0)
+        if number < newest:
+            return
+        if number > newest:
+            self._newest_routes[key] = number
+            if len(self._newest_routes) > SENDERS_REMEMBERED_MAX:
+                del self._newest_routes[next(iter(self._newest_routes))]
+        self._deliver(sender, message)
+
+    def _forward(self, sender: str, target: str, message: Message, lane: Lane) -> None:
+        sent = False
+        if RELAY in self._links.about(target):
+            with suppress(LimitExceeded):
+                sent = self._links.send(target, message, lane)
+        if "body" in message and sent:
+            self._forwarded.setdefault(target, {})[sender] = None
+        elif "body" in message:
+            self._report_loss(sender, target)
+
+    def _report_loss(self, sender: str, target: str) -> None:
+        self._post(sender, sender, {"from": target, "lost": True})
+
+
+def _decoded(peer: str, body: object) -> Message:
+    with suppress(codec.Malformed):
+        message: object = codec.loads(body) if isinstance(body, bytes) else None
+        if isinstance(message, dict):
+            return cast("Message", message)
+    raise ProtocolError(f"host {peer!r} relayed a message that is not a map")

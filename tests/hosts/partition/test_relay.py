@@ -1,0 +1,133 @@
+"""Calls between two hosts whose link is broken go through a third host."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster, run
+from quorate.core.wire import relay
+
+SILENT_S = 6.0
+"""How long a host takes to close a link that has gone silent."""
+
+
+class Recorder(quorate.Agent):
+    kind = "relay.Recorder"
+
+    async def on_start(self) -> None:
+        self.numbers: list[int] = []
+
+    async def add(self, number: int) -> None:
+        self.numbers.append(number)
+
+    async def recorded(self, delay_s: float = 0.0) -> list[int]:
+        await asyncio.sleep(delay_s)
+        return self.numbers
+
+    async def count(self, stop: int) -> AsyncIterator[int]:
+        for number in range(stop):
+            yield number
+
+
+@asynccontextmanager
+async def followers():
+    """Yield the network, the calling host, the agent's host and the caller's proxy."""
+    async with VirtualCluster.local(3) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Recorder)
+            await host.agents.ready(30)
+        leader = await cluster.leader()
+        caller, owner = (host for host in cluster.hosts.values() if host is not leader)
+        await asyncio.sleep(1)
+        await leader.agents.start(Recorder, "recorder", hints={"host": owner.id})
+        recorder = caller.agents.get("recorder")
+        await recorder.recorded()
+        yield cluster.world.network, caller, owner, recorder
+
+
+@pytest.mark.parametrize("notice_s", [0.0, SILENT_S])
+@pytest.mark.parametrize("broken", ["calls", "replies", "both"])
+def test_calls_succeed_within_three_seconds_of_the_cut(broken: str, notice_s: float) -> None:
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, recorder):
+            if broken != "replies":
+                network.block(network.links[caller.id, owner.id], notice_s)
+            if broken != "calls":
+                network.block(network.links[owner.id, caller.id], notice_s)
+            owner.group.requests.handle("echo", lambda peer, args, reply: reply([peer, *args]))
+            await asyncio.sleep(2.5)
+            for _ in range(10):  # also while the silent link is closed
+                async with asyncio.timeout(0.5):
+                    assert await recorder.recorded() == []
+                    assert [n async for n in recorder.count(3)] == [0, 1, 2]
+                    answer = await caller.group.requests.ask(owner.id, "echo", [1], 1.0)
+                    assert answer == [caller.id, 1]
+                await asyncio.sleep(0.5)
+            assert caller.partition.state == "majority_side"
+
+    run(scenario())
+
+
+async def numbers_after_a_silent_cut() -> list[int]:
+    """Send numbers while a link holds its bytes for 3 s and then delivers them late."""
+    async with followers() as (network, caller, owner, _):
+        received: list[int] = []
+        owner.runtime.relay._deliver = lambda peer, message: received.extend(message.get("n", ()))
+        link = network.links[caller.id, owner.id]
+        network.block(link, SILENT_S)
+        for number in range(500):
+            if number == 300:
+                network.unblock(link)
+            assert caller.runtime.relay.send(owner.id, {"type": "res", "n": [number]})
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(1)
+        return received
+
+
+def test_messages_keep_their_order_when_the_route_changes() -> None:
+    received = run(numbers_after_a_silent_cut())
+    assert received == list(range(received[0], 500))
+    assert received[0] < 250
+
+
+def test_accepting_an_earlier_route_reorders_messages(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(relay, "SENDERS_REMEMBERED_MAX", 0)
+    received = run(numbers_after_a_silent_cut())
+    assert received != sorted(received)
+
+
+def test_return_to_the_direct_link_fails_no_call_and_loses_no_tell() -> None:
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, recorder):
+            network.block(network.links[caller.id, owner.id], 0.0)
+            await asyncio.sleep(1)
+            for link in network.of(caller.id):  # the direct link will be the faster route
+                link.fault.slow_s = 0.0 if link.target == owner.id else 0.05
+            slow_call = asyncio.ensure_future(recorder.recorded(2.0))
+            network.unblock(network.links[caller.id, owner.id])
+            for number in range(150):
+                recorder.tell.add(number)
+                await asyncio.sleep(0.01)
+            await slow_call
+            assert await recorder.recorded() == list(range(150))
+            assert not caller.runtime.relay._detours
+
+    run(scenario())
+
+
+def test_error_names_the_link_if_no_host_announces_relaying(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(relay.Relay, "about", lambda self: {})
+
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, recorder):
+            network.block(network.links[caller.id, owner.id], 0.0)
+            await asyncio.sleep(3)
+            with pytest.raises(quorate.Timeout, match=f"link from '{caller.id}' to '{owner.id}'"):
+                await recorder.recorded()
+
+    run(scenario())
