@@ -138,7 +138,7 @@ def test_a_write_is_stored_here_when_all_owners_are_silent(counter: bool) -> Non
 def test_calls_that_need_an_owner_outlast_a_stall_of_all_of_them() -> None:
     async def scenario(s: Scene) -> None:
         await s.store.put(s.key, 1, wait_for=3)
-        s.block(s.owners)
+        s.block(list(s.a.mesh.peers))  # the fifth host too, which would relay the requests
         await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
         read = asyncio.create_task(s.store.get(s.key))
         with pytest.raises(NotCommitted, match="nothing was written"):
