@@ -21,6 +21,7 @@ from quorate.chaos.virtual.liveness.configuration import (
 from quorate.chaos.virtual.liveness.faults import ALL_DISKS_SLOW, FAULTS
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
+from quorate.chaos.virtual.network import SILENCE_S
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
@@ -188,6 +189,11 @@ class LivenessSubject(Subject):
     def calm(self) -> None:
         self._is_calm = True
         self._apply_conditions()
+        network = self.world.network
+        for link in network.links.values():
+            # Bytes in flight keep the arrival time that the narrow link gave them.
+            if link.busy_until > self.world.now + SILENCE_S:
+                network.cut(link, notice_s=0.0)
         self._recovering = list(self.world.machines)
         for machine in self.world.machines.values():
             machine.spawn(self._recover(machine.id))
