@@ -15,11 +15,14 @@ from quorate.chaos.virtual.liveness.configuration import (
     RECOVERY_S,
     Conditions,
 )
+from quorate.chaos.virtual.liveness.faults import DISK_FAULTS
 from quorate.hosts.settings.config import Settings
 
 OPERATIONS = ("key", "store", "strong store", "lock", "agent", "step", "job")
-CALL_S = 1.0
-"""The time that a call may take in addition to its round trips."""
+DISK_FAULT_CALL_S = 1.0
+"""The time that a call may take in addition to its round trips, when a faulty disk is bypassed.
+Under other faults a call may take `RECOVERY_S`, because a leader with a slow link may stay leader.
+"""
 ROUND_TRIPS = 12
 """Enough for the longest operations, a run and a job, which commit several times in sequence."""
 SLOW_SYNCS = 6
@@ -43,6 +46,7 @@ class Checker:
     """Collects what happens during a fault, and lists the violations."""
 
     conditions: Conditions
+    fault: str = ""
     fault_at: float = math.inf
     faulty: tuple[str, ...] = ()
     all_syncs_s: float = 0.0
@@ -55,11 +59,9 @@ class Checker:
 
     def limit_s(self, call: Call) -> float:
         """Return the time within which `call` must succeed, or infinity if it may fail."""
-        conditions, since_fault_s = self.conditions, call.began - self.fault_at
-        round_trip_s = conditions.round_trip_s + 2 * conditions.sync_s
-        if conditions.large_writes and since_fault_s < LARGE_WRITES_S + RECOVERY_S:
-            round_trip_s += LARGE_WRITERS * LARGE_VALUE_BYTES / conditions.bytes_per_s
-        limit_s = CALL_S + ROUND_TRIPS * round_trip_s
+        since_fault_s = call.began - self.fault_at
+        limit_s = DISK_FAULT_CALL_S if self.fault in DISK_FAULTS else RECOVERY_S
+        limit_s += self._round_trips_s(since_fault_s)
         if call.caller in self.faulty or since_fault_s < RECOVERY_S:
             return math.inf
         if self.all_syncs_s:  # other operations contain calls whose default timeout may expire
@@ -68,11 +70,17 @@ class Checker:
             return limit_s + Settings().timeout_s if since_fault_s >= AGENT_RECOVERY_S else math.inf
         return limit_s
 
+    def _round_trips_s(self, since_fault_s: float) -> float:
+        conditions = self.conditions
+        round_trip_s = conditions.round_trip_s + 2 * conditions.sync_s
+        if conditions.large_writes and since_fault_s < LARGE_WRITES_S + RECOVERY_S:
+            round_trip_s += LARGE_WRITERS * LARGE_VALUE_BYTES / conditions.bytes_per_s
+        return ROUND_TRIPS * round_trip_s
+
     def violations(self, now: float) -> Iterator[str]:
         """Yield a message for each requirement that has been violated by `now`."""
         yield from self._late_calls(now)
-        if now > self.fault_at + AGENT_RECOVERY_S:
-            yield from self._silent_agents()
+        yield from self._late_recoveries(now)
         if self._oscillates(self.leaders):
             yield f"the leadership moved too often: {' > '.join(self.leaders)}"
         for agent, hosts in self.activations.items():
@@ -91,16 +99,22 @@ class Checker:
                     + (f"failed with {call.error}" if call.error else f"took over {limit_s:.1f} s")
                 )
 
-    def _silent_agents(self) -> Iterator[str]:
-        answered = {
-            call.target
-            for call in self.calls
-            if call.caller not in self.faulty and not call.error
-            if self.fault_at <= call.began and call.ended <= self.fault_at + AGENT_RECOVERY_S
-        }
-        for host in self.faulty:
-            if host not in answered:
-                yield f"the agent of {host} did not answer within {AGENT_RECOVERY_S:g} s"
+    def _late_recoveries(self, now: float) -> Iterator[str]:
+        if self.all_syncs_s:
+            return
+        first_answers: dict[tuple[str, float], float] = {}
+        for call in self.calls:
+            if call.caller in self.faulty:
+                continue
+            if call.target in self.faulty:
+                requirement = f"the agent of {call.target}", AGENT_RECOVERY_S
+            else:
+                requirement = f"a {call.operation} call", RECOVERY_S + self._round_trips_s(0)
+            answered_at = math.inf if call.error else call.ended
+            first_answers[requirement] = min(first_answers.get(requirement, math.inf), answered_at)
+        for (what, within_s), answered_at in first_answers.items():
+            if min(answered_at, now) > self.fault_at + within_s:
+                yield f"{what} did not answer within {within_s:.3g} s of the fault"
 
     def _oscillates(self, hosts: list[str]) -> bool:
         """Return whether a role went back to a host, or moved more often than faults explain."""

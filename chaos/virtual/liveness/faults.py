@@ -111,6 +111,7 @@ def _alternate(nemesis: Nemesis, rng: random.Random, current: Phase, following: 
     nemesis.later(0.9 * seconds, 1.1 * seconds, rng, switch)
 
 
+DISK_FAULTS = ("slow_disk", "stalling_disk", "hung_disk")
 ALL_DISKS_SLOW = "all_disks_slow"
 FAULTS: dict[str, Callable[[Nemesis, random.Random, Machine], str]] = {
     "slow_disk": slow_disk,

@@ -77,7 +77,7 @@ class LivenessSubject(Subject):
         if leader is None or not all(client.is_set_up for client in self._clients.values()):
             self._report(f"the cluster does not serve {WARM_UP_S:g} s after its first election")
             return
-        checker.fault_at, checker.leaders = world.now, [leader.id]
+        checker.fault, checker.fault_at, checker.leaders = kind, world.now, [leader.id]
         if kind == ALL_DISKS_SLOW:
             severity = rng.random()
             for machine in world.machines.values():
@@ -189,14 +189,17 @@ class LivenessSubject(Subject):
     def calm(self) -> None:
         self._is_calm = True
         self._apply_conditions()
-        network = self.world.network
-        for link in network.links.values():
-            # Bytes in flight keep the arrival time that the narrow link gave them.
-            if link.busy_until > self.world.now + SILENCE_S:
-                network.cut(link, notice_s=0.0)
+        self.world.queue.after(Settings().timeout_s, self._reset_backlogged_links)
         self._recovering = list(self.world.machines)
         for machine in self.world.machines.values():
             machine.spawn(self._recover(machine.id))
+
+    def _reset_backlogged_links(self) -> None:
+        """Drop the bytes that keep a narrow link's arrival times. No checked call awaits them."""
+        network = self.world.network
+        for link in network.links.values():
+            if link.busy_until > self.world.now + SILENCE_S:
+                network.cut(link, notice_s=0.0)
 
     async def _recover(self, host: str) -> None:
         client = self._clients[host]

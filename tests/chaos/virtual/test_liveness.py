@@ -12,13 +12,13 @@ from quorate.chaos.virtual.seeds import Task
 from quorate.core.errors import UsageError
 
 TASK = Task(("liveness",))
-FINDINGS = {"commit-waits-for-all": "took over"}
+FINDINGS = {"commit-waits-for-all": "did not answer within 3"}
 """A fragment of the violation that each injected bug must cause."""
 
 
 def checker_with(*calls: Call, faulty: tuple[str, ...] = ("c",)) -> Checker:
     conditions = Conditions(0.001, 0.001, 1e8, large_writes=False, leader_is_faulty=True)
-    return Checker(conditions, fault_at=0, faulty=faulty, calls=list(calls))
+    return Checker(conditions, "slow_disk", fault_at=0, faulty=faulty, calls=list(calls))
 
 
 @pytest.mark.parametrize(
@@ -35,13 +35,25 @@ def checker_with(*calls: Call, faulty: tuple[str, ...] = ("c",)) -> Checker:
     ],
 )
 def test_calls_of_healthy_hosts_must_succeed_in_time(call: Call, is_violation: bool) -> None:
-    checker = checker_with(Call("agent", "a", "c", 1, 2), call)
+    checker = checker_with(
+        Call("agent", "a", "c", 1, 2), Call(call.operation, "a", "b", 1, 2), call
+    )
     assert bool(list(checker.violations(20))) == is_violation
 
 
 def test_the_agent_of_a_faulty_host_must_answer_within_15_seconds() -> None:
     checker = checker_with(Call("agent", "a", "c", 14, 15.5))
-    assert list(checker.violations(16)) == ["the agent of c did not answer within 15 s"]
+    assert list(checker.violations(16)) == [
+        "the agent of c did not answer within 15 s of the fault"
+    ]
+
+
+@pytest.mark.parametrize(("answered_at", "is_violation"), [(3.0, False), (3.1, True)])
+def test_each_operation_must_recover_in_3_seconds(answered_at: float, is_violation: bool) -> None:
+    checker = checker_with(
+        Call("job", "a", "b", 0, 1, "Timeout"), Call("job", "a", "b", 2, answered_at)
+    )
+    assert bool(list(checker.violations(4))) == is_violation
 
 
 @pytest.mark.parametrize(
