@@ -69,6 +69,9 @@ class HostLease:
         self._waiters: list[asyncio.Future[None]] = []
         self._tasks: set[asyncio.Task[Any]] = set()
         self._joining = False
+        self.released = asyncio.Event()
+        """Clear while activations of a lost lease remain, which a new lease would let act."""
+        self.released.set()
         self._told: HostRow | None = None
         self._stopped = False
         self._clock = world.group.clock.monotonic
@@ -145,6 +148,7 @@ class HostLease:
 
     async def _try_to_join(self) -> None:
         group = self._group
+        await self.released.wait()
         await group.read_point("linearizable", CALL_TIMEOUT_S)
         await group.refresh_time(CALL_TIMEOUT_S)  # agents store times as soon as they run
         known = group.machine.kv_get(PREFIX + self._world.host_id, NAMESPACE)
