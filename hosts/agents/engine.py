@@ -248,8 +248,7 @@ class AgentEngine:
         if state == "lost":
             parts.activations.lose_all()
         elif state == "held":
-            for activation in list(self.here.values()):
-                activation.nudge()
+            parts.activations.resume_all()
             parts.directory.wake_all()
             parts.minority.on_held()
             parts.reminders.on_held()

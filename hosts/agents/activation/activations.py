@@ -8,6 +8,7 @@ senders unchanged. Higher layers take part through callbacks.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
@@ -52,6 +53,8 @@ REASON_CHARS_MAX: Final = 300
 SLICES: Final = 10
 SLICE_AGENTS_MIN: Final = 256
 """Each tick checks this many agents for idleness, or a tenth of them if that is more."""
+ITERATION_AGENTS_MAX: Final = 256
+"""How many activations are ended or resumed in one loop iteration when the lease changes."""
 
 
 class Activations:
@@ -352,10 +355,37 @@ class Activations:
                 self._send_back(name, message)
 
     def lose_all(self) -> None:
-        """End the activations that depended on the lease, which has been lost."""
-        for activation in list(self.here.values()):
+        """End the activations that depended on the lease, which has been lost.
+
+        None of them can act meanwhile, because the host takes no new lease until all have ended.
+        """
+
+        def lose(activation: Activation) -> None:
             if home_of(activation.name) is None and not activation.degraded:
                 self.lose(activation)
+
+        self._lease.released.clear()
+        self._in_slices(deque(self.here.values()), lose, self._lease.released.set)
+
+    def resume_all(self) -> None:
+        """Wake the activations, because the lease is valid again."""
+        self._in_slices(deque(self.here.values()), Activation.nudge, lambda: None)
+
+    def _in_slices(
+        self,
+        activations: deque[Activation],
+        action: Callable[[Activation], None],
+        on_done: Callable[[], None],
+    ) -> None:
+        """Apply `action` to the activations that are still here, one slice per loop iteration."""
+        for _ in range(min(ITERATION_AGENTS_MAX, len(activations))):
+            activation = activations.popleft()
+            if self.here.get(activation.name) is activation:
+                action(activation)
+        if activations:
+            self.world.loop.call_soon(self._in_slices, activations, action, on_done)
+        else:
+            on_done()
 
     def take_away(self, name: str) -> Activation | None:
         """Remove the activation of an agent that has moved. The caller must end it."""

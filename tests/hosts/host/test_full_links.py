@@ -36,7 +36,7 @@ async def fill_links(source_role: str) -> tuple[bool, bool]:
             uploads.append(source.group.requests.ask_nowait(peer, "sink", [], 20))
 
         await asyncio.gather(*uploads)  # a renewal that overtook them has not displaced them
-        await asyncio.sleep(1)
+        await asyncio.sleep(1)  # tidy-ok: virtual time
         same_term = leader.runtime.raft.engine.term == term and leader.group.leads
         return same_term, leader.group.machine.lease(lease.id) is not None
 

@@ -24,7 +24,7 @@ class Recorder(quorate.Agent):
         self.numbers.append(number)
 
     async def recorded(self, delay_s: float = 0.0) -> list[int]:
-        await asyncio.sleep(delay_s)
+        await asyncio.sleep(delay_s)  # tidy-ok: virtual time
         return self.numbers
 
     async def count(self, stop: int) -> AsyncIterator[int]:
@@ -41,7 +41,7 @@ async def followers():
             await host.agents.ready(30)
         leader = await cluster.leader()
         caller, owner = (host for host in cluster.hosts.values() if host is not leader)
-        await asyncio.sleep(1)
+        await asyncio.sleep(1)  # tidy-ok: virtual time
         await leader.agents.start(Recorder, "recorder", hints={"host": owner.id})
         recorder = caller.agents.get("recorder")
         await recorder.recorded()
@@ -58,14 +58,14 @@ def test_calls_succeed_within_three_seconds_of_the_cut(broken: str, notice_s: fl
             if broken != "calls":
                 network.block(network.links[owner.id, caller.id], notice_s)
             owner.group.requests.handle("echo", lambda peer, args, reply: reply([peer, *args]))
-            await asyncio.sleep(2.5)
+            await asyncio.sleep(2.5)  # tidy-ok: virtual time
             for _ in range(10):  # also while the silent link is closed
                 async with asyncio.timeout(0.5):
                     assert await recorder.recorded() == []
                     assert [n async for n in recorder.count(3)] == [0, 1, 2]
                     answer = await caller.group.requests.ask(owner.id, "echo", [1], 1.0)
                     assert answer == [caller.id, 1]
-                await asyncio.sleep(0.5)
+                await asyncio.sleep(0.5)  # tidy-ok: virtual time
             assert caller.partition.state == "majority_side"
 
     run(scenario())
@@ -82,8 +82,8 @@ async def numbers_after_a_silent_cut() -> list[int]:
             if number == 300:
                 network.unblock(link)
             assert caller.runtime.relay.send(owner.id, {"type": "res", "n": [number]})
-            await asyncio.sleep(0.01)
-        await asyncio.sleep(1)
+            await asyncio.sleep(0.01)  # tidy-ok: virtual time
+        await asyncio.sleep(1)  # tidy-ok: virtual time
         return received
 
 
@@ -103,14 +103,14 @@ def test_return_to_the_direct_link_fails_no_call_and_loses_no_tell() -> None:
     async def scenario() -> None:
         async with followers() as (network, caller, owner, recorder):
             network.block(network.links[caller.id, owner.id], 0.0)
-            await asyncio.sleep(1)
+            await asyncio.sleep(1)  # tidy-ok: virtual time
             for link in network.of(caller.id):  # the direct link will be the faster route
                 link.fault.slow_s = 0.0 if link.target == owner.id else 0.05
             slow_call = asyncio.ensure_future(recorder.recorded(2.0))
             network.unblock(network.links[caller.id, owner.id])
             for number in range(150):
                 recorder.tell.add(number)
-                await asyncio.sleep(0.01)
+                await asyncio.sleep(0.01)  # tidy-ok: virtual time
             await slow_call
             assert await recorder.recorded() == list(range(150))
             assert not caller.runtime.relay._detours
@@ -126,7 +126,7 @@ def test_error_names_the_link_if_no_host_announces_relaying(
     async def scenario() -> None:
         async with followers() as (network, caller, owner, recorder):
             network.block(network.links[caller.id, owner.id], 0.0)
-            await asyncio.sleep(3)
+            await asyncio.sleep(3)  # tidy-ok: virtual time
             with pytest.raises(quorate.Timeout, match=f"link from '{caller.id}' to '{owner.id}'"):
                 await recorder.recorded()
 
