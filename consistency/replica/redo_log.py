@@ -24,6 +24,10 @@ LOG_TABLES = (LOG, META)
 PLACE_BITS = 20
 FRESH_BYTES_MAX = 16 << 20
 """The limit on local records that are also cached in memory."""
+STALL_S = 0.25
+"""A commit that takes longer counts as a stall of the disk."""
+STALL_MEMORY_S = 30.0
+"""How long a stall is remembered, because a disk that has stalled tends to stall again."""
 
 
 class OwnRecord(NamedTuple):
@@ -79,7 +83,7 @@ class RedoLog:
         self._dropping: list[int] = []
         self._busy = False
         self._planned = False
-        self._began_at = float("-inf")
+        self._began_at = self._stalled_at = float("-inf")
         self._last_bytes = 0
         """The size of the last group, which determines how long the next one waits."""
         self._stopped = False
@@ -210,10 +214,19 @@ class RedoLog:
         self._counts["groups"] += 1
         self._counts["trimmed"] += len(self._dropping)
         self._committing, self._committing_meta = [], {}
+        if self._is_commit_late():
+            self._stalled_at = self._now()
         self._busy = False
         self.synced = self.group - 1
         self._on_synced(self.synced)
         self.plan()
+
+    def _is_commit_late(self) -> bool:
+        return self._busy and self._now() - self._began_at > STALL_S
+
+    def has_stalled(self) -> bool:
+        """Return whether the disk stalls now, or has stalled within `STALL_MEMORY_S`."""
+        return self._is_commit_late() or self._now() - self._stalled_at < STALL_MEMORY_S
 
     def _note_full(self, *, full: bool) -> None:
         if self.full != full:

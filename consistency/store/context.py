@@ -95,7 +95,7 @@ class StoreContext(ReplicaHooks):
         """Signalled when updates are applied or synced, a peer reports progress, or the ring or
         connectivity changes.
         """
-        self.silence = Silence(group, world.rtt_s, self.notification.notify)
+        self.silence = Silence(group, world.rtt_s, self.notification.notify, self._disk_has_stalled)
         self.conflict_notifier = Notifier(loop.create_future, group.clock, group.deadlines)
         self.keyring = Keyring(
             world.cluster,
@@ -290,13 +290,25 @@ class StoreContext(ReplicaHooks):
         return not members or host in members
 
     def nearest(self, hosts: Iterable[str], first: str = "") -> list[str]:
-        """Return the other `hosts` whose links are up: `first`, the nearest, then the silent."""
-        world = self.world
+        """Return the other `hosts` whose links are up: `first`, then the nearest.
+
+        Hosts with a stalled disk follow the others, and silent hosts come last.
+        """
+        world, stalled = self.world, self.silence.stalled
         reached = [h for h in hosts if h != self.host_id and world.is_up(h)]
         silent = [host for host in reached if self.silence.is_silent(host)]
         for host in silent:
             self.silence.ping(host)  # no call goes there, so only a ping notices its return
-        return sorted(reached, key=lambda h: (h != first, h in silent, world.rtt_s(h) or 0.0, h))
+        for host in reached:
+            if host in stalled:
+                self.silence.refresh(host)
+        return sorted(
+            reached,
+            key=lambda h: (h != first, h in silent, h in stalled, world.rtt_s(h) or 0.0, h),
+        )
+
+    def _disk_has_stalled(self) -> bool:
+        return self._replica is not None and self._replica.log.has_stalled()
 
     # --- hooks of the replica ---------------------------------------------------------------------
 

@@ -90,7 +90,9 @@ async def answering_owner(
     late_at = clock.monotonic() + CHECK_EVERY_S
     while peers := plane.nearest(owners):
         late = clock.monotonic() >= late_at
-        for peer in peers if late else peers[:1]:
+        # An owner with a stalled disk is asked only when it comes first, for lack of a better one.
+        others = [peer for peer in peers[1:] if late and peer not in silence.stalled]
+        for peer in (peers[0], *others):
             # If not even a ping can be sent, the update fails in the same way, with the reason.
             if silence.is_answering(peer) or not silence.ping(peer):
                 return peer

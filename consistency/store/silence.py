@@ -1,7 +1,8 @@
 """Finds owners that have stopped answering although their links are still up.
 
 A link takes seconds to notice a partition that drops packets, which is as long as a call's default
-timeout. Calls that depend on an owner therefore ping it. An idle host sends nothing.
+timeout. Calls that depend on an owner therefore ping it. An idle host sends nothing. The answer
+to a ping also says whether the owner's disk has stalled, so that updates can avoid that owner.
 
 Invariant: silence only decides which owner is asked. It never ends a request that was sent.
 """
@@ -23,6 +24,8 @@ RECENT_S: Final = 0.5
 """How long an answer counts as evidence that a host can be reached."""
 LATE_S: Final = 0.02
 """That evidence lapses when a later update is unanswered for this long, plus two round trips."""
+REPORT_AGE_MAX_S: Final = 2 * RECENT_S
+"""It also lapses when the host's last report on its disk is this old."""
 PING_AGAIN_S: Final = 0.25
 PING_TIMEOUT_S: Final = 10.0
 
@@ -31,7 +34,11 @@ class Silence:
     """When each peer last answered this host, and which pings it has not answered since."""
 
     def __init__(
-        self, group: Group, rtt_s: Callable[[str], float | None], on_pong: Callable[[], None]
+        self,
+        group: Group,
+        rtt_s: Callable[[str], float | None],
+        on_pong: Callable[[], None],
+        disk_has_stalled: Callable[[], bool],
     ) -> None:
         self._requests = group.requests
         self._now = group.clock.monotonic
@@ -42,7 +49,10 @@ class Silence:
         """When the first update since the last answer was sent."""
         self._pings: dict[str, list[float]] = {}
         """When the unanswered pings were sent, oldest first."""
-        group.requests.handle(PING, lambda peer, args, reply: reply(None))
+        self._pong_at: dict[str, float] = {}
+        self.stalled: set[str] = set()
+        """The peers whose last answer to a ping reported a stalled disk."""
+        group.requests.handle(PING, lambda peer, args, reply: reply(disk_has_stalled()))
 
     def on_update(self, peer: str) -> None:
         """Record that an update is being sent to `peer`."""
@@ -53,6 +63,15 @@ class Silence:
         self._answered_at[peer] = self._now()
         self._asked_at.pop(peer, None)
         self._pings.pop(peer, None)
+        self.refresh(peer)  # a peer with a stalled disk still answers reads
+
+    def refresh(self, peer: str) -> None:
+        """Ping `peer` if its last report on its disk is older than `RECENT_S`."""
+        if self._report_age_s(peer) > RECENT_S:
+            self.ping(peer)
+
+    def _report_age_s(self, peer: str) -> float:
+        return self._now() - self._pong_at.get(peer, float("-inf"))
 
     def is_silent(self, peer: str, for_s: float = SILENT_S) -> bool:
         """Return whether the answer of `peer` to a ping is overdue by `for_s` seconds."""
@@ -63,6 +82,8 @@ class Silence:
         """Return whether `peer` has answered within `RECENT_S`, and no answer is late."""
         answered_at, asked_at = self._answered_at.get(peer), self._asked_at.get(peer)
         if answered_at is None or self._now() - answered_at > RECENT_S or self.is_silent(peer):
+            return False
+        if self._report_age_s(peer) > REPORT_AGE_MAX_S:
             return False
         return asked_at is None or not self._is_overdue(peer, asked_at, LATE_S)
 
@@ -85,6 +106,11 @@ class Silence:
     def _on_ping_ended(self, peer: str, sent_at: float, answer: asyncio.Future[Any]) -> None:
         # An older release rejects the method, which is an answer too.
         if not answer.cancelled() and not isinstance(answer.exception(), OutcomeUnknown):
+            self._pong_at[peer] = self._now()
+            if answer.exception() is None and answer.result() is True:
+                self.stalled.add(peer)
+            else:
+                self.stalled.discard(peer)
             self.on_answer(peer)
         elif sent_at in (pings := self._pings.get(peer, [])):
             pings.remove(sent_at)

@@ -10,6 +10,7 @@ import pytest
 
 from quorate import NotCommitted, OutcomeUnknown, StaleReplica
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.replica.redo_log import STALL_MEMORY_S
 from quorate.consistency.store.silence import PING, RECENT_S, Silence
 from tests.consistency.store.test_forwarding import key_not_of, owners, settled
 from tests.scenarios import FAST, run_scenario
@@ -95,6 +96,38 @@ async def write_past_silent_owners(s: Scene, *, requests_arrive: bool = False) -
 @pytest.mark.parametrize("requests_arrive", [False, True])
 def test_a_write_goes_to_an_owner_that_answers(requests_arrive: bool) -> None:
     play(lambda s: write_past_silent_owners(s, requests_arrive=requests_arrive))
+
+
+@pytest.mark.parametrize("reads", [False, True])
+def test_a_write_avoids_an_owner_whose_disk_has_stalled(reads: bool) -> None:
+    async def scenario(s: Scene) -> None:
+        disk = s.cluster.world.machines[s.owners[0]].disk.model
+        disk.hung = True
+        await s.cluster.hosts[s.owners[1]].store("s").put(s.key, 1)
+        for _ in range(12):
+            if reads:
+                await s.store.get(s.key)
+            await asyncio.sleep(0.1)  # tidy-ok: virtual time
+        assert (await s.store.put(s.key, 2, timeout=0.5)).replicas == (s.owners[1],)
+        disk.hung = False
+        for wait_s, owner in ((2, s.owners[1]), (STALL_MEMORY_S, s.owners[0])):
+            await asyncio.sleep(wait_s)  # tidy-ok: virtual time
+            await s.store.get(s.key)
+            await asyncio.sleep(0.1)  # tidy-ok: virtual time
+            assert (await s.store.put(s.key, 3)).replicas == (owner,)
+
+    play(scenario)
+
+
+def test_a_write_succeeds_when_the_disks_of_all_owners_are_slow() -> None:
+    async def scenario(s: Scene) -> None:
+        for owner in s.owners:
+            disk = s.cluster.world.machines[owner].disk.model
+            disk.latency_min_s = disk.latency_max_s = 0.4
+        for value in range(6):
+            assert (await s.store.put(s.key, value)).replicas[0] in s.owners
+
+    play(scenario)
 
 
 def test_trusting_the_link_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
