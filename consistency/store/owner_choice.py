@@ -90,9 +90,11 @@ async def answering_owner(
     late_at = clock.monotonic() + CHECK_EVERY_S
     while peers := plane.nearest(owners):
         late = clock.monotonic() >= late_at
-        # An owner with a stalled disk is asked only when it comes first, for lack of a better one.
-        others = [peer for peer in peers[1:] if late and peer not in silence.stalled]
-        for peer in (peers[0], *others):
+        # An owner behind a busy link is a better choice than one with a stalled disk.
+        preferred = [peer for peer in peers if peer not in silence.stalled]
+        if all(silence.is_silent(peer, ALL_SILENT_S) for peer in preferred):
+            preferred = peers
+        for peer in preferred if late else preferred[:1]:
             # If not even a ping can be sent, the update fails in the same way, with the reason.
             if silence.is_answering(peer) or not silence.ping(peer):
                 return peer

@@ -119,6 +119,20 @@ def test_a_write_avoids_an_owner_whose_disk_has_stalled(reads: bool) -> None:
     play(scenario)
 
 
+def test_a_write_prefers_a_slow_link_to_a_stalled_disk() -> None:
+    async def scenario(s: Scene) -> None:
+        disk = s.cluster.world.machines[s.owners[0]].disk.model
+        disk.hung = True
+        await s.cluster.hosts[s.owners[1]].store("s").put(s.key, 1)
+        for peer in s.owners[1:]:
+            s.cluster.world.network.links[peer, "a"].fault.slow_s = 0.5
+        await asyncio.sleep(1.5)  # tidy-ok: virtual time
+        assert (await s.store.put(s.key, 2)).replicas[0] in s.owners[1:]
+        disk.hung = False
+
+    play(scenario)
+
+
 def test_a_write_succeeds_when_the_disks_of_all_owners_are_slow() -> None:
     async def scenario(s: Scene) -> None:
         for owner in s.owners:
