@@ -55,6 +55,7 @@ class GroupDriver(Protocol):
 
     def submit(self, batch: bytes, on_refused: Callable[[Any], None]) -> None: ...
     def read_index(self, done: Callable[[int | None, Any], None]) -> None: ...
+    def confirm_leadership(self, done: Callable[[bool], None]) -> None: ...
 
 
 class MachineOwner(Protocol):
@@ -98,6 +99,8 @@ class Group:
         self.broken: QuorateError | None = None
         self.stopped = False
         self.quorum_reachable = True
+        self.stalled = ""
+        """Why this host cannot keep up with the log, or "" if it can."""
         self.folders_lost = 0
         """How many data folders have left the group since this host started."""
         self._folders: set[str] = set()
@@ -309,6 +312,11 @@ class Group:
         self._driver.read_index(
             lambda index, refusal: done(index, refusal and self._seen_from_here(refusal))
         )
+
+    def confirm_leadership(self, done: Callable[[bool], None]) -> None:
+        if self._driver is None:
+            raise InvariantBroken("the group is used before its driver is bound")
+        self._driver.confirm_leadership(done)
 
     def _seen_from_here(self, refusal: Any) -> Any:
         """Translate a removed leader's REMOVED to NOT_LEADER, if this host is still a member."""

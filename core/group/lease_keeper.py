@@ -5,9 +5,11 @@ It also proposes sweeps when the end of a lease stops more agents than one comma
 Invariants (`core/machine/lease_clock.py` has the reasons):
 
 - The lease clock starts only after this leader has applied all entries of earlier terms.
-- A keepalive counts only after a ReadIndex that started after its arrival has confirmed that this
-  host leads. Keepalives share these rounds, so their number does not grow with the holders.
-- An expiry goes through the log like any other command.
+- A keepalive is answered only after a round that started after its arrival has confirmed that this
+  host leads. Keepalives share these rounds, which wait for no disk.
+- A lease is reported as ended only after this host has applied its grant, if there was one.
+- An expiry is proposed only after such a round, so a leader that could not be reached blames no
+  holder. It goes through the log like any other command.
 """
 
 from __future__ import annotations
@@ -29,11 +31,13 @@ START_RETRY_S = 0.05
 SWEEP_MIN_S = 0.02
 EXPIRE_TIMEOUT_S = 5.0
 AWAY_S = 0.2
-"""A timer that is this late means that the host was stalled."""
+"""A check for expiries that ends this late means that the host was stalled or cut off."""
 ROUND_GAP_S = 0.1
 """The average time between two confirmation rounds, unless a keepalive cannot wait that long."""
 ROUNDS_AT_ONCE_MAX = 5
 """Rounds that may follow each other without that gap, so that a few holders never wait."""
+
+Keepalive = tuple[list[int], Reply]
 
 EXPIRY = "the expiry of leases"
 SWEEP = "the removal of agents whose owners ended"
@@ -51,7 +55,9 @@ class LeaseKeeper:
         self._retry: Timer | None = None
         self._stopped = False
         self._sweeping = False
-        self._unconfirmed: list[tuple[list[int], Reply]] = []
+        self._checking_term = 0
+        """The term in which a check for expiries waits for its round, or 0."""
+        self._unconfirmed: list[Keepalive] = []
         self._round_timer: Timer | None = None
         self._round_at = 0.0
         self._next_round_at = float("-inf")
@@ -116,6 +122,8 @@ class LeaseKeeper:
         self._unconfirmed.append((leases, reply))
         now = self._group.clock.monotonic()
         patience_s = min((self._clock.patience_s(lease, now) for lease in leases), default=0.0)
+        for lease in leases:
+            self._clock.postpone(lease, now)
         at = min(self._next_round_at, now + patience_s)
         if at <= now:
             self._confirm()
@@ -127,7 +135,7 @@ class LeaseKeeper:
 
     # --- confirmation -----------------------------------------------------------------------------
 
-    def _take_unconfirmed(self) -> list[tuple[list[int], Reply]]:
+    def _take_unconfirmed(self) -> list[Keepalive]:
         if self._round_timer is not None:
             self._round_timer.cancel()
         taken, self._unconfirmed, self._round_timer = self._unconfirmed, [], None
@@ -140,16 +148,30 @@ class LeaseKeeper:
         earliest = began - (ROUNDS_AT_ONCE_MAX - 1) * ROUND_GAP_S
         self._next_round_at = min(max(self._next_round_at, earliest), began) + ROUND_GAP_S
 
-        def confirmed(index: int | None, refusal: object) -> None:
-            if index is None or self._active_term != term:
-                _refuse(keepalives)
-                return
-            now = self._group.clock.monotonic()
-            for leases, reply in keepalives:
-                reply([lease for lease in leases if self._clock.keepalive(lease, now)])
-            self._sweep()
+        self._group.confirm_leadership(
+            lambda leads: self._answer(keepalives, term if leads else None, caught_up=False)
+        )
 
-        self._group.read_index(confirmed)
+    def _answer(self, keepalives: list[Keepalive], term: int | None, *, caught_up: bool) -> None:
+        """Answer keepalives whose round has confirmed `term`, or has failed if that is None."""
+        if self._active_term != term:
+            _refuse(keepalives)
+            return
+        now = self._group.clock.monotonic()
+        undecided: list[Keepalive] = []
+        for leases, reply in keepalives:
+            renewed = [lease for lease in leases if self._clock.keepalive(lease, now)]
+            if caught_up or len(renewed) == len(leases):
+                reply(renewed)
+            else:  # the holder may have applied the grant before this host
+                undecided.append((leases, reply))
+        if undecided:
+            self._group.read_index(
+                lambda index, _: self._answer(
+                    undecided, None if index is None else term, caught_up=True
+                )
+            )
+        self._sweep()
 
     # --- expiry ----------------------------------------------------------------------------------
 
@@ -170,9 +192,22 @@ class LeaseKeeper:
         self._timer = None
         if self._stopped or not self._active_term:
             return
+        term, planned_at = self._active_term, self._timer_at
+        if not self._clock.is_due(self._group.clock.monotonic()):
+            self._plan()
+        elif self._checking_term != term:
+            self._checking_term = term
+            self._group.confirm_leadership(lambda leads: self._expire(term, planned_at, leads))
+
+    def _expire(self, term: int, planned_at: float, leads: bool) -> None:
+        """Propose the expiries that are still due now that a majority has answered."""
+        if self._checking_term == term:
+            self._checking_term = 0
+        if not leads or self._active_term != term:
+            return
         now = self._group.clock.monotonic()
         try:
-            for command in self._clock.due(now, was_away=now - self._timer_at > AWAY_S):
+            for command in self._clock.due(now, was_away=now - planned_at > AWAY_S):
                 self._propose(command, self._on_expired)
         except QuorateError as error:  # expiries that were not proposed become due again
             self._group.lasting.ended(EXPIRY, error)
@@ -226,6 +261,6 @@ class LeaseKeeper:
         return {"active_term": self._active_term, **self._clock.statistics()}
 
 
-def _refuse(keepalives: list[tuple[list[int], Reply]]) -> None:
+def _refuse(keepalives: list[Keepalive]) -> None:
     for _, reply in keepalives:
         reply(NotCommitted("the leadership could not be confirmed"))

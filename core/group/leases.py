@@ -141,6 +141,10 @@ class Leases:
         self._stopped = False
         self._counts = dict.fromkeys(("granted", "lost", "keepalives", "unanswered"), 0)
         self.on_lost: Callable[[int, str], None] = lambda lease, why: None
+        self.is_behind: Callable[[], bool] = lambda: False
+        """Leases are not renewed while this is true. The host could not see a lock that it is
+        granted, and would block the other waiters for longer than if it were dead.
+        """
 
     def now(self) -> float:
         return self._group.clock.monotonic()
@@ -394,7 +398,7 @@ class Leases:
 
     def _ask(self, due: list[LeaseHold], now: float) -> None:
         leader = self._group.leader
-        if leader is None:
+        if leader is None or self.is_behind():
             return
         for start in range(0, len(due), LEASES_PER_MESSAGE_MAX):
             some = due[start : start + LEASES_PER_MESSAGE_MAX]

@@ -58,6 +58,7 @@ class Proposer:
     leader: str | None = None
     no_leader_since: float = 0.0
     why_no_leader: Callable[[], str | None] = lambda: None
+    why_slow: Callable[[], str] = lambda: ""
     quorum_reachable: bool = True
     storage_full: bool = False
     """This host's own disk is full."""
@@ -118,14 +119,14 @@ class Proposer:
         self.abandon(pending)
         self.counters.ended_without_answer += 1
         if pending.copies > 0:
-            return ending_error(Ending.TIMEOUT_SENT, leader=self.leader)
+            return ending_error(Ending.TIMEOUT_SENT, leader=self.leader, detail=self.why_slow())
         if self.leader is None:
             return self._no_leader_error()
         if pending.refused is not None:
             error = pending.refused.error
             if issubclass(error, Overloaded):
                 return Overloaded(pending.refused.text, leader=self.leader)
-        return ending_error(Ending.TIMEOUT_UNSENT, leader=self.leader)
+        return ending_error(Ending.TIMEOUT_UNSENT, leader=self.leader, detail=self.why_slow())
 
     # --- sending ----------------------------------------------------------------------------------
 

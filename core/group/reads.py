@@ -79,6 +79,7 @@ class Reads:
         self._no_leader_since = clock.monotonic()
         self.quorum_reachable = True
         self.why_no_leader: Callable[[], str | None] = lambda: None
+        self.why_slow: Callable[[], str] = lambda: ""
         self._closed: Ending | None = None
         self._reads_total = 0
         self._rounds_total = 0
@@ -126,7 +127,7 @@ class Reads:
         ending = Ending.TIMEOUT_READ
         if self._leader is None:
             ending = Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM
-        self._end(read, ending_error(ending, leader=self._leader))
+        self._end(read, ending_error(ending, leader=self._leader, detail=self.why_slow()))
 
     def on_leader_change(self, leader: str | None) -> None:
         """Move all reads to the next round, because the old leader may never answer."""

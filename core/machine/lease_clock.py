@@ -6,8 +6,8 @@ The holder therefore always knows first that it may have lost the lease.
 
 Keepalives are not written to the log. That is safe because:
 
-- A keepalive counts only if the leader confirms its leadership by ReadIndex after receiving it. No
-  other leader can therefore have taken over and restarted the leases before it was sent.
+- A keepalive is answered only if a majority confirms the leadership after its arrival. No other
+  leader can therefore have taken over and restarted the leases before it was sent.
 - A new leader gives every lease its full TTL, starting when it has applied all entries of earlier
   terms (ReadIndex waits for those too). Keepalives that it missed can only make leases longer.
 - Once an expiry is proposed, keepalives for that lease are rejected, because the command can commit
@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from heapq import heapify, heappop, heappush
+from heapq import heapify, heappop, heappush, heapreplace
 
 from quorate.core.machine.commands import Command, lease_expire
 from quorate.core.machine.effects import LeaseChange
@@ -108,6 +108,25 @@ class LeaseClock:
         self._keepalives_total += 1
         return True
 
+    def postpone(self, lease: int, now: float) -> None:
+        """Restart the TTL when a keepalive arrives, so that its confirmation may take any time."""
+        running = self._running.get(lease)
+        if running is not None and not running.proposed:
+            running.deadline = now + running.ttl_s * self._stretch
+
+    def is_due(self, now: float) -> bool:
+        """Return whether `due` may have an expiry to propose."""
+        heap = self._heap
+        while heap and heap[0][0] <= now:
+            running = self._running.get(heap[0][1])
+            if running is None or running.generation != heap[0][2]:
+                heappop(heap)
+            elif running.deadline <= now:
+                return True
+            else:
+                heapreplace(heap, (running.deadline, heap[0][1], running.generation))
+        return False
+
     def patience_s(self, lease: int, now: float) -> float:
         """Return how long a keepalive may wait to be confirmed together with others.
 
@@ -122,7 +141,7 @@ class LeaseClock:
         """Return the expiry commands to propose now. An expiry that has no effect becomes due
         again.
 
-        `was_away` means that the leader was stalled and has not yet read the pending keepalives.
+        `was_away` means that the leader was stalled or cut off, and may have missed keepalives.
         """
         commands: list[Command] = []
         heap = self._heap

@@ -22,6 +22,7 @@ from quorate.core.raft.forwarding import FORWARDED, Forwarding, OnReadPoint
 from quorate.core.raft.handover import Done
 from quorate.core.raft.hooks import Hooks, Net
 from quorate.core.raft.journal import Journal
+from quorate.core.raft.lag import LagMonitor
 from quorate.core.raft.maintenance import Maintenance, align
 from quorate.core.raft.members import Change, Configuration
 from quorate.core.raft.outbox import Message
@@ -32,6 +33,9 @@ from quorate.core.raft.transfer import SnapshotReceiver, SnapshotSender
 
 STORAGE_RETRY_S = 0.5
 HOUSEKEEP_S = 0.01
+LAG_CHECK_S = 0.04
+SYNC_OVERDUE_S = 0.05
+"""A leader holds commands back during its own sync for this long, then sends them without it."""
 
 
 class RaftDriver:
@@ -83,6 +87,8 @@ class RaftDriver:
         self._known_leader: tuple[str | None, int] = (None, 0)
         self.turns = 0
         self.syncs = Histogram()
+        self.lag = LagMonitor(clock.monotonic())
+        self._lag_checked_at = 0.0
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -197,6 +203,17 @@ class RaftDriver:
             self.forwarding.read_index(leader, remote_point)
             self._plan(self._clock.monotonic())
 
+    def confirm_leadership(self, done: Callable[[bool], None]) -> None:
+        """Call `done(True)` once a majority has confirmed that this host leads, or `done(False)`.
+
+        Unlike `read_index`, this waits for no disk.
+        """
+        if not self._running:
+            done(False)
+            return
+        self.engine.ask_read_point(lambda index: done(index is not None))
+        self.wake()
+
     def change_members(self, change: Change, done: Done) -> None:
         """Leader only: append a membership change; `done(None)` once it is committed."""
         self.engine.change_members(change, done)
@@ -245,6 +262,8 @@ class RaftDriver:
     def _turn(self, now: float) -> None:
         """Decide, persist, send, apply: in this order, every time."""
         self.turns += 1
+        began = self._flush_began
+        self.engine.sync_overdue = began is not None and now - began > SYNC_OVERDUE_S
         self.engine.decide(now)
         self._persist(now)
         self.engine.replicate(now)
@@ -266,6 +285,7 @@ class RaftDriver:
         if self._flush_began is not None:
             self.syncs.observe(self._clock.monotonic() - self._flush_began)
         self._flush_began = None
+        self.lag.on_synced()
         if not self._running:
             return
         if isinstance(error, StorageFull):
@@ -348,6 +368,29 @@ class RaftDriver:
             self._note_full(f"the disk has not finished a write for {now - began:.0f} s")
         if now >= self._retry_storage_at:
             self.maintenance.tend(now)
+        if now - self._lag_checked_at >= LAG_CHECK_S:
+            self._check_lag(now)
+
+    def _check_lag(self, now: float) -> None:
+        """Give up the leadership and notify the host if this member is slower than the others."""
+        engine, journal, lag = self.engine, self.journal, self.lag
+        was_stalled, began = lag.stalled, self._flush_began
+        lag.tick(
+            now,
+            received=journal.last_index,
+            committed=max(engine.commit_index, engine.leader_commit),
+            durable=journal.durable_last,
+            applied=engine.applied_index,
+            syncing=began is not None and began <= self._lag_checked_at,
+        )
+        self._lag_checked_at = now
+        if lag.stalled or lag.disk_lag_s >= self.settings.election_min_s:
+            engine.resign(lag.stalled or "its disk is slower than those of the other hosts")
+        if lag.wants_probe and began is None and not journal.dirty:
+            journal.touch()
+            self.wake()
+        if lag.stalled != was_stalled:
+            self._hooks.on_stalled(lag.stalled)
 
     def _state_flushed(self, error: Exception | None) -> None:
         if isinstance(error, StorageFull):

@@ -30,6 +30,8 @@ class ElectionRules(FollowerRules):
     _transfer_campaign = False
     _excused_at = -1e9
     """The value of `heard_at` when this host last extended its timeout because of a stall."""
+    _defers_until = -1e9
+    """Until then this host lets the others campaign first, because it was found to be slow."""
 
     def __init__(self, **options: object) -> None:
         self._pre_votes: set[str] = set()
@@ -45,8 +47,11 @@ class ElectionRules(FollowerRules):
         """Start a pre-vote if the election timeout has passed."""
         if self.role == LEADER or now < self.election_deadline or self._was_away(now):
             return
+        if now < min(self._defers_until, self.election_deadline + self.settings.election_max_s):
+            return
         self.election_deadline = now + self._election_timeout()
-        if not self._may_stand:
+        # A new campaign would abort the one whose vote is still being written.
+        if not self._may_stand or self.journal.term_seq > self.journal.durable_seq:
             return
         self._leader_node = None
         self._forget_leader()
@@ -236,6 +241,8 @@ class ElectionRules(FollowerRules):
         """Campaign immediately, without a pre-vote, because the leader is transferring
         leadership.
         """
+        if "resigned" in message and self._clock.monotonic() < self._defers_until:
+            return
         if message["term"] == self.term and self.leader == peer and self._may_stand:
             self._transfer_campaign = True
             self._become_candidate()

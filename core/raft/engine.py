@@ -96,6 +96,9 @@ def _check_entries(rows: list[Any], previous: int) -> None:
 class HardenedRaft(MembershipRules):
     """One Raft member. `docs/raft.md` lists where each hazard of the base is fixed."""
 
+    sync_overdue = False
+    """Whether the current flush is so slow that the followers should commit without it."""
+
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         self._forwarders: set[str] = set()
@@ -257,10 +260,10 @@ class HardenedRaft(MembershipRules):
     def _append_waiting(self) -> None:
         """Pack the waiting batches into as few entries as possible.
 
-        Batches keep waiting during a flush, which makes the next entry larger, and while the log is
-        full.
+        Batches keep waiting during a flush of normal length, which makes the next entry larger, and
+        while the log is full.
         """
-        if self.transfer_target is not None or self.journal.flushing:
+        if self.transfer_target is not None or (self.journal.flushing and not self.sync_overdue):
             return
         if self._queue_is_empty() and not self._forwarders:
             return

@@ -27,6 +27,8 @@ class FollowerRules(EngineBase):
     """The last index known to match the current leader's log, or 0 if none is known in this
     term.
     """
+    leader_commit = 0
+    """The highest commit index that a leader has reported, which may be beyond this log."""
     _acked = 0
     _acked_at = -1e9
     _doubt_until = 0
@@ -89,6 +91,7 @@ class FollowerRules(EngineBase):
             return
         self._follow(peer, message["term"])
         self._read_round = max(self._read_round, message["read"])
+        self.leader_commit = max(self.leader_commit, message["commit"])
         entries = [(command, index, term) for index, term, command in message["entries"]]
         previous = message["prev"]
         if not self._matches(previous, message["prev_term"]):

@@ -15,6 +15,8 @@ from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.leader import LeaderRules
 
 Done = Callable[[QuorateError | None], None]
+DEFER_S = 60.0
+"""How long a host that was found to be slow lets the others campaign first."""
 
 
 class HandoverRules(LeaderRules):
@@ -81,6 +83,32 @@ class HandoverRules(LeaderRules):
         self._transfer_deadline = self._clock.monotonic() + self.settings.transfer_timeout_s
         self._transfer_waiters.append(done)
         self._hand_over(self._clock.monotonic())
+
+    def resign(self, why: str) -> None:
+        """Leave the leadership to the other voters for a while, because this host is slow.
+
+        A leader steps down only if the others can form a majority without it. It waits neither for
+        its disk nor for an answer: if its successor does not take over, a normal election follows.
+
+        Args:
+            why: The reason, for the log.
+        """
+        now = self._clock.monotonic()
+        self._defers_until = now + DEFER_S
+        heard_since = now - self.settings.election_max_s
+        others = [
+            peer
+            for peer, progress in self.progress.items()
+            if progress.connected
+            and progress.held >= self.term_start
+            and progress.heard_at > heard_since
+            and self.configuration.is_voter(peer)
+        ]
+        if self.role == LEADER and self._is_majority(set(others)):
+            self.on_notice(f"this host gives up the leadership, because {why}")
+            successor = max(others, key=lambda peer: self.progress[peer].held)
+            self._send(successor, {"type": "timeout_now", "term": self.term, "resigned": True})
+            self._step_down(self.term)
 
     def _hand_over(self, now: float) -> None:
         """Tell the target to campaign once it has the whole log, or abort at the deadline."""

@@ -305,6 +305,10 @@ class Journal(PySyncObjJournal):
             self._staging.change("meta", b"doubt", codec.dumps(why))
             self.term_seq = self.staged_seq
 
+    def touch(self) -> None:
+        """Stage a write that changes nothing, to measure the disk."""
+        self._stage_hard()
+
     def bootstrap(self, configuration: Configuration) -> None:
         """Write the first configuration of a new group at the base of a log that has none."""
         if self._configurations or self.base_index != BASE_INDEX:

@@ -15,6 +15,8 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 Message = dict[str, Any]
+HELD_MESSAGES_MAX = 16_384
+"""While the disk hangs, older messages are dropped, which Raft tolerates."""
 
 
 class Outbox(Transport):
@@ -22,7 +24,7 @@ class Outbox(Transport):
 
     def __init__(self) -> None:
         super().__init__(None, None, [])
-        self._queue: deque[tuple[int, str, Message]] = deque()
+        self._queue: deque[tuple[int, str, Message]] = deque(maxlen=HELD_MESSAGES_MAX)
         self._stamp: Callable[[], int] = lambda: 0
 
     def stamp_with(self, stamp: Callable[[], int]) -> None:

@@ -28,6 +28,8 @@ def not_ready_reason(status: dict[str, object]) -> str | None:
         return "no leader is known"
     if status.get("storage_full"):
         return "the disk of this host rejects writes, so its state falls behind: make room on it"
+    if status.get("stalled"):
+        return f"the host is stalled: {status['stalled']}"
     if status.get("ready") is False:
         return "the host is not ready: it is starting, or its state is behind"
     return None

@@ -226,6 +226,7 @@ class AgentEngine:
     def on_peer(self, peer: str, *, up: bool) -> None:
         if not up:
             self.parts.outbox.far.discard(peer)
+            self.parts.hosts.on_peer_down(peer)
             self.parts.calls.on_peer_down(peer)
             self.parts.terms.on_peer_down(peer)
         else:

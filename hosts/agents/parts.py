@@ -74,7 +74,7 @@ class Parts:
         self.classes = Classes(Base(Agent, AgentProxy))
         self.classes.register(Keeper)  # before any listener, so that it does not trigger a join
         self.bindings = Bindings(world.group)
-        self.hosts = AgentHosts(world.group)
+        self.hosts = AgentHosts(world.group, world.is_up)
         self.directory = Directory(world.group, self.hosts, world.loop)
         self.lease = HostLease(world, self.classes)
         self.states = AgentStates(world, self.bindings)

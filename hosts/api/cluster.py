@@ -46,6 +46,7 @@ class Cluster(Struct):
     admin_address: str | None
     failure: str | None
     waits_for: str | None
+    stalled: str | None
     group: str | None
     ready: bool
     in_service: bool

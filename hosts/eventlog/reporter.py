@@ -126,6 +126,13 @@ class Reporter:
         else:
             self._tell("disk.freed", text)
 
+    def on_stalled(self, why: str) -> None:
+        if why:
+            text = f"this host gives up its agents and clients, because {why}"
+            self._tell("host.stalled", text, "warning")
+        else:
+            self._tell("host.recovered", "this host keeps up again, and takes work")
+
     def on_snapshot_installed(self, index: int) -> None:
         text = f"this host was far behind, and has caught up from a snapshot of entry {index}"
         self._tell("snapshot.installed", text, index=index)

@@ -29,6 +29,7 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "links": runtime.mesh.reachability(),
         "away": list(runtime.partition.status().unreachable),
         "disk": _disk(runtime),
+        "sync_s": round(runtime.raft.lag.sync_s, 3),
         "stores_full": stores.is_open and stores.replica.log.full,
         "store_peers": peers,
         "store_owners": _store_owners(runtime),

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any, Final
 
 from quorate.core.group.group import Group
-from quorate.hosts.agents.directory.hosts import AgentHosts, missing_class
+from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.runs.index import Filter, RunIndex, id_of
 from quorate.hosts.agents.runs.rows import RUNS, read_run
 from quorate.hosts.health.census import KEPT_PER_PAGE_S, PAGE_AGENTS, WALKED_AGENTS_MAX
@@ -82,7 +82,7 @@ class StalledWork:
             while not (lease and self._group.machine.lease(lease)) and walked < WALKED_AGENTS_MAX:
                 page = self._group.machine.agents_on(lease, after=after, limit=PAGE_AGENTS)
                 for one in page:
-                    if reason := missing_class(self._hosts.rows.values(), one):
+                    if reason := self._hosts.missing_class(one):
                         agents[reason] += 1
                         counts = self._index.count(Filter(("waiting", "running"), one.name))
                         runs[reason] += sum(counts.values())

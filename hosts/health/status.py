@@ -17,7 +17,9 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         "ready": in_service
         and group.leader is not None
         and group.submitter.proposer.quorum_reachable
-        and not engine.storage_full,
+        and not engine.storage_full
+        and not group.stalled,
+        "stalled": group.stalled or None,
         "storage_full": engine.storage_full,
         "role": engine.statistics().get("role"),
         "leader": group.leader,

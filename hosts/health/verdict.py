@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
+from quorate.core.raft.lag import SLOW_SYNC_S
 from quorate.hosts.health.findings import Findings, Report
 from quorate.hosts.partition.view import HEARD_S
 
@@ -34,6 +35,7 @@ STATES: Final = {
     "cut_off": "cut off",
     "cut": "link cut",
     "disk_full": "disk full",
+    "disk_slow": "disk slow",
     "behind": "behind",
     "disk_low": "disk low",
     "certificate": "certificate",
@@ -247,7 +249,15 @@ def _of_lag(found: Findings, host: str, report: Report) -> Iterator[Found]:
     remedy = "It catches up automatically. If it does not, check its disk, load and network."
     peers = report["store_peers"].values()
     updates = sum(peer["behind_updates"] or 0 for peer in peers if peer["connected"])
-    if (lag := found.lag(host) or 0) >= BEHIND_ENTRIES:
+    stalled = report.get("stalled")
+    effect = "it runs no agents and serves no clients until it has recovered" if stalled else ""
+    if (sync_s := report.get("sync_s", 0)) >= SLOW_SYNC_S:
+        what = f"the disk of host {host} needs {sync_s:.1f} s or more for a write"
+        remedy = "Check the disk's load and its I/O limits, or replace it."
+        yield Found("disk_slow", [host], what, remedy, effect)
+    elif stalled:
+        yield Found("behind", [host], f"host {host} is stalled", remedy, f"{stalled}, so {effect}")
+    elif (lag := found.lag(host) or 0) >= BEHIND_ENTRIES:
         yield Found("behind", [host], f"host {host} is {lag:,} entries behind", remedy)
     elif report["leader"] and report["waits_for"]:
         yield Found("behind", [host], f"host {host} has no vote yet", remedy, report["waits_for"])

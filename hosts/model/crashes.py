@@ -1,11 +1,14 @@
 """The crash record of a piece of work, and the rules that decide when it is isolated or fails.
 
 The first crash leaves no record, because ordinary work does not record its start. Work that is
-pending at a takeover does. A start under a lease that has since ended counts as one more crash.
+pending at a takeover does. A start under a lease that has since ended counts as one more crash,
+unless its host has reported that it neither died nor froze. That report can come later, after a
+network partition, and then cancels the crash.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
@@ -38,6 +41,8 @@ class CrashRecord(NamedTuple):
     """The lease of the host on which it has started; 0 between attempts."""
     alone: bool = False
     """Whether it runs alone there."""
+    counted: tuple[tuple[int, bool], ...] = ()
+    """(lease, alone) for each recorded start that was counted as a crash."""
 
     def encode(self) -> bytes:
         return codec.dumps(list(self))
@@ -45,11 +50,25 @@ class CrashRecord(NamedTuple):
     def after_crash(self) -> CrashRecord:
         """Count the crash of the host on which it had started."""
         isolated = self.isolated + self.alone
-        return self._replace(crashes=self.crashes + 1, isolated=isolated, lease=0, alone=False)
+        counted = (*self.counted, (self.lease, self.alone))
+        return self._replace(
+            crashes=self.crashes + 1, isolated=isolated, lease=0, alone=False, counted=counted
+        )
+
+    def without(self, survived: Callable[[int], bool]) -> CrashRecord:
+        """Cancel the starts and crashes under the leases whose hosts have survived."""
+        record = self._replace(lease=0, alone=False) if survived(self.lease) else self
+        cancelled = [alone for lease, alone in self.counted if survived(lease)]
+        return record._replace(
+            crashes=self.crashes - len(cancelled),
+            isolated=self.isolated - sum(cancelled),
+            counted=tuple(start for start in self.counted if not survived(start[0])),
+        )
 
     def excused(self, crashes_max: int) -> CrashRecord:
         """Forget the crashes in isolation, which work without a record may have caused."""
-        return self._replace(crashes=min(self.crashes, _isolated_from(crashes_max)), isolated=0)
+        crashes = min(self.crashes, _isolated_from(crashes_max))
+        return self._replace(crashes=crashes, isolated=0, counted=())
 
     def must_run_alone(self, crashes_max: int) -> bool:
         return self.crashes >= _isolated_from(crashes_max)
@@ -73,6 +92,11 @@ def _isolated_from(crashes_max: int) -> int:
 def read_record(data: bytes) -> CrashRecord:
     row: Any = read_stamped(data)[1]
     return CrashRecord(*codec.loads(row)[: len(CrashRecord._fields)])
+
+
+def survival_key(lease: int) -> str:
+    """Return the key that a host writes when it has outlived this lease without freezing."""
+    return f"survived {lease:x}"
 
 
 def prefix_of(life: int) -> str:

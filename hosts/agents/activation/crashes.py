@@ -6,6 +6,7 @@ already has a record. Other work has no overhead.
 
 Invariants: a start is committed before user code runs. It is withdrawn only if the outcome is
 committed, or if the host still holds the lease, so a frozen host cannot erase it when it wakes up.
+A host that loses its lease without freezing reports that, which cancels all its starts.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from quorate.hosts.model.crashes import (
     key_of,
     prefix_of,
     read_record,
+    survival_key,
 )
 from quorate.hosts.model.leader_task import LeaderTask
 
@@ -87,6 +89,24 @@ class Crashes:
         """Agents that were taken over and have not been activated here yet."""
         self._writes: set[asyncio.Task[None]] = set()
         self._stopped = False
+        self.recorded_under = 0
+        """The last lease under which a start was recorded."""
+        lease.on_survived = self._on_survived
+
+    def _on_survived(self, lease: int) -> None:
+        if lease == self.recorded_under and not self._stopped:
+            self._spawn(self._report_survival(lease))
+
+    async def _report_survival(self, lease: int) -> None:
+        """Write the report, retrying until this host can reach the group or stops."""
+        group = self.world.group
+        data = CrashRecord("", 0, group.time.now_ms()).encode()
+        command = commands.put_stamped(survival_key(lease), data, 0, CRASHES)
+        while not group.stopped:
+            with group.lasting.attempt(RECORDING):
+                await group.propose(command, COMMAND_BYTES, CALL_S)
+                return
+            await asyncio.sleep(AGAIN_S)
 
     def on_changes(self, changes: Iterable[Change], taken: Collection[str]) -> None:
         """Note which agents an entry of the log has taken over for this host."""
@@ -242,6 +262,7 @@ class Guard:
         if row is None:
             return CrashRecord(self._activation.name, self._activation.life), 0
         record, given_up = read_record(row.value), machine.kv_get(GIVEN_UP, CRASHES)
+        record = record.without(lambda lease: bool(machine.kv_get(survival_key(lease), CRASHES)))
         if given_up is not None and given_up.mod_revision > row.mod_revision:
             record = record.excused(self._crashes_max)
         if record.lease and machine.lease(record.lease) is None:
@@ -282,6 +303,7 @@ class Guard:
             await other._share_host()
         async with self._writing:
             now_ms, lease = self._group.time.now_ms(), self._activation.record.lease
+            crashes.recorded_under = lease
             self._is_finished, alone = False, crashes.is_alone(self)
             await self._commit(record._replace(at_ms=now_ms, lease=lease, alone=alone))
 

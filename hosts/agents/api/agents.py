@@ -462,7 +462,7 @@ class Agents:
                 raise failed_starts.host_lost(name)
             if not await self._directory.wait(name, until) and self._now() >= until:
                 text = f"agent {name!r} is still {now.status} at the deadline"
-                why = self._directory.missing_class(name)
+                why = self._directory.why_unplaced(name)
                 raise Timeout(f"{text}: {why}" if why else text)
 
     async def spawn(self, cls: type[A], *, args: Mapping[str, Any] | None = None) -> A:

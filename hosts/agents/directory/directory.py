@@ -85,12 +85,20 @@ class Directory:
         """Return the agent protocol version of a host: see `hosts.SPEAKS`."""
         return self._hosts.speaks(host)
 
-    def missing_class(self, name: str) -> str:
-        """Return the cause and the remedy if no host has this agent's class; otherwise ""."""
+    def why_unplaced(self, name: str) -> str:
+        """Return what is known to keep every host from running this agent, or ""."""
+        if self._group.stalled:
+            return f"this host is stalled: {self._group.stalled}"
         record = self.peek(name)
         if record is None or self.runs(record):
             return ""
-        return missing_class(self._hosts.rows.values(), record)
+        reason = missing_class(self._hosts.rows.values(), record)
+        if reason and (hosts := self._hosts.unavailable_for(record)):
+            return (
+                f"the hosts that have the class {record.kind!r} ({', '.join(hosts)}) are too slow "
+                "to hold a lease for agents; `quorate health` shows why"
+            )
+        return reason
 
     def accepted_methods(self, kinds: Iterable[str]) -> list[list[str] | None]:
         """Return the method names that each other host accepts for these kinds.

@@ -6,6 +6,9 @@ the lease is in doubt, the host does nothing for its agents. If the leader then 
 lease never ended, no other host took over, and the host continues. If the lease has ended,
 everything that ran under it is dropped, and the host joins again under a new lease.
 
+A host that cannot keep up with the log, or whose renewals are always confirmed too late, gives the
+lease up. It joins again once it has recovered.
+
     joining ---> held <---> doubtful
        ^          |            |
        +--- lost <+------------+
@@ -21,7 +24,6 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from quorate.core.clock import Timer
 from quorate.core.errors import LeaseExpired, QuorateError, Refused
 from quorate.core.group.lease_hold import margin_s
-from quorate.core.group.transport import KEEPALIVE
 from quorate.core.machine import commands, results
 from quorate.hosts.agents.directory.hosts import (
     NAMESPACE,
@@ -41,6 +43,9 @@ RETRY_MIN_S: Final = 0.05
 ATTEMPTS_PER_PERIOD_MAX: Final = 4
 JOIN_RETRY_S: Final = 0.2
 CALL_TIMEOUT_S: Final = 5.0
+JOIN_TIMEOUT_S: Final = 15.0
+LATE_MAX_S: Final = 5.0
+"""A lease is given up when every confirmation has come too late for this long."""
 
 Listener = Callable[[str], None]
 """Called with "held", "doubtful" or "lost"."""
@@ -63,6 +68,11 @@ class HostLease:
         self._valid_until = float("-inf")
         self._tried_at = float("-inf")
         self._confirmed_at = float("-inf")
+        self._froze_at = float("-inf")
+        self._timer_at = self._late_since = float("inf")
+        self._started = False
+        self.on_survived: Callable[[int], None] = lambda lease: None
+        """Called with a lease that ends although this process has not frozen."""
         self._run = self._group.new_id()
         self._timer: Timer | None = None
         self._listeners: list[Listener] = []
@@ -123,6 +133,7 @@ class HostLease:
 
     def start(self) -> None:
         """Begin to join. Returns at once."""
+        self._started = True
         self._join_soon()
 
     def _spawn(self, work: Any, name: str) -> None:
@@ -138,7 +149,7 @@ class HostLease:
     async def _join(self) -> None:
         """Obtain a lease and write the host's row, retrying until that succeeds."""
         try:
-            while not self._stopped:
+            while not self._stopped and not self._group.stalled:
                 with self._group.lasting.attempt("the registration of this host for agents"):
                     await self._try_to_join()
                     return
@@ -148,6 +159,7 @@ class HostLease:
 
     async def _try_to_join(self) -> None:
         group = self._group
+        self._abandon()  # the lease of an attempt that failed
         await self.released.wait()
         await group.read_point("linearizable", CALL_TIMEOUT_S)
         await group.refresh_time(CALL_TIMEOUT_S)  # agents store times as soon as they run
@@ -158,18 +170,39 @@ class HostLease:
             command = commands.lease_revoke(former.lease)
             await group.propose(command, 16, CALL_TIMEOUT_S)
         lease = group.new_id()
-        sent_at = self._clock()
-        _, _, answer = await group.propose(
-            commands.lease_grant(int(self._ttl_s * 1000), lease), 32, CALL_TIMEOUT_S
-        )
-        results.raise_for(answer, "lease of the host's agents")
-        self.lease = lease
-        await self._tell(CALL_TIMEOUT_S)
+        self._confirmed_at = self._clock()
+        # On slow disks, these two commands take longer than the lease lasts.
+        renewing = self._world.loop.create_task(self._renew_while_joining(lease))
+        try:
+            _, _, answer = await group.propose(
+                commands.lease_grant(int(self._ttl_s * 1000), lease), 32, JOIN_TIMEOUT_S
+            )
+            results.raise_for(answer, "lease of the host's agents")
+            if self._clock() >= self._expiry():
+                await self._renew_once(lease)
+            if self._clock() >= self._expiry() or group.stalled:
+                raise LeaseExpired("this host is too slow to renew a lease in time")
+            self.lease = lease
+            await self._tell(JOIN_TIMEOUT_S)
+        finally:
+            renewing.cancel()
         if self.lease != lease:
             raise LeaseExpired("the lease ended while the host was registering")
         self._counts["joined"] += 1
-        self._confirm(sent_at)
+        self._confirm(self._confirmed_at)
         self._plan()
+
+    async def _renew_while_joining(self, lease: int) -> None:
+        while True:
+            await asyncio.sleep(self._ttl_s / 3)
+            await self._renew_once(lease)
+
+    async def _renew_once(self, lease: int) -> None:
+        """Renew a lease that is not in use yet, and that the leader may not know yet."""
+        sent_at, group = self._clock(), self._group
+        with suppress(QuorateError):
+            if group.leader and lease in await group.renew(group.leader, [lease], self._ttl_s):
+                self._confirmed_at = max(self._confirmed_at, sent_at)
 
     def _row(self) -> HostRow:
         return HostRow(
@@ -222,6 +255,7 @@ class HostLease:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+        self._note_freeze()
         if self._stopped or not self.lease:
             return
         retry_s = max(RETRY_MIN_S, self._ttl_s / 3 / ATTEMPTS_PER_PERIOD_MAX)
@@ -229,7 +263,14 @@ class HostLease:
         now = self._clock()
         if self.state == "held":
             due = min(due, self._valid_until)
-        self._timer = self._group.scheduler.call_later(max(0.001, due - now), self._on_timer)
+        self._timer_at = max(due, now + 0.001)
+        self._timer = self._group.scheduler.call_later(self._timer_at - now, self._on_timer)
+
+    def _note_freeze(self) -> None:
+        """Record a freeze if the timer, which is being replaced, is overdue by a renewal period."""
+        if self._clock() - self._timer_at > self._ttl_s / 3:
+            self._froze_at = self._clock()
+        self._timer_at = float("inf")
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -252,7 +293,7 @@ class HostLease:
 
     async def _keep_alive(self, leader: str, lease: int, sent_at: float) -> None:
         try:
-            answer: Any = await self._group.requests.ask(leader, KEEPALIVE, [[lease]], self._ttl_s)
+            answer: Any = await self._group.renew(leader, [lease], max(self._ttl_s, LATE_MAX_S))
         except QuorateError:
             return
         if lease != self.lease or self._stopped:
@@ -268,9 +309,32 @@ class HostLease:
         before.
         """
         self._confirmed_at = max(self._confirmed_at, sent_at)
-        self._valid_until = self._confirmed_at + self._ttl_s - margin_s(self._ttl_s)
-        if self._clock() < self._valid_until and self.state != "held":
-            self._become("held")
+        self._valid_until = self._expiry()
+        now = self._clock()
+        if now < self._valid_until:
+            self._late_since = float("inf")
+            if self.state != "held":
+                self._become("held")
+        elif now - self._late_since > LATE_MAX_S:
+            self._abandon()
+        else:
+            self._late_since = min(self._late_since, now)
+
+    def _expiry(self) -> float:
+        return self._confirmed_at + self._ttl_s - margin_s(self._ttl_s)
+
+    def on_stalled(self) -> None:
+        """Give up the lease if the host is stalled, or join again if it has recovered."""
+        if self._group.stalled:
+            self._abandon()
+        elif self._started and not self.lease:
+            self._join_soon()
+
+    def _abandon(self) -> None:
+        """Drop everything that runs under the lease, and then let other hosts take over."""
+        if lease := self.lease:
+            self.on_gone([lease])
+            self._spawn(self._revoke(lease, CALL_TIMEOUT_S), "revoke the agents' lease")
 
     def on_leader(self) -> None:
         """Renew a doubtful lease immediately when there is a new leader."""
@@ -289,9 +353,13 @@ class HostLease:
     def on_gone(self, leases: list[int]) -> None:
         """Handle leases that the Raft group has ended."""
         if self.lease in leases and self.lease:
+            self._note_freeze()
+            if self._froze_at <= self._confirmed_at:
+                self.on_survived(self.lease)
             self.lease = 0
             self._valid_until = float("-inf")
             self._confirmed_at = float("-inf")
+            self._late_since = float("inf")
             self._counts["lost"] += 1
             self._become("lost")
             self._join_soon()
@@ -320,10 +388,11 @@ class HostLease:
         lease, self.lease = self.lease, 0
         self._valid_until = float("-inf")
         if lease:
-            try:
-                await self._group.propose(commands.lease_revoke(lease), 16, timeout)
-            except QuorateError:
-                return  # the lease expires by itself
+            await self._revoke(lease, timeout)
+
+    async def _revoke(self, lease: int, timeout_s: float) -> None:
+        with suppress(QuorateError):  # the lease expires by itself
+            await self._group.propose(commands.lease_revoke(lease), 16, timeout_s)
 
     def stop(self) -> None:
         """Stop renewing the lease. Safe to call twice."""

@@ -5,7 +5,7 @@ Each host publishes a row that is attached to its lease, and that disappears whe
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import codec
@@ -97,10 +97,13 @@ def needed_version(record: AgentRecord) -> int:
 class AgentHosts:
     """A cache of the host rows, which `look` refreshes."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: Group, is_up: Callable[[str], bool]) -> None:
         self._group = group
+        self._is_up = is_up
         self._rows: dict[str, HostRow] = {}
         self._alive: dict[int, str] = {}
+        self._former: dict[str, HostRow] = {}
+        """The last rows of the hosts that have lost their leases and are still connected."""
         self._looked_at: int = -1
         self.changes = 0
         """How often the rows have changed."""
@@ -118,6 +121,8 @@ class AgentHosts:
                 rows[row.id] = row
         if rows == self._rows:
             return False
+        known = {**self._former, **self._rows}
+        self._former = {host: row for host, row in known.items() if host not in rows}
         self._rows = rows
         self._alive = {row.lease: row.id for row in rows.values()}
         self.changes += 1
@@ -128,8 +133,25 @@ class AgentHosts:
         for lease in leases:
             host = self._alive.pop(lease, None)
             if host is not None:
-                self._rows.pop(host, None)
+                self._former[host] = self._rows.pop(host)
                 self.changes += 1
+
+    def on_peer_down(self, host: str) -> None:
+        """Forget the classes of a host that may restart with others."""
+        self._former.pop(host, None)
+
+    def unavailable_for(self, record: AgentRecord) -> list[str]:
+        """Return the connected hosts that have an agent's class but hold no lease."""
+        return sorted(
+            host
+            for host, row in self._former.items()
+            if (host == self._group.host_id or self._is_up(host))
+            and not missing_class([row], record)
+        )
+
+    def missing_class(self, record: AgentRecord) -> str:
+        """Return the cause and the remedy if no host has the agent's class; otherwise ""."""
+        return "" if self.unavailable_for(record) else missing_class(self._rows.values(), record)
 
     def is_alive(self, lease: int) -> bool:
         """Whether a host runs agents under this lease, as far as is known here."""

@@ -90,7 +90,7 @@ class GivingUp:
             return OutcomeUnknown(f"{what}: it was still running at the deadline")
         if self._world.cut_off():
             return Partitioned(f"{what}: this host cannot reach a majority; it was not handled")
-        if reason := self._directory.missing_class(message.target):
+        if reason := self._directory.why_unplaced(message.target):
             return Timeout(f"{what}: the call was not handled because {reason}")
         return Timeout(f"{what}: the call was not started by the deadline, and will not run")
 

@@ -294,7 +294,7 @@ class Finder:
                 f"{host!r} is down and no other host can relay the call"
             )
         text = f"no host for agent {target!r} was found in time"
-        why = self._directory.missing_class(target)
+        why = self._directory.why_unplaced(target)
         return f"{text}: {why}" if why else text
 
     async def _back_off(self, target: str, hold: Hold, until: float) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.hosts.agents.directory.hosts import missing_class
 from quorate.hosts.agents.placement.balancer import Balancer, MoveAgent
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.demand import Demand, demand
@@ -184,7 +183,7 @@ class MissingClasses:
 
     def on_unplaced(self, record: AgentRecord) -> None:
         """Note an agent for which no host was found."""
-        reason = missing_class(self._hosts.rows.values(), record)
+        reason = self._hosts.missing_class(record)
         if not reason:
             return
         now = self._world.group.clock.monotonic()

@@ -83,6 +83,9 @@ class MiniHost:
     def submit(self, batch: bytes, on_refused: Callable[[Any], None]) -> None:
         self.mini.loop.call_later(HOP_S, self.mini.append, self, batch)
 
+    def confirm_leadership(self, done):
+        self.read_index(lambda index, _: done(index is not None))
+
     def read_index(self, done: Callable[[int | None, Any], None]) -> None:
         def answer() -> None:
             if self.cut or self.mini.leader is None or self.mini.hosts[self.mini.leader].cut:

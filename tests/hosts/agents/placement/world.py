@@ -36,7 +36,7 @@ class Site:
         self.id = host.name
         self.group = host.group
         self.bindings = Bindings(host.group)
-        self.hosts = AgentHosts(host.group)
+        self.hosts = AgentHosts(host.group, lambda peer: False)
         self.reading = IDLE
         self.lease = 0
         self.row: HostRow | None = None

@@ -1,0 +1,149 @@
+"""Detects that this member is much slower than the majority of its group.
+
+The measure is the time from the commit of an entry until this member has applied it. A commit
+proves that a majority has written the entry, so the time that it took shows how slow the others
+are. If all disks are equally slow, no member lags.
+
+Time counts only while the event loop runs, so a blocked loop is not mistaken for a slow disk.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, NamedTuple
+
+TICK_MAX_S: Final = 0.3
+"""A longer gap between two ticks is a stall of the event loop, and counts as this long."""
+SAMPLES_MAX: Final = 1024
+SLOWER_RATIO: Final = 2.0
+"""A lag counts only beyond this multiple of the time that the majority needed for the entry."""
+DISK_LAG_MAX_S: Final = 2.5
+"""A member is stalled when its disk has kept a committed entry waiting for this long."""
+LAG_MAX_S: Final = 5.0
+"""The same for any other cause, such as a narrow link."""
+RECOVERED_LAG_S: Final = 0.5
+RECOVERY_FIRST_S: Final = 3.0
+"""A stalled member must keep up for this long. The time doubles if it soon stalls again."""
+RECOVERY_MAX_S: Final = 60.0
+SLOW_SYNC_S: Final = 1.0
+"""A sync of this length is reported as a slow disk."""
+PROBE_INTERVAL_S: Final = 0.5
+
+
+class _Sample(NamedTuple):
+    position: int
+    """The entry's index."""
+    since: float
+    """When the entry was first seen or, once it is committed, when that became known."""
+    commit_s: float = 0.0
+
+
+class LagMonitor:
+    """The lag of one member. It does no I/O; the driver calls `tick` several times a second."""
+
+    def __init__(self, now: float) -> None:
+        self.lag_s = 0.0
+        """How long the oldest committed entry has waited here, or 0 if the majority was as slow."""
+        self.disk_lag_s = 0.0
+        """`lag_s` if that entry waits for this member's disk, otherwise 0."""
+        self.stalled = ""
+        """Why this member cannot keep up, or "" once it has recovered."""
+        self._ticked_at = now
+        self._time = 0.0
+        self._uncommitted: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
+        self._unapplied: deque[_Sample] = deque()
+        self._newest = 0
+        self._commit_s = 0.0
+        self._writing_s = self._last_sync_s = self._synced_at = 0.0
+        self._slow_at = self._recovered_at = float("-inf")
+        self._recovery_s = RECOVERY_FIRST_S
+
+    @property
+    def sync_s(self) -> float:
+        """The duration of the last sync, or of the current one if that is already longer."""
+        return max(self._writing_s, self._last_sync_s)
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the lag is over its limit at this moment."""
+        return self.disk_lag_s >= DISK_LAG_MAX_S or self.lag_s >= LAG_MAX_S
+
+    @property
+    def wants_probe(self) -> bool:
+        """Whether to write something, so that an idle member notices when its disk recovers."""
+        is_suspect = bool(self.stalled) or self._last_sync_s >= SLOW_SYNC_S
+        return is_suspect and self._time - self._synced_at >= PROBE_INTERVAL_S
+
+    def why_slow(self) -> str:
+        """Return what is known to delay this member's calls, or ""."""
+        if self.stalled:
+            return f"this host is stalled: {self.stalled}"
+        if self.sync_s >= SLOW_SYNC_S:
+            return f"the disk of this host needs {self.sync_s:.1f} s or more for a write"
+        return ""
+
+    def on_synced(self) -> None:
+        """Record the end of a sync."""
+        self._last_sync_s, self._writing_s, self._synced_at = self._writing_s, 0.0, self._time
+
+    def tick(
+        self,
+        now: float,
+        *,
+        received: int,
+        committed: int,
+        durable: int,
+        applied: int,
+        syncing: bool,
+    ) -> None:
+        """Update the lag.
+
+        Args:
+            now: The monotonic time.
+            received: The last index in this member's log.
+            committed: The last index that the leader has reported as committed.
+            durable: The last index on this member's disk.
+            applied: The last index that this member has applied.
+            syncing: Whether a sync has been in progress since the previous tick.
+        """
+        elapsed_s, self._ticked_at = min(now - self._ticked_at, TICK_MAX_S), now
+        self._time += elapsed_s
+        if syncing:
+            self._writing_s += elapsed_s
+        self._sample(max(received, committed), committed, applied)
+        self.lag_s = self.disk_lag_s = 0.0
+        if self._unapplied:
+            oldest = self._unapplied[0]
+            if self._time - oldest.since > SLOWER_RATIO * oldest.commit_s:
+                self.lag_s = self._time - oldest.since
+            if durable < oldest.position <= received and self.sync_s * SLOWER_RATIO >= self.lag_s:
+                self.disk_lag_s = self.lag_s
+        self._update_state()
+
+    def _sample(self, newest: int, committed: int, applied: int) -> None:
+        if newest > self._newest:
+            self._uncommitted.append(_Sample(newest, self._time))
+        self._newest = newest
+        while self._uncommitted and self._uncommitted[0].position <= committed:
+            sample = self._uncommitted.popleft()
+            self._commit_s = self._time - sample.since
+            if sample.position > applied and len(self._unapplied) < SAMPLES_MAX:
+                self._unapplied.append(_Sample(sample.position, self._time, self._commit_s))
+        while self._unapplied and self._unapplied[0].position <= applied:
+            self._unapplied.popleft()
+
+    def _update_state(self) -> None:
+        if self.is_behind and not self.stalled:
+            relapsed = self._time - self._recovered_at < RECOVERY_MAX_S
+            doubled_s = min(2 * self._recovery_s, RECOVERY_MAX_S)
+            self._recovery_s = doubled_s if relapsed else RECOVERY_FIRST_S
+            self.stalled = (
+                "its disk is much slower than those of the other hosts"
+                if self.disk_lag_s
+                else "it has fallen several seconds behind the other hosts"
+            )
+        is_slow_disk = self.sync_s > max(RECOVERED_LAG_S, SLOWER_RATIO * self._commit_s)
+        if self.lag_s > RECOVERED_LAG_S or is_slow_disk:
+            self._slow_at = self._time
+        elif self.stalled and self._time - self._slow_at >= self._recovery_s:
+            self.stalled, self._recovered_at = "", self._time
