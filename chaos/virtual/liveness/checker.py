@@ -109,7 +109,7 @@ class Checker:
             if call.target in self.faulty:
                 requirement = f"the agent of {call.target}", AGENT_RECOVERY_S
             else:
-                requirement = f"a {call.operation} call", RECOVERY_S + self._round_trips_s(0)
+                requirement = f"{call.operation} calls", RECOVERY_S + self._round_trips_s(0)
             answered_at = math.inf if call.error else call.ended
             first_answers[requirement] = min(first_answers.get(requirement, math.inf), answered_at)
         for (what, within_s), answered_at in first_answers.items():

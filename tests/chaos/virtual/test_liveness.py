@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
 from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.virtual.liveness.checker import Call, Checker
-from quorate.chaos.virtual.liveness.configuration import Conditions
+from quorate.chaos.virtual.liveness.configuration import Conditions, draw_options
 from quorate.chaos.virtual.seeds import Task
 from quorate.core.errors import UsageError
 
 TASK = Task(("liveness",))
+SEEDS = range(6 if os.environ.get("QUORATE_SOAK") else 1)
+FOLLOWER_FAULTS = ("broken_link", "one_way_cut", "hung_disk")
 FINDINGS = {"commit-waits-for-all": "did not answer within 3"}
 """A fragment of the violation that each injected bug must cause."""
 
@@ -77,6 +81,15 @@ def test_only_the_agent_of_a_faulty_host_may_restart() -> None:
 def test_two_hosts_are_refused() -> None:
     with pytest.raises(UsageError, match="at least 3 hosts"):
         Task(("liveness",), hosts=2).options(0)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("fault", FOLLOWER_FAULTS)
+def test_a_faulty_follower_harms_no_healthy_host(fault: str, seed: int) -> None:
+    options = draw_options(seed, seconds=5, faults=[fault], leader_is_faulty=False)
+    report = TASK.run(options)
+    assert report.verdict == "held", report.findings
+    assert report.counts["answered"] > 100
 
 
 @pytest.mark.parametrize("mutant", virtual_mutants("liveness"), ids=lambda mutant: mutant.name)
