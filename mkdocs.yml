@@ -94,6 +94,7 @@ nav:
       - chat.md
       - chat-web.md
       - partitions.md
+      - slow-hosts.md
       - tracing.md
   - Reference:
       - Python API:

@@ -142,6 +142,7 @@ def test_a_deposed_leader_confirms_no_keepalive_and_expires_nothing(
             a, b = mini.hosts["a"], mini.hosts["b"]
             lease = await b.leases.grant(2)
             mini.cut("a")  # it goes on believing that it leads
+            a.confirm_leadership = lambda done: done(True)  # answers from just before the cut
             mini.leader, mini.term = "c", mini.term + 1
             for name in "bc":
                 mini.hosts[name].hear_of("c")

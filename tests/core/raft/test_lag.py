@@ -1,0 +1,70 @@
+"""The lag monitor tells a slow member from a slow group."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorate.core.raft.lag import LagMonitor
+
+TICK_S = 0.05
+
+
+class Member:
+    """A member under constant load, whose group commits an entry `majority_s` after its arrival."""
+
+    def __init__(self):
+        self.lag = LagMonitor(0.0)
+        self.ticks = self.durable = self.writing = self.began = 0
+        self.states = [False]
+
+    def run(self, seconds, *, sync_s, majority_s):
+        for _ in range(round(seconds / TICK_S)):
+            self.ticks += 1
+            if (self.ticks - self.began) * TICK_S >= sync_s:
+                self.lag.on_synced()
+                self.durable, self.writing, self.began = self.writing, self.ticks, self.ticks
+            committed = max(0, self.ticks - round(majority_s / TICK_S))
+            self.lag.tick(
+                self.ticks * TICK_S,
+                received=self.ticks,
+                committed=committed,
+                durable=self.durable,
+                applied=min(committed, self.durable),
+                syncing=self.began < self.ticks,
+            )
+            if bool(self.lag.stalled) != self.states[-1]:
+                self.states.append(bool(self.lag.stalled))
+
+
+@given(st.floats(0.05, 9), st.floats(0.75, 1.5))
+def test_equally_slow_disks_stall_no_member(sync_s, ratio):
+    member = Member()
+    member.run(40, sync_s=sync_s, majority_s=sync_s * ratio)
+    assert member.states == [False]
+
+
+@given(st.floats(2.6, 100))
+def test_a_slow_disk_stalls_its_member_once(sync_s):
+    member = Member()
+    member.run(3, sync_s=sync_s, majority_s=0)
+    assert "disk" in member.lag.stalled
+    member.run(60, sync_s=sync_s, majority_s=0)
+    assert member.states == [False, True]
+
+
+def test_recovery_takes_longer_after_each_relapse():
+    member = Member()
+    waits = []
+    for _ in range(3):
+        member.run(3, sync_s=100, majority_s=0)
+        began = member.ticks
+        while member.lag.stalled:
+            member.run(TICK_S, sync_s=0, majority_s=0)
+        waits.append(round((member.ticks - began) * TICK_S))
+    assert waits == [3, 6, 12]
+
+
+def test_a_blocked_event_loop_is_not_a_slow_disk():
+    lag = LagMonitor(0.0)
+    for now in (0.1, 30.0):
+        lag.tick(now, received=1, committed=1, durable=0, applied=0, syncing=True)
+    assert not lag.why_slow()

@@ -1,0 +1,292 @@
+"""A host with a slow disk loses its work, and the healthy hosts keep theirs."""
+
+import asyncio
+import logging
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster, run
+from quorate.core.group.group import Group
+from quorate.core.raft import lag
+from quorate.core.raft.engine import HardenedRaft
+from quorate.hosts.admin.clients.group import can_serve
+from quorate.hosts.admin.health import not_ready_reason
+from quorate.hosts.agents.activation.crashes import Crashes
+
+pytestmark = pytest.mark.usefixtures("quiet")
+
+
+class Counter(quorate.Agent):
+    async def add(self) -> int:
+        total = await self.state.get("total", default=0) + 1
+        await self.state.put("total", total, consistency="strong")
+        return self.epoch
+
+
+class Importer(quorate.Agent):
+    release: asyncio.Event
+
+    @quorate.durable
+    async def load(self) -> str:
+        return await quorate.step("wait", self.wait_for_release)
+
+    async def wait_for_release(self) -> str:
+        await Importer.release.wait()
+        return "done"
+
+
+@pytest.fixture
+def quiet(caplog):
+    caplog.set_level(logging.CRITICAL, quorate.__name__)
+
+
+async def wait(seconds):
+    await asyncio.sleep(seconds)  # tidy-ok: virtual time
+
+
+def disk_of(cluster, host):
+    return cluster.world.machines[host.id].disk.model
+
+
+def set_sync_time(cluster, host, seconds):
+    disk = disk_of(cluster, host)
+    disk.latency_min_s = disk.latency_max_s = seconds
+
+
+@asynccontextmanager
+async def busy_cluster(size=3):
+    """Yield (cluster, leader, follower), while a follower writes five times a second."""
+
+    async def write(host):
+        while True:
+            with suppress(quorate.Unavailable):
+                await host.kv.put("load", 1, timeout=0.2)
+            await wait(0.2)
+
+    async with VirtualCluster.local(size) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Counter)
+            host.agents.register(Importer)
+            await host.agents.ready(30)
+        leader = await cluster.leader()
+        followers = [host for host in cluster.hosts.values() if host is not leader] or [leader]
+        load = asyncio.create_task(write(followers[-1]))
+        try:
+            yield cluster, leader, followers[0]
+        finally:
+            load.cancel()
+            for host in cluster.hosts.values():
+                disk_of(cluster, host).hung = False
+                set_sync_time(cluster, host, 0.001)
+
+
+async def hang_leader(size):
+    """Return whether the leader was replaced, and whether a follower kept its agent and lock."""
+    async with busy_cluster(size) as (cluster, leader, follower):
+        counter = await follower.agents.start(Counter, "counter", hints={"host": follower.id})
+        epoch, lock = await counter.add(), follower.lock("rebuild", ttl=3)
+        await lock.acquire()
+        disk_of(cluster, leader).hung = True
+        await wait(2)
+        replaced = follower.leader not in (None, leader.id)
+        await wait(6)
+        kept = not lock.lost and follower.agents.look("counter").epoch == epoch
+        disk_of(cluster, leader).hung = False
+        await wait(5)
+        return replaced, kept and await counter.add() == epoch
+
+
+@pytest.mark.parametrize("size", [3, 5])
+def test_a_leader_whose_disk_hangs_is_replaced_and_costs_no_lease(size):
+    assert run(hang_leader(size)) == (True, True)
+
+
+def test_renewals_need_no_disk_even_if_the_slow_leader_stays(monkeypatch):
+    monkeypatch.setattr(HardenedRaft, "resign", lambda self, why: None)
+    assert run(hang_leader(3)) == (False, True)
+
+
+def test_injected_renewals_that_wait_for_the_disk_lose_the_lock(monkeypatch):
+    monkeypatch.setattr(HardenedRaft, "resign", lambda self, why: None)
+    monkeypatch.setattr(
+        Group,
+        "confirm_leadership",
+        lambda self, done: self.read_index(lambda index, _: done(index is not None)),
+    )
+    assert run(hang_leader(3)) == (False, False)
+
+
+def test_a_slow_leader_stays_if_the_others_have_no_majority():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            await cluster.kill(follower)
+            set_sync_time(cluster, leader, 1.0)
+            term = leader.status()["term"]
+            await wait(20)
+            await leader.kv.put("key", 1)
+            assert (leader.leader, leader.status()["term"]) == (leader.id, term)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("size", [1, 3, 5])
+def test_equally_slow_disks_move_nothing_and_are_reported(size):
+    async def scenario():
+        async with busy_cluster(size) as (cluster, leader, follower):
+            counter = await follower.agents.start(Counter, "counter", hints={"host": follower.id})
+            epoch, term = await counter.add(), leader.status()["term"]
+            for host in cluster.hosts.values():
+                set_sync_time(cluster, host, 4.0)
+            await wait(60)
+            assert await counter.options(timeout=30).add() == epoch
+            assert leader.status()["term"] == term
+            assert all(host.status()["ready"] for host in cluster.hosts.values())
+            problems = (await leader.health()).problems
+            slow = [problem.hosts[0] for problem in problems if problem.kind == "disk_slow"]
+            assert slow == sorted(cluster.hosts)
+
+    run(scenario())
+
+
+def test_slow_disks_elect_a_leader_and_let_a_host_join_for_agents():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            for host in cluster.hosts.values():
+                set_sync_time(cluster, host, 2.0)
+            await cluster.kill(leader)
+            await wait(30)
+            await follower.kv.put("key", 1, timeout=15)
+            restarted = await cluster.restart(leader.id)
+            restarted.agents.register(Counter)
+            await restarted.agents.ready(60)
+            await wait(20)
+            assert restarted.runtime.agents.tenancy.statistics()["lost_total"] == 0
+
+    run(scenario())
+
+
+async def stall_follower():
+    """Return the host of a follower's agent, 8 s after the follower's disk became slow."""
+    async with busy_cluster() as (cluster, leader, follower):
+        await leader.agents.start(Counter, "counter", hints={"host": follower.id})
+        set_sync_time(cluster, follower, 3.0)
+        await wait(8)
+        return leader.agents.look("counter").host == follower.id
+
+
+def test_agents_leave_a_follower_with_a_slow_disk():
+    assert not run(stall_follower())
+
+
+def test_injected_blindness_to_lag_keeps_the_agents_on_the_slow_follower(monkeypatch):
+    monkeypatch.setattr(lag.LagMonitor, "is_behind", False)
+    assert run(stall_follower())
+
+
+def test_a_stalled_host_names_its_disk_and_takes_work_again_after_recovery():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            disk_of(cluster, follower).hung = True
+            await wait(4)
+            assert "disk" in not_ready_reason(follower.status())
+            assert not can_serve(follower)
+            with pytest.raises(quorate.Timeout, match="its disk is much slower"):
+                await follower.kv.get("load", timeout=1)
+            health = await leader.health()
+            assert [(one.kind, *one.hosts) for one in health.problems] == [
+                ("disk_slow", follower.id)
+            ]
+
+            disk_of(cluster, follower).hung = False
+            await wait(5)
+            assert not_ready_reason(follower.status()) is None
+            assert can_serve(follower)
+            assert (await leader.health()).ok
+            await leader.agents.start(Counter, "counter", hints={"host": follower.id})
+            assert leader.agents.look("counter").host == follower.id
+
+    run(scenario())
+
+
+def test_an_idle_host_stays_stalled_until_its_disk_is_fast():
+    async def scenario():
+        async with VirtualCluster.local(3) as cluster:
+            leader = await cluster.leader()
+            follower = next(host for host in cluster.hosts.values() if host is not leader)
+            set_sync_time(cluster, follower, 3.0)
+            await leader.kv.put("key", 1)
+            await wait(3)
+            for _ in range(40):
+                assert not follower.status()["ready"]
+                await wait(1)
+            set_sync_time(cluster, follower, 0.001)
+            await wait(8)
+            assert follower.status()["ready"]
+
+    run(scenario())
+
+
+def test_a_waiter_on_a_stalled_host_does_not_block_a_lock_for_good():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            async with leader.lock("rebuild"):
+                waiter = asyncio.create_task(follower.lock("rebuild", timeout=None).acquire())
+                await wait(1)
+                disk_of(cluster, follower).hung = True
+            assert await leader.lock("rebuild", timeout=15).acquire()
+            with pytest.raises(quorate.LeaseExpired):
+                await waiter
+
+    run(scenario())
+
+
+def test_a_class_on_a_stalled_host_is_not_reported_as_missing():
+    class Rare(quorate.Agent):
+        async def ping(self) -> None: ...
+
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            follower.agents.register(Rare)
+            await follower.agents.start(Rare, "rare")
+            await wait(1)
+            disk_of(cluster, follower).hung = True
+            await wait(5)
+            with pytest.raises(quorate.Timeout, match=rf"\({follower.id}\) are too slow"):
+                await leader.agents.get("rare").ping()
+            assert "no host has the class" not in str((await leader.health()).problems)
+
+    run(scenario())
+
+
+async def interrupt_a_step(fault):
+    """Take the lease from the host of a running step eight times, and return the run's result."""
+    Importer.release = asyncio.Event()
+    async with busy_cluster() as (cluster, leader, _):
+        importer = await leader.agents.start(Importer, "importer")
+        started = await importer.load()
+        for _ in range(8):
+            await wait(70)
+            host = cluster.hosts[leader.agents.look("importer").host]
+            if fault == "disk":
+                disk_of(cluster, host).hung = True
+            else:
+                for link in cluster.world.network.of(host.id):
+                    cluster.world.network.block(link, 0.5)
+            await wait(8)
+            disk_of(cluster, host).hung = False
+            cluster.world.network.heal()
+        Importer.release.set()
+        return await started
+
+
+@pytest.mark.parametrize("fault", ["disk", "partition"])
+def test_a_host_that_loses_its_lease_alive_costs_its_step_no_crash(fault):
+    assert run(interrupt_a_step(fault)) == "done"
+
+
+def test_injected_silence_about_survival_fails_the_run(monkeypatch):
+    monkeypatch.setattr(Crashes, "_on_survived", lambda self, lease: None)
+    with pytest.raises(quorate.QuorateError, match="crashed or froze"):
+        run(interrupt_a_step("disk"))
