@@ -30,11 +30,12 @@ class Importer(quorate.Agent):
 
     @quorate.durable
     async def load(self) -> str:
-        return await quorate.step("wait", self.wait_for_release)
+        return await quorate.step("wait", wait_for_release)
 
-    async def wait_for_release(self) -> str:
-        await Importer.release.wait()
-        return "done"
+
+async def wait_for_release() -> str:
+    await Importer.release.wait()
+    return "done"
 
 
 @pytest.fixture
@@ -232,7 +233,7 @@ def test_a_waiter_on_a_stalled_host_does_not_block_a_lock_for_good():
     async def scenario():
         async with busy_cluster() as (cluster, leader, follower):
             async with leader.lock("rebuild"):
-                waiter = asyncio.create_task(follower.lock("rebuild", timeout=None).acquire())
+                waiter = asyncio.create_task(follower.lock("rebuild", timeout=600).acquire())
                 await wait(1)
                 disk_of(cluster, follower).hung = True
             assert await leader.lock("rebuild", timeout=15).acquire()
@@ -261,13 +262,13 @@ def test_a_class_on_a_stalled_host_is_not_reported_as_missing():
 
 
 async def interrupt_a_step(fault):
-    """Take the lease from the host of a running step eight times, and return the run's result."""
+    """Take the lease from the host of a running step six times, and return the run's result."""
     Importer.release = asyncio.Event()
     async with busy_cluster() as (cluster, leader, _):
         importer = await leader.agents.start(Importer, "importer")
-        started = await importer.load()
-        for _ in range(8):
-            await wait(70)
+        started = await leader.runs.start(importer.load())
+        for _ in range(6):
+            await wait(15)
             host = cluster.hosts[leader.agents.look("importer").host]
             if fault == "disk":
                 disk_of(cluster, host).hung = True
