@@ -2,14 +2,49 @@
 
 from __future__ import annotations
 
-from quorate.chaos.mutants.mutant import Mutant
-from quorate.core.raft import leader
+from collections.abc import Callable
+from typing import Any
 
+from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.patches import Change
+from quorate.core.group.group import Group
+from quorate.core.group.lease_keeper import LeaseKeeper
+from quorate.core.machine.lease_clock import LeaseClock
+from quorate.core.raft import leader
+from quorate.core.raft.engine import HardenedRaft
+
+
+def _do_nothing(*_: object) -> None:
+    return None
+
+
+def _confirm_after_apply(group: Group, done: Callable[[bool], None]) -> None:
+    group.read_index(lambda index, _: done(index is not None))
+
+
+def _expire_unconfirmed(keeper: Any) -> None:
+    keeper._timer = None
+    if keeper._active_term and not keeper._stopped:
+        keeper._expire(keeper._active_term, keeper._timer_at, True)
+
+
+def _mutant(name: str, fault: str, *changes: Change, leader_is_faulty: bool = True) -> Mutant:
+    world = {"faults": [fault], "leader_is_faulty": leader_is_faulty, "large_writes": False}
+    return Mutant(name, "liveness", changes, world)
+
+
+_NO_HANDOVER: Change = (HardenedRaft, "resign", _do_nothing)
 MUTANTS: tuple[Mutant, ...] = (
-    Mutant(
-        "commit-waits-for-all",
-        "liveness",
-        ((leader, "committed_by", min),),
-        {"faults": ["hung_disk"], "leader_is_faulty": False, "large_writes": False},
+    _mutant(
+        "commit-waits-for-all", "hung_disk", (leader, "committed_by", min), leader_is_faulty=False
+    ),
+    _mutant("slow-leader-stays", "hung_disk", _NO_HANDOVER),
+    _mutant(
+        "renewal-waits-for-disk",
+        "stalling_disk",
+        _NO_HANDOVER,  # a handover would end the wait before any lease expires
+        (Group, "confirm_leadership", _confirm_after_apply),
+        (LeaseClock, "postpone", _do_nothing),
+        (LeaseKeeper, "_on_timer", _expire_unconfirmed),
     ),
 )
