@@ -5,7 +5,7 @@ Both sides limit the number of pending requests. When a peer disconnects, its re
 immediately with an unknown outcome. A malformed message is counted and dropped, and never raises.
 
 The messages are `{'type': 'req', 'id', 'run', 'method', 'args', 'deadline_ms'}` and `{'type':
-'res', 'id', 'ok' | 'error'}`. Those of a lease renewal also have the field `urgent`, and may
+'res', 'id', 'ok' | 'error'}`. Those of `URGENT_METHODS` also have the field `urgent`, and may
 overtake the others.
 """
 
@@ -32,6 +32,8 @@ from quorate.core.group.transport import KEEPALIVE
 
 URGENT = "urgent"
 """The field that marks a message which must not wait behind data."""
+PING, SURVEY, REPLACE = "leader.ping", "leader.survey", "leader.replace"
+URGENT_METHODS = frozenset((KEEPALIVE, PING, SURVEY, REPLACE))
 PENDING_REQUESTS_MAX = 4096
 ANSWERING_REQUESTS_MAX = 256
 DEADLINE_MS_MAX = 24 * 3_600_000
@@ -166,6 +168,11 @@ class Requests:
             ("asked", "answered", "handled", "malformed", "refused", "repeated"), 0
         )
 
+    @property
+    def oldest_renewal(self) -> int | None:
+        """The ID of the oldest lease renewal that has no answer yet."""
+        return next((asked.id for asked in self._asked.values() if asked.method == KEEPALIVE), None)
+
     def handle(self, method: str, handler: Handler) -> None:
         """Register `handler` for `method`."""
         self._handlers[method] = handler
@@ -209,7 +216,7 @@ class Requests:
             "args": args,
             "deadline_ms": deadline_ms,
         }
-        if method == KEEPALIVE:
+        if method in URGENT_METHODS:
             message[URGENT] = True
         try:
             if peer == self._host_id:
@@ -250,7 +257,7 @@ class Requests:
         seconds = min(max(deadline_ms, 0), DEADLINE_MS_MAX) / 1000
         waiting = self._answering.get(peer, 0)
         self._answering[peer] = waiting + 1
-        reply = _Answer(self, peer, id_, urgent=method == KEEPALIVE)
+        reply = _Answer(self, peer, id_, urgent=method in URGENT_METHODS)
         reply.bucket = self._deadlines.add(self._clock.monotonic() + seconds, reply)
         handler = self._handlers.get(method)
         if handler is None:

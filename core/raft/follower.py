@@ -29,6 +29,8 @@ class FollowerRules(EngineBase):
     """
     leader_commit = 0
     """The highest commit index that a leader has reported, which may be beyond this log."""
+    stall_noticed_at = -1e9
+    """When the leader's heartbeat thread last reported that its event loop is stalled."""
     _acked = 0
     _acked_at = -1e9
     _doubt_until = 0
@@ -80,7 +82,7 @@ class FollowerRules(EngineBase):
         Unlike a heartbeat, this notice has no other effect.
         """
         if self.role == FOLLOWER and self.leader == leader and self.term == term:
-            self.heard_at = self._clock.monotonic()
+            self.heard_at = self.stall_noticed_at = self._clock.monotonic()
             self.election_deadline = self.heard_at + self._election_timeout()
 
     # --- AppendEntries ----------------------------------------------------------------------------

@@ -102,6 +102,11 @@ class Forwarding:
             read.done(None, Refusal.NO_LEADER)
 
     @property
+    def oldest_read(self) -> int | None:
+        """The ID of the oldest read that has no answer yet."""
+        return next(iter(self._reads), None)
+
+    @property
     def waiting(self) -> bool:
         return bool(self._reads)
 

@@ -347,6 +347,12 @@ class LeaderRules(ElectionRules):
         ):
             self._step_down(self.term)
 
+    def silent_voters(self) -> set[str]:
+        """Return the voters that have not answered this leader for `election_min_s`."""
+        bound = self._clock.monotonic() - self.settings.election_min_s
+        silent = {peer for peer, progress in self.progress.items() if progress.heard_at < bound}
+        return silent.intersection(self.configuration.voters)
+
     # --- the leader's part of a turn --------------------------------------------------------------
 
     def _lead(self, now: float) -> None:

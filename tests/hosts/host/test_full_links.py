@@ -58,7 +58,7 @@ def test_heartbeats_behind_the_data_depose_the_leader(monkeypatch: pytest.Monkey
 
 
 def test_renewals_behind_the_data_end_the_lease(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(requests, "KEEPALIVE", "no method is urgent")
+    monkeypatch.setattr(requests, "URGENT_METHODS", frozenset())
     assert run(fill_links("follower")) == (True, False)
 
 

@@ -1,0 +1,203 @@
+"""Moves the leadership away from a host whose links or processor are worse than the others'.
+
+The voters measure their round trips only when a host has a reason to ask, and act only on a
+difference. Equally slow links and a dead voter therefore change nothing.
+
+The followers replace a slow leader, because its own resignation would be as late as its other
+messages. A leader that cannot reach a voter transfers the leadership itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Coroutine
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from quorate.core.errors import QuorateError, UsageError
+from quorate.core.group.group import Group
+from quorate.core.group.requests import PING, REPLACE, SURVEY, Reply, answer
+from quorate.core.raft.driver import RaftDriver
+
+CHECK_INTERVAL_S: Final = 0.2
+PING_TIMEOUT_S: Final = 0.5
+SURVEY_TIMEOUT_S: Final = 0.8
+SLOW_ROUND_TRIP_S: Final = 0.25
+SLOWER_RATIO: Final = 2.5
+"""A slow leader answers after `SLOW_ROUND_TRIP_S`, and this many times later than a majority."""
+SLOW_SURVEYS: Final = 2
+"""Consecutive surveys that must find the leader slow, because one stall is not a reason."""
+BROKEN_LINK_S: Final = 2.0
+"""How long a link must stay broken, which is more than a restarted voter needs to reconnect."""
+BUSY_LOG_BYTES: Final = 128 * 1024
+EXCUSED_S: Final = 3.0
+"""How long a blocked loop, or `BUSY_LOG_BYTES` of entries between checks, explains a delay."""
+REPLACED_S: Final = 300.0
+"""How long a leader that was found slow is compared with its successors."""
+
+
+class Report(NamedTuple):
+    """A voter's answer to a survey."""
+
+    round_trips: dict[str, float]
+    """Seconds by voter, without the voters that did not answer within `PING_TIMEOUT_S`."""
+    finds_leader_slow: bool
+    last_index: int
+
+
+class LeaderCheck:
+    """Compares the leader with the other voters, and answers their surveys."""
+
+    def __init__(self, group: Group, raft: RaftDriver) -> None:
+        self._group = group
+        self._raft = raft
+        self._engine = raft.engine
+        self._now = group.clock.monotonic
+        self._requests = group.requests
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._busy_at = -math.inf
+        self._log_bytes = raft.engine.journal.bytes_since_base
+        self._found_slow_at: dict[str, float] = {}
+        self._requests.handle(PING, lambda peer, args, reply: reply(None))
+        self._requests.handle(
+            SURVEY, lambda peer, args, reply: self._spawn(answer(self._report(), reply))
+        )
+        self._requests.handle(REPLACE, self._on_replace)
+
+    def start(self) -> None:
+        """Begin the periodic check."""
+        self._spawn(self._watch())
+
+    def stop(self) -> None:
+        """Cancel all checks. Safe to call twice."""
+        for task in self._tasks:
+            task.cancel()
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.get_running_loop().create_task(work, name="leader check")
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _watch(self) -> None:
+        engine = self._engine
+        while True:
+            waiting = self._waiting_for_leader()
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            is_excused = self._is_excused()
+            if engine.is_leader:
+                await self._transfer_if_link_is_broken()
+            elif engine.leader is not None and engine.is_voter and not is_excused:
+                is_silent = self._now() - engine.heard_at > SLOW_ROUND_TRIP_S
+                if is_silent or waiting & self._waiting_for_leader():
+                    await self._replace_if_slow(engine.leader, engine.term)
+
+    def _waiting_for_leader(self) -> set[tuple[str, int | None]]:
+        """Return the IDs of this host's oldest unanswered command, read and lease renewal."""
+        oldest = {
+            "command": next(iter(self._group.submitter.proposer.inflight), None),
+            "read": self._raft.forwarding.oldest_read,
+            "renewal": self._requests.oldest_renewal,
+        }
+        return {(kind, id_) for kind, id_ in oldest.items() if id_ is not None}
+
+    def _is_excused(self) -> bool:
+        """Return whether a delay has a cause that is no reason to replace the leader."""
+        log_bytes = self._engine.journal.bytes_since_base
+        if log_bytes - self._log_bytes > BUSY_LOG_BYTES:  # this fills the links of any leader
+            self._busy_at = self._now()
+        self._log_bytes = log_bytes
+        return self._now() - max(self._busy_at, self._engine.stall_noticed_at) < EXCUSED_S
+
+    # --- deciding ---------------------------------------------------------------------------------
+
+    async def _replace_if_slow(self, leader: str, term: int) -> None:
+        if await self._round_trips([leader], SLOW_ROUND_TRIP_S):
+            return
+        slow: dict[str, int] = {}
+        for _ in range(SLOW_SURVEYS):
+            reports = await self._survey(self._voters_except(leader))
+            slow = {voter: r.last_index for voter, r in reports.items() if r.finds_leader_slow}
+            if len(slow) < self._engine.configuration.quorum or self._engine.term != term:
+                return
+        # Only the longest log is sure to win, and followers that decide at once choose the same.
+        successor = max(slow, key=lambda voter: (slow[voter], voter))
+        with suppress(QuorateError):
+            await self._requests.ask(successor, REPLACE, [term], PING_TIMEOUT_S)
+
+    def _on_replace(self, peer: str, args: list[Any], reply: Reply) -> None:
+        (term,) = args
+        engine = self._engine
+        if engine.term == term and engine.leader is not None and not engine.is_leader:
+            engine.on_notice(f"leader {engine.leader} answers much later than the other hosts")
+            self._raft.on_message(engine.leader, {"type": "timeout_now", "term": term})
+        reply(None)
+
+    async def _transfer_if_link_is_broken(self) -> None:
+        """Transfer the leadership to a voter that reaches more voters than this leader does."""
+        engine, began = self._engine, self._now()
+        while silent := engine.silent_voters():
+            heard = set(self._voters_except(self._engine.host_id)) - silent
+            successors = [
+                voter
+                for voter, (round_trips, _, _) in (await self._survey(sorted(heard))).items()
+                if heard - {voter} <= round_trips.keys()
+                and any(round_trips.get(peer, math.inf) < SLOW_ROUND_TRIP_S for peer in silent)
+            ]
+            if successors and self._now() - began >= BROKEN_LINK_S:
+                engine.transfer(successors[0], lambda error: None)  # a failure is found again
+                self._raft.wake()
+                return
+            await asyncio.sleep(CHECK_INTERVAL_S if successors else BROKEN_LINK_S)
+            if not successors:
+                return
+
+    # --- measuring --------------------------------------------------------------------------------
+
+    def _voters_except(self, excluded: str) -> list[str]:
+        return [voter for voter in self._engine.configuration.voters if voter != excluded]
+
+    async def _round_trips(self, voters: list[str], timeout_s: float) -> dict[str, float]:
+        round_trips: dict[str, float] = {}
+
+        async def ping(voter: str) -> None:
+            began = self._now()
+            with suppress(QuorateError):
+                with suppress(UsageError):  # the answer of an earlier release
+                    await self._requests.ask(voter, PING, [], timeout_s)
+                round_trips[voter] = self._now() - began
+
+        await asyncio.gather(*map(ping, voters))
+        return round_trips
+
+    async def _survey(self, voters: list[str]) -> dict[str, Report]:
+        reports: dict[str, Report] = {}
+
+        async def ask(voter: str) -> None:
+            with suppress(QuorateError):
+                fields = await self._requests.ask(voter, SURVEY, [], SURVEY_TIMEOUT_S)
+                reports[voter] = Report(*fields[:3])  # a later release may add fields
+
+        await asyncio.gather(*map(ask, voters))
+        return reports
+
+    async def _report(self) -> list[object]:
+        engine, quorum = self._engine, self._engine.configuration.quorum
+        leader = engine.leader or self._engine.host_id
+        round_trips = await self._round_trips(
+            list(self._engine.configuration.voters), PING_TIMEOUT_S
+        )
+        others = sorted(seconds for voter, seconds in round_trips.items() if voter != leader)
+        majority_s = others[quorum - 1] if len(others) >= quorum else math.inf
+        limit_s = max(SLOW_ROUND_TRIP_S, SLOWER_RATIO * majority_s)
+        # If an earlier slow leader is fast now, the delay comes with the leadership.
+        has_recovered = any(
+            voter != leader and round_trips.get(voter, math.inf) < SLOW_ROUND_TRIP_S
+            for voter, at in self._found_slow_at.items()
+            if self._now() - at < REPLACED_S
+        )
+        is_slow = round_trips.get(leader, PING_TIMEOUT_S) > limit_s
+        is_slow = is_slow and not has_recovered and not self._is_excused()
+        if is_slow:
+            self._found_slow_at[leader] = self._now()
+        return [round_trips, is_slow, self._engine.journal.last_index]
