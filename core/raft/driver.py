@@ -89,6 +89,7 @@ class RaftDriver:
         self.syncs = Histogram()
         self.lag = LagMonitor(clock.monotonic())
         self._lag_checked_at = 0.0
+        self._reported_stall = ""
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -374,7 +375,7 @@ class RaftDriver:
     def _check_lag(self, now: float) -> None:
         """Give up the leadership and notify the host if this member is slower than the others."""
         engine, journal, lag = self.engine, self.journal, self.lag
-        was_stalled, began = lag.stalled, self._flush_began
+        began = self._flush_began
         lag.tick(
             now,
             received=journal.last_index,
@@ -389,7 +390,8 @@ class RaftDriver:
         if lag.wants_probe and began is None and not journal.dirty:
             journal.touch()
             self.wake()
-        if lag.stalled != was_stalled:
+        if lag.stalled != self._reported_stall:
+            self._reported_stall = lag.stalled
             self._hooks.on_stalled(lag.stalled)
 
     def _state_flushed(self, error: Exception | None) -> None:

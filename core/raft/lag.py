@@ -18,10 +18,14 @@ SAMPLES_MAX: Final = 1024
 SLOWER_RATIO: Final = 2.0
 """A lag counts only beyond this multiple of the time that the majority needed for the entry."""
 DISK_LAG_MAX_S: Final = 2.5
-"""A member is stalled when its disk has kept a committed entry waiting for this long."""
+"""A member is behind when its disk has kept a committed entry waiting for this long."""
 LAG_MAX_S: Final = 5.0
 """The same for any other cause, such as a narrow link."""
-RECOVERED_LAG_S: Final = 0.5
+TOLERATED_LAG_S: Final = 0.5
+PENALTY_MAX_S: Final = DISK_LAG_MAX_S - TOLERATED_LAG_S
+"""Shorter disruptions add up to a penalty, which stalls the member at this size."""
+PENALTY_DECAY_RATIO: Final = 0.1
+"""The penalty that is forgiven in each second without a disruption."""
 RECOVERY_FIRST_S: Final = 3.0
 """A stalled member must keep up for this long. The time doubles if it soon stalls again."""
 RECOVERY_MAX_S: Final = 60.0
@@ -53,7 +57,7 @@ class LagMonitor:
         self._uncommitted: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
         self._unapplied: deque[_Sample] = deque()
         self._newest = 0
-        self._commit_s = 0.0
+        self._commit_s = self._penalty_s = 0.0
         self._writing_s = self._last_sync_s = self._synced_at = 0.0
         self._slow_at = self._recovered_at = float("-inf")
         self._recovery_s = RECOVERY_FIRST_S
@@ -85,6 +89,18 @@ class LagMonitor:
     def on_synced(self) -> None:
         """Record the end of a sync."""
         self._last_sync_s, self._writing_s, self._synced_at = self._writing_s, 0.0, self._time
+
+    def on_disrupted(self, why: str, penalty_s: float) -> None:
+        """Record a short disruption. Frequent ones stall the member.
+
+        Args:
+            why: The reason to report if this disruption stalls the member.
+            penalty_s: The weight of the disruption.
+        """
+        self._slow_at = self._time
+        self._penalty_s += penalty_s
+        if self._penalty_s >= PENALTY_MAX_S:
+            self._stall(why)
 
     def tick(
         self,
@@ -118,7 +134,7 @@ class LagMonitor:
                 self.lag_s = self._time - oldest.since
             if durable < oldest.position <= received and self.sync_s * SLOWER_RATIO >= self.lag_s:
                 self.disk_lag_s = self.lag_s
-        self._update_state()
+        self._update_state(elapsed_s)
 
     def _sample(self, newest: int, committed: int, applied: int) -> None:
         if newest > self._newest:
@@ -132,18 +148,22 @@ class LagMonitor:
         while self._unapplied and self._unapplied[0].position <= applied:
             self._unapplied.popleft()
 
-    def _update_state(self) -> None:
-        if self.is_behind and not self.stalled:
+    def _update_state(self, elapsed_s: float) -> None:
+        if self.disk_lag_s > TOLERATED_LAG_S:
+            self.on_disrupted("its disk is much slower than those of the other hosts", elapsed_s)
+        else:
+            self._penalty_s = max(0.0, self._penalty_s - PENALTY_DECAY_RATIO * elapsed_s)
+        if self.lag_s >= LAG_MAX_S:
+            self._stall("it has fallen several seconds behind the other hosts")
+        is_slow_disk = self.sync_s > max(TOLERATED_LAG_S, SLOWER_RATIO * self._commit_s)
+        if self.lag_s > TOLERATED_LAG_S or is_slow_disk:
+            self._slow_at = self._time
+        elif self.stalled and self._time - self._slow_at >= self._recovery_s:
+            self.stalled, self._recovered_at, self._penalty_s = "", self._time, 0.0
+
+    def _stall(self, why: str) -> None:
+        if not self.stalled:
+            self.stalled = why
             relapsed = self._time - self._recovered_at < RECOVERY_MAX_S
             doubled_s = min(2 * self._recovery_s, RECOVERY_MAX_S)
             self._recovery_s = doubled_s if relapsed else RECOVERY_FIRST_S
-            self.stalled = (
-                "its disk is much slower than those of the other hosts"
-                if self.disk_lag_s
-                else "it has fallen several seconds behind the other hosts"
-            )
-        is_slow_disk = self.sync_s > max(RECOVERED_LAG_S, SLOWER_RATIO * self._commit_s)
-        if self.lag_s > RECOVERED_LAG_S or is_slow_disk:
-            self._slow_at = self._time
-        elif self.stalled and self._time - self._slow_at >= self._recovery_s:
-            self.stalled, self._recovered_at = "", self._time
