@@ -44,6 +44,8 @@ class Report(NamedTuple):
     """Seconds by voter, without the voters that did not answer within `PING_TIMEOUT_S`."""
     finds_leader_slow: bool
     last_index: int
+    is_slow: bool
+    """Whether the voter was recently found to be too slow to lead."""
 
 
 class LeaderCheck:
@@ -114,14 +116,16 @@ class LeaderCheck:
     async def _replace_if_slow(self, leader: str, term: int) -> None:
         if await self._round_trips([leader], SLOW_ROUND_TRIP_S):
             return
-        slow: dict[str, int] = {}
+        slow: dict[str, Report] = {}
         for _ in range(SLOW_SURVEYS):
             reports = await self._survey(self._voters_except(leader))
-            slow = {voter: r.last_index for voter, r in reports.items() if r.finds_leader_slow}
+            slow = {voter: report for voter, report in reports.items() if report.finds_leader_slow}
             if len(slow) < self._engine.configuration.quorum or self._engine.term != term:
                 return
         # Only the longest log is sure to win, and followers that decide at once choose the same.
-        successor = max(slow, key=lambda voter: (slow[voter], voter))
+        successor = max(
+            slow, key=lambda voter: (not slow[voter].is_slow, slow[voter].last_index, voter)
+        )
         with suppress(QuorateError):
             await self._requests.ask(successor, REPLACE, [term], PING_TIMEOUT_S)
 
@@ -136,12 +140,18 @@ class LeaderCheck:
     async def _transfer_if_link_is_broken(self) -> None:
         """Transfer the leadership to a voter that reaches more voters than this leader does."""
         engine, began = self._engine, self._now()
-        while silent := engine.silent_voters():
-            heard = set(self._voters_except(self._engine.host_id)) - silent
+        silent = engine.silent_voters()
+        while silent := silent & engine.silent_voters():
+            heard = set(self._voters_except(self._engine.host_id)) - engine.silent_voters()
+            # A voter that is still writing the new term is silent, but answers a ping.
+            silent -= (await self._round_trips(sorted(silent), PING_TIMEOUT_S)).keys()
             successors = [
                 voter
-                for voter, (round_trips, _, _) in (await self._survey(sorted(heard))).items()
-                if heard - {voter} <= round_trips.keys()
+                for voter, (round_trips, _, _, is_slow) in (
+                    await self._survey(sorted(heard))
+                ).items()
+                if not is_slow
+                and heard - {voter} <= round_trips.keys()
                 and any(round_trips.get(peer, math.inf) < SLOW_ROUND_TRIP_S for peer in silent)
             ]
             if successors and self._now() - began >= BROKEN_LINK_S:
@@ -176,7 +186,7 @@ class LeaderCheck:
         async def ask(voter: str) -> None:
             with suppress(QuorateError):
                 fields = await self._requests.ask(voter, SURVEY, [], SURVEY_TIMEOUT_S)
-                reports[voter] = Report(*fields[:3])  # a later release may add fields
+                reports[voter] = Report(*fields[:4])  # a later release may add fields
 
         await asyncio.gather(*map(ask, voters))
         return reports
@@ -200,4 +210,4 @@ class LeaderCheck:
         is_slow = is_slow and not has_recovered and not self._is_excused()
         if is_slow:
             self._found_slow_at[leader] = self._now()
-        return [round_trips, is_slow, self._engine.journal.last_index]
+        return [round_trips, is_slow, engine.journal.last_index, engine.defers]

@@ -31,7 +31,6 @@ class ElectionRules(FollowerRules):
     _excused_at = -1e9
     """The value of `heard_at` when this host last extended its timeout because of a stall."""
     _defers_until = -1e9
-    """Until then this host lets the others campaign first, because it was found to be slow."""
 
     def __init__(self, **options: object) -> None:
         self._pre_votes: set[str] = set()
@@ -47,7 +46,7 @@ class ElectionRules(FollowerRules):
         """Start a pre-vote if the election timeout has passed."""
         if self.role == LEADER or now < self.election_deadline or self._was_away(now):
             return
-        if now < min(self._defers_until, self.election_deadline + self.settings.election_max_s):
+        if self.defers and now < self.election_deadline + self.settings.election_max_s:
             return
         self.election_deadline = now + self._election_timeout()
         # A new campaign would abort the one whose vote is still being written.
@@ -59,6 +58,11 @@ class ElectionRules(FollowerRules):
         self._pre_votes = self._own_vote()
         self._ask("pre_vote", self.term + 1)
         self._count_pre_votes()
+
+    @property
+    def defers(self) -> bool:
+        """Whether this host lets the others campaign first, because it was found to be slow."""
+        return self._clock.monotonic() < self._defers_until
 
     def _was_away(self, now: float) -> bool:
         """Extend the timeout, and return True, if this host was stalled when it expired.
@@ -241,7 +245,7 @@ class ElectionRules(FollowerRules):
         """Campaign immediately, without a pre-vote, because the leader is transferring
         leadership.
         """
-        if "resigned" in message and self._clock.monotonic() < self._defers_until:
+        if "resigned" in message and self.defers:
             return
         if message["term"] == self.term and self.leader == peer and self._may_stand:
             self._transfer_campaign = True

@@ -39,9 +39,8 @@ def hung_disk(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
 
 def throttled_processor(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
     """Run the process in short slices, as an exhausted CPU quota does."""
-    life, pause_s = machine.life, rng.choice((0.09, 0.3, 0.9))
-    assert life is not None
-    _alternate(nemesis, rng, (life.pause, pause_s), (life.resume, TIME_SLICE_S))
+    pause_s = rng.choice((0.09, 0.3, 0.9))
+    _alternate(nemesis, rng, (machine.pause, pause_s), (machine.resume, TIME_SLICE_S))
     return f"the process runs for {TIME_SLICE_S:g} s after each pause of {pause_s:g} s"
 
 

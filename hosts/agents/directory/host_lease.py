@@ -44,6 +44,8 @@ ATTEMPTS_PER_PERIOD_MAX: Final = 4
 JOIN_RETRY_S: Final = 0.2
 CALL_TIMEOUT_S: Final = 5.0
 JOIN_TIMEOUT_S: Final = 15.0
+LATE_WAIT_S: Final = 30.0
+"""How long a confirmation is awaited after it has become useless, to learn that it is late."""
 LATE_MAX_S: Final = 5.0
 """A lease is given up when every confirmation has come too late for this long."""
 
@@ -293,7 +295,7 @@ class HostLease:
 
     async def _keep_alive(self, leader: str, lease: int, sent_at: float) -> None:
         try:
-            answer: Any = await self._group.renew(leader, [lease], max(self._ttl_s, LATE_MAX_S))
+            answer: Any = await self._group.renew(leader, [lease], self._ttl_s + LATE_WAIT_S)
         except QuorateError:
             return
         if lease != self.lease or self._stopped:

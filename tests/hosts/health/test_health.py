@@ -123,6 +123,7 @@ def test_disks_fill_and_fail():
             assert "recover" not in str(await a.health())
             disks["b"].full = disks["c"].full = False
             await write()
+            await pause(3)  # a stalled host must keep up for this long
             assert await a.health()
             disks["c"].failing = True
             await write()
