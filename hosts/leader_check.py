@@ -145,22 +145,19 @@ class LeaderCheck:
             heard = set(self._voters_except(self._engine.host_id)) - engine.silent_voters()
             # A voter that is still writing the new term is silent, but answers a ping.
             silent -= (await self._round_trips(sorted(silent), PING_TIMEOUT_S)).keys()
-            successors = [
-                voter
-                for voter, (round_trips, _, _, is_slow) in (
-                    await self._survey(sorted(heard))
-                ).items()
-                if not is_slow
-                and heard - {voter} <= round_trips.keys()
-                and any(round_trips.get(peer, math.inf) < SLOW_ROUND_TRIP_S for peer in silent)
-            ]
-            if successors and self._now() - began >= BROKEN_LINK_S:
-                engine.transfer(successors[0], lambda error: None)  # a failure is found again
+            successors = {
+                voter: {peer for peer in silent if trips.get(peer, math.inf) < SLOW_ROUND_TRIP_S}
+                for voter, (trips, _, _, is_slow) in (await self._survey(sorted(heard))).items()
+                if not is_slow and heard - {voter} <= trips.keys()
+            }
+            successor = max(successors, key=lambda voter: len(successors[voter]), default="")
+            # Only a voter that others reach in every survey counts, and a flapping one does not.
+            silent = successors.get(successor, set[str]())
+            if silent and self._now() - began >= BROKEN_LINK_S:
+                engine.transfer(successor, lambda error: None)  # a failure is found again
                 self._raft.wake()
                 return
-            await asyncio.sleep(CHECK_INTERVAL_S if successors else BROKEN_LINK_S)
-            if not successors:
-                return
+            await asyncio.sleep(CHECK_INTERVAL_S if silent else BROKEN_LINK_S)
 
     # --- measuring --------------------------------------------------------------------------------
 
