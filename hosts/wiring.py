@@ -49,13 +49,17 @@ class RaftNet:
     def flush(self) -> None:
         self._mesh.flush()
 
+    def has_backlog(self, peer: str) -> bool:
+        """Return whether entries and commands for `peer` would wait behind other data."""
+        return self._mesh.queued_bytes(peer, Lane.NORMAL) > BACKLOG_BYTES_MAX
+
     def send(self, peer: str, message: dict[str, Any], *, bulk: bool = False) -> bool:
         lane = Lane.BULK if bulk else Lane.URGENT if message["type"] in SMALL else Lane.NORMAL
         try:
             queued = self._mesh.send(peer, message, lane)
         except LimitExceeded:
             return False
-        if message["type"] == "append" and self._mesh.queued_bytes(peer, lane) > BACKLOG_BYTES_MAX:
+        if message["type"] == "append" and self.has_backlog(peer):
             # The append keeps its place in the queue, where it reveals any lost one before it.
             self._mesh.send(peer, heartbeat_of(message), Lane.URGENT)
         return queued

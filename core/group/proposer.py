@@ -59,6 +59,8 @@ class Proposer:
     no_leader_since: float = 0.0
     why_no_leader: Callable[[], str | None] = lambda: None
     why_slow: Callable[[], str] = lambda: ""
+    has_backlog: Callable[[str], bool] = lambda leader: False
+    """Whether data is waiting on the link to the leader."""
     quorum_reachable: bool = True
     storage_full: bool = False
     """This host's own disk is full."""
@@ -76,6 +78,9 @@ class Proposer:
     silence_s: float = 0.0
     """Four times the smoothed latency, so that slow responses under load do not cause resends."""
     silence_check_at: float = 0.0
+    answered_sequence: int = -1
+    queued_at: float = 0.0
+    """When the commands after `answered_sequence` were last known to be waiting for their turn."""
     counters: Counters = field(default_factory=Counters)
 
     # --- events from callers ---------------------------------------------------------------------
@@ -257,6 +262,7 @@ class Proposer:
             self.inflight_bytes -= freed_bytes
             self.counters.answered += len(settled)
             self.backoffs = 0
+            self.answered_sequence, self.queued_at = settled[-1][0].sequence, now
             latency = now - settled[0][0].sent_at
             self.silence_s += 0.1 * (4 * latency - self.silence_s)
             if self.again:
@@ -352,8 +358,12 @@ class Proposer:
             return []
         self.silence_check_at = now + SILENCE_CHECK_S
         silence_s = min(max(self.limits.silence_s, self.silence_s), SILENCE_MAX_S)
+        if self.has_backlog(self.leader):
+            self.queued_at = now
         for sequence, pending in self.inflight.items():
-            if now - pending.sent_at >= silence_s * min(pending.sends, 4):
+            # A command is not overdue while earlier ones are under way: a copy would fill the link.
+            queued_at = self.queued_at if sequence > self.answered_sequence else 0.0
+            if now - max(pending.sent_at, queued_at) >= silence_s * min(pending.sends, 4):
                 self.again[sequence] = pending
         return []
 
