@@ -33,6 +33,7 @@ SIM_LIMITS = WireLimits(
 
 SOCKET_BYTES_MAX = 16 * 1024
 """The bytes that one connection can have in flight."""
+RETRANSMIT_S = 0.01
 REDIAL_S = (0.05, 0.4)
 SILENCE_S = 1.0
 """The source closes a link whose target is silent for this long."""
@@ -92,6 +93,8 @@ class Fault:
 
     blocked: bool = False
     blocked_at: float = 0.0
+    ends_down: int = 0
+    """How many of the link's two hosts are in the down phase of flapping."""
     slow_s: float = 0.0
     jitter_s: float = 0.0
     """The most by which a delay differs from `slow_s`."""
@@ -282,6 +285,9 @@ class Network:
             connection.lost = True
             return
         held, connection.held = connection.held, []
+        if held and connection.in_flight_bytes > sum(map(len, held)):
+            connection.lost = True  # later bytes would overtake the held ones
+            return
         if held:
             what = f"{len(held)} pieces of the old connection {link.source}>{link.target}"
             self.transcript.note(what, "are still on their way")
@@ -331,14 +337,15 @@ class Network:
     def unblock(self, link: Link) -> None:
         link.fault.blocked = False
         connection = link.connection
-        if connection is not None:
-            held, connection.held = connection.held, []
-            for data in held:
-                self.carry_again(link, connection, data)
+        if connection is not None and connection.held:
+            connection.last_arrival = max(connection.last_arrival, self.queue.now + RETRANSMIT_S)
+            self.queue.after(RETRANSMIT_S, lambda: self._deliver_held(link, connection))
 
-    def carry_again(self, link: Link, connection: Connection, data: bytes) -> None:
-        at = connection.last_arrival = max(connection.last_arrival, self.queue.now + 0.01)
-        self.queue.after(at - self.queue.now, lambda: self._arrive(link, connection, data))
+    def _deliver_held(self, link: Link, connection: Connection) -> None:
+        """Deliver the held bytes. Until now, bytes that were still under way have joined them."""
+        held, connection.held = connection.held, []
+        for data in held:
+            self._arrive(link, connection, data)
 
     def heal(self) -> None:
         """Restore all links."""

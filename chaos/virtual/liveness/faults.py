@@ -86,11 +86,18 @@ def flapping(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
     down_s, up_s = rng.choice((0.3, 1.0, 3.0)), rng.choice((0.3, 1.0, 3.0))
     links, notice_s = network.of(machine.id), rng.choice(NOTICE_S)
 
+    def block() -> None:
+        for link in links:
+            link.fault.ends_down += 1
+        _block(nemesis, links, notice_s)
+
     def unblock() -> None:
         for link in links:
-            network.unblock(link)
+            link.fault.ends_down -= 1
+            if not link.fault.ends_down:
+                network.unblock(link)
 
-    _alternate(nemesis, rng, (partial(_block, nemesis, links, notice_s), down_s), (unblock, up_s))
+    _alternate(nemesis, rng, (block, down_s), (unblock, up_s))
     return f"its links are down for {down_s:g} s, up for {up_s:g} s (noticed after {notice_s:g} s)"
 
 
