@@ -32,7 +32,9 @@ BROKEN_LINK_S: Final = 2.0
 """How long a link must stay broken, which is more than a restarted voter needs to reconnect."""
 BUSY_LOG_BYTES: Final = 128 * 1024
 EXCUSED_S: Final = 3.0
-"""How long a blocked loop, or `BUSY_LOG_BYTES` of entries between checks, explains a delay."""
+"""How long a blocked loop explains any delay, and `BUSY_LOG_BYTES` of entries between two checks
+one of up to `PING_TIMEOUT_S`.
+"""
 REPLACED_S: Final = 300.0
 """How long a leader that was found slow is compared with its successors."""
 
@@ -86,10 +88,10 @@ class LeaderCheck:
         while True:
             waiting = self._waiting_for_leader()
             await asyncio.sleep(CHECK_INTERVAL_S)
-            is_excused = self._is_excused()
+            self._note_log_growth()
             if engine.is_leader:
                 await self._transfer_if_link_is_broken()
-            elif engine.leader is not None and engine.is_voter and not is_excused:
+            elif engine.leader is not None and engine.is_voter and not self._is_excused():
                 is_silent = self._now() - engine.heard_at > SLOW_ROUND_TRIP_S
                 if is_silent or waiting & self._waiting_for_leader():
                     await self._replace_if_slow(engine.leader, engine.term)
@@ -103,13 +105,15 @@ class LeaderCheck:
         }
         return {(kind, id_) for kind, id_ in oldest.items() if id_ is not None}
 
-    def _is_excused(self) -> bool:
-        """Return whether a delay has a cause that is no reason to replace the leader."""
+    def _note_log_growth(self) -> None:
         log_bytes = self._engine.journal.bytes_since_base
         if log_bytes - self._log_bytes > BUSY_LOG_BYTES:  # this fills the links of any leader
             self._busy_at = self._now()
         self._log_bytes = log_bytes
-        return self._now() - max(self._busy_at, self._engine.stall_noticed_at) < EXCUSED_S
+
+    def _is_excused(self) -> bool:
+        """Return whether the leader's loop is blocked, which is no reason to replace it."""
+        return self._now() - self._engine.stall_noticed_at < EXCUSED_S
 
     # --- deciding ---------------------------------------------------------------------------------
 
@@ -204,6 +208,8 @@ class LeaderCheck:
             if self._now() - at < REPLACED_S
         )
         is_slow = round_trips.get(leader, PING_TIMEOUT_S) > limit_s
+        if leader in round_trips and self._now() - self._busy_at < EXCUSED_S:
+            is_slow = False
         is_slow = is_slow and not has_recovered and not self._is_excused()
         if is_slow:
             self._found_slow_at[leader] = self._now()
