@@ -43,6 +43,7 @@ RETRY_MIN_S: Final = 0.05
 ATTEMPTS_PER_PERIOD_MAX: Final = 4
 JOIN_RETRY_S: Final = 0.2
 CALL_TIMEOUT_S: Final = 5.0
+WAITERS_PER_SLICE: Final = 256
 JOIN_TIMEOUT_S: Final = 15.0
 LATE_WAIT_S: Final = 30.0
 """How long a confirmation is awaited after it has become useless, to learn that it is late."""
@@ -78,7 +79,7 @@ class HostLease:
         self._run = self._group.new_id()
         self._timer: Timer | None = None
         self._listeners: list[Listener] = []
-        self._waiters: list[asyncio.Future[None]] = []
+        self._waiters: dict[asyncio.Future[None], None] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
         self._joining = False
         self.released = asyncio.Event()
@@ -113,14 +114,13 @@ class HostLease:
             if left_s <= 0 or self._stopped or not alive():
                 return False
             waiter = self._world.loop.create_future()
-            self._waiters.append(waiter)
+            self._waiters[waiter] = None
             timer = self._world.loop.call_later(left_s, _wake, waiter)
             try:
                 await waiter
             finally:
                 timer.cancel()
-                if waiter in self._waiters:
-                    self._waiters.remove(waiter)
+                self._waiters.pop(waiter, None)
         return alive()
 
     @property
@@ -379,9 +379,15 @@ class HostLease:
         self.state = state
         for listener in tuple(self._listeners):
             listener(state)
-        waiters, self._waiters = self._waiters, []
-        for waiter in waiters:
+        waiters, self._waiters = list(self._waiters), {}
+        self._wake_in_slices(waiters, 0)
+
+    def _wake_in_slices(self, waiters: list[asyncio.Future[None]], start: int) -> None:
+        end = start + WAITERS_PER_SLICE
+        for waiter in waiters[start:end]:
             _wake(waiter)
+        if end < len(waiters):
+            self._world.loop.call_soon(self._wake_in_slices, waiters, end)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

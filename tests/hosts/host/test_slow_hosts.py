@@ -182,7 +182,7 @@ def test_agents_leave_a_follower_with_a_slow_disk():
 
 
 def test_injected_blindness_to_lag_keeps_the_agents_on_the_slow_follower(monkeypatch):
-    monkeypatch.setattr(lag.LagMonitor, "is_behind", False)
+    monkeypatch.setattr(lag.LagMonitor, "_stall", lambda self, why: None)
     assert run(stall_follower())
 
 
