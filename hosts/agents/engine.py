@@ -218,6 +218,11 @@ class AgentEngine:
         self.parts.ownership.on_leader()
         self.parts.topics.on_leader()
 
+    def on_stalled(self) -> None:
+        """Give up or resume work, because `Group.stalled` has changed."""
+        self.parts.lease.on_stalled()
+        self.parts.jobs.on_stalled()
+
     def on_woke(self) -> None:
         """Check the lease and the timers after this process was suspended."""
         self.parts.lease.on_woke()

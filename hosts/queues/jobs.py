@@ -124,6 +124,10 @@ class Jobs:
     def on_snapshot_installed(self) -> None:
         self._waits.on_everything_changed()
 
+    def on_stalled(self) -> None:
+        """Let the workers wait while the host is stalled, and continue when it has recovered."""
+        self._waits.on_everything_changed()
+
     def stop(self, failure: QuorateError | None) -> None:
         """End all waits. The group must stop in the same iteration of the event loop."""
         self._waits.stop(failure)
@@ -191,6 +195,8 @@ class Jobs:
             Unavailable: Repeat the call with the take's mode `REPEATED`, because it may have
                 succeeded.
         """
+        if self._group.stalled and reports and take and take.mode != job_commands.REPEATED:
+            take = take._replace(count=0)
 
         async def write(writes: Writes, left_s: float) -> Sequence[str]:
             sent = take

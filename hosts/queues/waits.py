@@ -78,6 +78,9 @@ class Waits:
     def _check(self, turn: _Turn) -> None:
         if turn.future.done():
             return
+        if self._group.stalled:  # it would take jobs, and learn of them too late
+            turn.stop_timer()
+            return
         wait_s, mark = self._ask_turn(*turn.asked)
         if wait_s == 0:
             turn.future.set_result(job_commands.FIRST)
@@ -90,7 +93,7 @@ class Waits:
 
     def _on_overdue(self, turn: _Turn) -> None:
         """Jobs are ready, and those whose turn comes first have not taken any."""
-        if not turn.future.done():
+        if not turn.future.done() and not self._group.stalled:
             turn.future.set_result(job_commands.OVERDUE)
 
     def on_changed(self, changed: Mapping[str, Iterable[str]]) -> None:

@@ -243,6 +243,37 @@ def test_a_waiter_on_a_stalled_host_does_not_block_a_lock_for_good():
     run(scenario())
 
 
+def test_workers_on_a_stalled_host_take_no_jobs_until_it_has_recovered():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+
+            def work(host):
+                async def handle(number):
+                    return host.id
+
+                return asyncio.create_task(host.queue("mail").work(handle))
+
+            slow_worker, fast_worker = work(follower), work(leader)
+            set_sync_time(cluster, follower, 3.0)
+            await wait(10)
+            for number in range(40):
+                async with asyncio.timeout(0.5):
+                    assert await (await leader.queue("mail").put(number)) == leader.id
+                await wait(0.5)
+
+            fast_worker.cancel()
+            await wait(1)
+            job = await leader.queue("mail").put(0)
+            await wait(10)
+            assert (await leader.queue("mail").get(job.id)).status != "running"
+            set_sync_time(cluster, follower, 0.001)
+            async with asyncio.timeout(15):
+                assert await job == follower.id
+            slow_worker.cancel()
+
+    run(scenario())
+
+
 def test_a_class_on_a_stalled_host_is_not_reported_as_missing():
     class Rare(quorate.Agent):
         async def ping(self) -> None: ...
