@@ -24,7 +24,7 @@ CHECK_INTERVAL_S: Final = 0.2
 PING_TIMEOUT_S: Final = 0.5
 SURVEY_TIMEOUT_S: Final = 0.8
 SLOW_ROUND_TRIP_S: Final = 0.25
-SLOWER_RATIO: Final = 2.5
+SLOW_LEADER_RATIO: Final = 2.5
 """A slow leader answers after `SLOW_ROUND_TRIP_S`, and this many times later than a majority."""
 SLOW_SURVEYS: Final = 2
 """Consecutive surveys that must find the leader slow, because one stall is not a reason."""
@@ -35,8 +35,10 @@ EXCUSED_S: Final = 3.0
 """How long a blocked loop explains any delay, and `BUSY_LOG_BYTES` of entries between two checks
 one of up to `PING_TIMEOUT_S`.
 """
-REPLACED_S: Final = 300.0
-"""How long a leader that was found slow is compared with its successors."""
+SUCCESSION_S: Final = 15.0
+"""If a leader is slow this soon after a predecessor that has recovered, load is the cause."""
+OVERLOADED_S: Final = 300.0
+"""How long no leader is replaced after that."""
 
 
 class Report(NamedTuple):
@@ -60,7 +62,7 @@ class LeaderCheck:
         self._now = group.clock.monotonic
         self._requests = group.requests
         self._tasks: set[asyncio.Task[None]] = set()
-        self._busy_at = -math.inf
+        self._busy_at = self._overloaded_at = -math.inf
         self._log_bytes = raft.engine.journal.bytes_since_base
         self._found_slow_at: dict[str, float] = {}
         self._requests.handle(PING, lambda peer, args, reply: reply(None))
@@ -200,17 +202,19 @@ class LeaderCheck:
         )
         others = sorted(seconds for voter, seconds in round_trips.items() if voter != leader)
         majority_s = others[quorum - 1] if len(others) >= quorum else math.inf
-        limit_s = max(SLOW_ROUND_TRIP_S, SLOWER_RATIO * majority_s)
-        # If an earlier slow leader is fast now, the delay comes with the leadership.
+        limit_s = max(SLOW_ROUND_TRIP_S, SLOW_LEADER_RATIO * majority_s)
         has_recovered = any(
             voter != leader and round_trips.get(voter, math.inf) < SLOW_ROUND_TRIP_S
             for voter, at in self._found_slow_at.items()
-            if self._now() - at < REPLACED_S
+            if self._now() - at < SUCCESSION_S
         )
         is_slow = round_trips.get(leader, PING_TIMEOUT_S) > limit_s
         if leader in round_trips and self._now() - self._busy_at < EXCUSED_S:
             is_slow = False
-        is_slow = is_slow and not has_recovered and not self._is_excused()
+        if is_slow and has_recovered:
+            self._overloaded_at = self._now()
+        if self._is_excused() or self._now() - self._overloaded_at < OVERLOADED_S:
+            is_slow = False
         if is_slow:
             self._found_slow_at[leader] = self._now()
         return [round_trips, is_slow, engine.journal.last_index, engine.defers]

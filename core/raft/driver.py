@@ -381,11 +381,12 @@ class RaftDriver:
             received=journal.last_index,
             committed=max(engine.commit_index, engine.leader_commit),
             durable=journal.durable_last,
-            applied=engine.applied_index,
             syncing=began is not None and began <= self._lag_checked_at,
         )
         self._lag_checked_at = now
-        if lag.stalled or lag.disk_lag_s >= self.settings.election_min_s:
+        # If a stalled host has won an election, no other could, so resigning again would not help.
+        is_last_resort = engine.is_leader and bool(self._reported_stall)
+        if (lag.stalled and not is_last_resort) or lag.disk_lag_s >= self.settings.election_min_s:
             engine.resign(lag.stalled or "its disk is slower than those of the other hosts")
         if lag.wants_probe and began is None and not journal.dirty:
             journal.touch()

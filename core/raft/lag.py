@@ -1,8 +1,8 @@
 """Detects that this member is much slower than the majority of its group.
 
-The measure is the time from the commit of an entry until this member has applied it. A commit
+The measure is the time from the commit of an entry until this member has written it. A commit
 proves that a majority has written the entry, so the time that it took shows how slow the others
-are. If all disks are equally slow, no member lags.
+are. If all disks are equally slow, no member lags, and a majority never does.
 
 Time counts only while the event loop runs, so a blocked loop is not mistaken for a slow disk.
 """
@@ -55,7 +55,7 @@ class LagMonitor:
         self._ticked_at = now
         self._time = 0.0
         self._uncommitted: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
-        self._unapplied: deque[_Sample] = deque()
+        self._unwritten: deque[_Sample] = deque()
         self._newest = 0
         self._commit_s = self._penalty_s = 0.0
         self._writing_s = self._last_sync_s = self._synced_at = 0.0
@@ -109,7 +109,6 @@ class LagMonitor:
         received: int,
         committed: int,
         durable: int,
-        applied: int,
         syncing: bool,
     ) -> None:
         """Update the lag.
@@ -119,34 +118,33 @@ class LagMonitor:
             received: The last index in this member's log.
             committed: The last index that the leader has reported as committed.
             durable: The last index on this member's disk.
-            applied: The last index that this member has applied.
             syncing: Whether a sync has been in progress since the previous tick.
         """
         elapsed_s, self._ticked_at = min(now - self._ticked_at, TICK_MAX_S), now
         self._time += elapsed_s
         if syncing:
             self._writing_s += elapsed_s
-        self._sample(max(received, committed), committed, applied)
+        self._sample(max(received, committed), committed, durable)
         self.lag_s = self.disk_lag_s = 0.0
-        if self._unapplied:
-            oldest = self._unapplied[0]
+        if self._unwritten:
+            oldest = self._unwritten[0]
             if self._time - oldest.since > SLOWER_RATIO * oldest.commit_s:
                 self.lag_s = self._time - oldest.since
-            if durable < oldest.position <= received and self.sync_s * SLOWER_RATIO >= self.lag_s:
+            if oldest.position <= received and self.sync_s * SLOWER_RATIO >= self.lag_s:
                 self.disk_lag_s = self.lag_s
         self._update_state(elapsed_s)
 
-    def _sample(self, newest: int, committed: int, applied: int) -> None:
+    def _sample(self, newest: int, committed: int, durable: int) -> None:
         if newest > self._newest:
             self._uncommitted.append(_Sample(newest, self._time))
         self._newest = newest
         while self._uncommitted and self._uncommitted[0].position <= committed:
             sample = self._uncommitted.popleft()
             self._commit_s = self._time - sample.since
-            if sample.position > applied and len(self._unapplied) < SAMPLES_MAX:
-                self._unapplied.append(_Sample(sample.position, self._time, self._commit_s))
-        while self._unapplied and self._unapplied[0].position <= applied:
-            self._unapplied.popleft()
+            if sample.position > durable and len(self._unwritten) < SAMPLES_MAX:
+                self._unwritten.append(_Sample(sample.position, self._time, self._commit_s))
+        while self._unwritten and self._unwritten[0].position <= durable:
+            self._unwritten.popleft()
 
     def _update_state(self, elapsed_s: float) -> None:
         if self.disk_lag_s > TOLERATED_LAG_S:

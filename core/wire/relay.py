@@ -88,7 +88,10 @@ class Relay:
         """The highest route number received, by (sender, incarnation)."""
         self._forwarded: dict[str, dict[str, None]] = {}
         """By target, the senders whose messages this host has forwarded."""
+        self._losses: dict[str, dict[str, None]] = {}
+        """By sender, the targets of reported losses. A reconnect may have lost the report too."""
         self._checks = 0
+        self._checked_at = clock.monotonic()
         self._timer: Timer | None = None
 
     def start(self, incarnation: int) -> None:
@@ -145,7 +148,10 @@ class Relay:
         now = self._clock.monotonic()
         # Offers wait for this check, by which time a peer that was only stalled has acknowledged.
         offers, self._offers = self._offers, {}
+        late_s = max(0.0, now - self._checked_at - CHECK_INTERVAL_S)
+        self._checked_at = now
         for peer, detour in list(self._detours.items()):
+            detour.confirmed_at = min(now, detour.confirmed_at + late_s)  # this host's own stall
             if now - detour.confirmed_at > SILENCE_MAX_S:
                 self._reset_route(peer, None)
             elif detour.drain_probe is None and self._works(peer):
@@ -200,6 +206,8 @@ class Relay:
         if peer not in self._detours:
             self._on_route(peer, up)
         if up:
+            for target in self._losses.pop(peer, ()):
+                self._post(peer, peer, {"from": target, "lost": True})
             return
         for target, detour in list(self._detours.items()):
             if detour.via == peer:
@@ -262,6 +270,8 @@ class Relay:
             self._report_loss(sender, target)
 
     def _report_loss(self, sender: str, target: str) -> None:
+        if target in self._links.peers:
+            self._losses.setdefault(sender, {})[target] = None
         self._post(sender, sender, {"from": target, "lost": True})
 
 

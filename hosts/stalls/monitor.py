@@ -27,10 +27,6 @@ from quorate.hosts.stalls.heartbeat_thread import HeartbeatThread
 from quorate.hosts.wiring import auth_of
 
 STANDS: Final = "stands"
-SUSPENSION_PENALTY_S: Final = 0.3
-DISCONNECTION_PENALTY_S: Final = 1.0
-BLOCKED_REPORTS_MIN: Final = 3
-"""The watchdog reports a blocked loop repeatedly. It cannot while the whole process is paused."""
 
 
 class StandingHost(Protocol):
@@ -57,61 +53,24 @@ class StallMonitor:
         self._host = host
         self._heartbeat_thread: HeartbeatThread | None = None
         self._watchdog: Watchdog | None = None
-        self._blocked_reports = 0
-        self._cut_off_in_term: int | None = None
 
     def start(self) -> None:
         """Register the heartbeat thread with the watchdog, which is already running."""
         host = self._host
         limit_s = host.settings.standstill_max_s
-        if not isinstance(host.clock, SystemClock):
-            return
-        self._watchdog = Watchdog.of(host.loop, host.clock.monotonic)
-        self._watchdog.while_standing[self._on_blocked] = None
-        if limit_s:
+        if isinstance(host.clock, SystemClock) and limit_s:
             self._heartbeat_thread = HeartbeatThread(
                 self._open_links, self._listeners, self._message, limit_s
             )
+            self._watchdog = Watchdog.of(host.loop, host.clock.monotonic)
             self._watchdog.while_standing[self._heartbeat_thread.on_standing] = None
 
     def stop(self) -> None:
         """Stop the heartbeat thread. Safe to call twice."""
         heartbeat_thread, self._heartbeat_thread = self._heartbeat_thread, None
-        if self._watchdog is None:
-            return
-        self._watchdog.while_standing.pop(self._on_blocked, None)
-        if heartbeat_thread is not None:
+        if heartbeat_thread is not None and self._watchdog is not None:
             self._watchdog.while_standing.pop(heartbeat_thread.on_standing, None)
             heartbeat_thread.close()
-
-    # --- disruptions that stall the host if they are frequent -------------------------------------
-
-    def _on_blocked(self, blocked_s: float) -> None:
-        self._blocked_reports += 1
-
-    def on_woke(self) -> None:
-        """Count a pause of the process. A blocking method would only block the next host too."""
-        was_blocked, self._blocked_reports = self._blocked_reports >= BLOCKED_REPORTS_MIN, 0
-        if not was_blocked:
-            self._disrupt("its process is paused again and again", SUSPENSION_PENALTY_S)
-
-    def on_quorum(self, *, reachable: bool) -> None:
-        """Count a loss of the majority, unless the cluster had no leader at the time."""
-        driver = self._host.driver
-        if driver is None:
-            return
-        if not reachable and self._cut_off_in_term is None:
-            self._cut_off_in_term = driver.engine.term if driver.engine.leader else -1
-        elif reachable:
-            term, self._cut_off_in_term = self._cut_off_in_term, None
-            if term == driver.engine.term:
-                self._disrupt("its links fail again and again", DISCONNECTION_PENALTY_S)
-
-    def _disrupt(self, why: str, penalty_s: float) -> None:
-        driver = self._host.driver
-        # With fewer voters, the others have no majority without this host.
-        if driver is not None and len(driver.engine.configuration.voters) > 2:
-            driver.lag.on_disrupted(why, penalty_s)
 
     # --- called from the heartbeat thread during a stall ------------------------------------------
 

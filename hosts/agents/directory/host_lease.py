@@ -336,7 +336,11 @@ class HostLease:
         """Drop everything that runs under the lease, and then let other hosts take over."""
         if lease := self.lease:
             self.on_gone([lease])
-            self._spawn(self._revoke(lease, CALL_TIMEOUT_S), "revoke the agents' lease")
+            self._spawn(self._revoke_when_released(lease), "revoke the agents' lease")
+
+    async def _revoke_when_released(self, lease: int) -> None:
+        await self.released.wait()
+        await self._revoke(lease, CALL_TIMEOUT_S)
 
     def on_leader(self) -> None:
         """Renew a doubtful lease immediately when there is a new leader."""

@@ -121,8 +121,9 @@ class AgentHosts:
                 rows[row.id] = row
         if rows == self._rows:
             return False
-        known = {**self._former, **self._rows}
-        self._former = {host: row for host, row in known.items() if host not in rows}
+        for row in self._rows.values():
+            self._remember(row)
+        self._former = {host: row for host, row in self._former.items() if host not in rows}
         self._rows = rows
         self._alive = {row.lease: row.id for row in rows.values()}
         self.changes += 1
@@ -133,8 +134,12 @@ class AgentHosts:
         for lease in leases:
             host = self._alive.pop(lease, None)
             if host is not None:
-                self._former[host] = self._rows.pop(host)
+                self._remember(self._rows.pop(host))
                 self.changes += 1
+
+    def _remember(self, row: HostRow) -> None:
+        if row.id == self._group.host_id or self._is_up(row.id):
+            self._former[row.id] = row
 
     def on_peer_down(self, host: str) -> None:
         """Forget the classes of a host that may restart with others."""
@@ -142,12 +147,7 @@ class AgentHosts:
 
     def unavailable_for(self, record: AgentRecord) -> list[str]:
         """Return the connected hosts that have an agent's class but hold no lease."""
-        return sorted(
-            host
-            for host, row in self._former.items()
-            if (host == self._group.host_id or self._is_up(host))
-            and not missing_class([row], record)
-        )
+        return sorted(row.id for row in self._former.values() if not missing_class([row], record))
 
     def missing_class(self, record: AgentRecord) -> str:
         """Return the cause and the remedy if no host has the agent's class; otherwise ""."""

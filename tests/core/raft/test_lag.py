@@ -28,7 +28,6 @@ class Member:
                 received=self.ticks,
                 committed=committed,
                 durable=self.durable,
-                applied=min(committed, self.durable),
                 syncing=self.began < self.ticks,
             )
             if bool(self.lag.stalled) != self.states[-1]:
@@ -66,5 +65,5 @@ def test_recovery_takes_longer_after_each_relapse():
 def test_a_blocked_event_loop_is_not_a_slow_disk():
     lag = LagMonitor(0.0)
     for now in (0.1, 30.0):
-        lag.tick(now, received=1, committed=1, durable=0, applied=0, syncing=True)
+        lag.tick(now, received=1, committed=1, durable=0, syncing=True)
     assert not lag.why_slow()

@@ -86,5 +86,5 @@ def test_leader_stays_without_the_check(monkeypatch: pytest.MonkeyPatch, fault: 
 
 
 def test_slow_links_cause_elections_without_the_comparison(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leader_check, "SLOWER_RATIO", 0.0)
+    monkeypatch.setattr(leader_check, "SLOW_LEADER_RATIO", 0.0)
     assert run(elections_under(all_slow))[1] > 0

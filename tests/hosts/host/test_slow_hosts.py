@@ -292,6 +292,47 @@ def test_a_class_on_a_stalled_host_is_not_reported_as_missing():
     run(scenario())
 
 
+def test_a_class_that_a_restart_has_dropped_is_reported_as_missing():
+    class Rare(quorate.Agent):
+        async def ping(self) -> None: ...
+
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            follower.agents.register(Rare)
+            await follower.agents.start(Rare, "rare")
+            await wait(1)
+            await cluster.kill(follower)
+            await wait(3)
+            await cluster.restart(follower.id)
+            with pytest.raises(quorate.Timeout, match="no host has the class"):
+                await leader.agents.get("rare").ping()
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("everywhere", [False, True])
+@pytest.mark.parametrize("fault", ["pause", "reset"])
+def test_short_disruptions_stall_a_host_only_if_the_others_have_none(fault, everywhere):
+    async def scenario():
+        async with busy_cluster() as (cluster, _, follower):
+            hosts = list(cluster.hosts.values())
+            machines = [cluster.world.machines[h.id] for h in hosts if everywhere or h is follower]
+            network, queue, stalled = cluster.world.network, cluster.world.queue, set()
+            for _ in range(20):
+                for machine in machines:
+                    if fault == "pause":
+                        queue.after(0, machine.pause)
+                        queue.after(0.55, machine.resume)
+                    else:
+                        for link in network.of(machine.id):
+                            network.cut(link, notice_s=0.001)
+                await wait(1.5)
+                stalled.update(host.id for host in hosts if host.group.stalled)
+            assert stalled == (set() if everywhere else {follower.id})
+
+    run(scenario())
+
+
 async def interrupt_a_step(fault):
     """Take the lease from the host of a running step six times, and return the run's result."""
     Importer.release = asyncio.Event()
