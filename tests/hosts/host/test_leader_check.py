@@ -88,3 +88,21 @@ def test_leader_stays_without_the_check(monkeypatch: pytest.MonkeyPatch, fault: 
 def test_slow_links_cause_elections_without_the_comparison(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leader_check, "SLOW_LEADER_RATIO", 0.0)
     assert run(elections_under(all_slow))[1] > 0
+
+
+def test_a_second_slow_leader_is_replaced_too() -> None:
+    async def scenario() -> None:
+        async with VirtualCluster.local(3) as cluster:
+            network = cluster.world.network
+            for _ in range(2):
+                leader = await cluster.leader()
+                follower = next(host for host in cluster.hosts.values() if host is not leader)
+                for link in network.of(leader.id):
+                    link.fault.slow_s = 0.25
+                for _ in range(5):
+                    await follower.kv.put("key", 1)
+                assert follower.leader != leader.id
+                network.heal()
+                await asyncio.sleep(30)  # tidy-ok: virtual time
+
+    run(scenario())

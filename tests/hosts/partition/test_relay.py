@@ -131,3 +131,19 @@ def test_error_names_the_link_if_no_host_announces_relaying(
                 await recorder.recorded()
 
     run(scenario())
+
+
+def test_a_loss_is_reported_even_if_the_relay_loses_its_link_to_the_sender_too() -> None:
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, recorder):
+            network.block(network.links[caller.id, owner.id], 0.0)
+            await asyncio.sleep(2)  # tidy-ok: virtual time
+            await recorder.recorded()
+            call = asyncio.ensure_future(recorder.options(timeout=60).recorded(50.0))
+            await asyncio.sleep(0.1)  # tidy-ok: virtual time
+            for peer in (caller.id, owner.id):
+                network.cut(network.links[caller.leader, peer], notice_s=0.0)
+            with pytest.raises(quorate.OutcomeUnknown):
+                await asyncio.wait_for(call, 2)
+
+    run(scenario())
