@@ -75,8 +75,8 @@ class DurableQueue:
                 self._late += 1
                 future.set_exception(
                     OutcomeUnknown(
-                        "the deadline passed while the update waited for this host's disk: it is "
-                        "in memory and may become durable"
+                        "the deadline passed while the update waited for the disk of the host that "
+                        "stores it: it is in memory and may become durable"
                     )
                 )
         self._queue = keep

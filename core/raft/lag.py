@@ -10,6 +10,7 @@ Time counts only while the event loop runs, so a blocked loop is not mistaken fo
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 TICK_MAX_S: Final = 0.3
@@ -28,7 +29,8 @@ PENALTY_DECAY_RATIO: Final = 0.1
 """The penalty that is forgiven in each second without a disruption."""
 RECOVERY_FIRST_S: Final = 3.0
 """A stalled member must keep up for this long. The time doubles if it soon stalls again."""
-RECOVERY_MAX_S: Final = 60.0
+RECOVERY_MAX_S: Final = 12.0
+RELAPSE_S: Final = 60.0
 SLOW_SYNC_S: Final = 1.0
 """A sync of this length is reported as a slow disk."""
 PROBE_INTERVAL_S: Final = 0.5
@@ -52,6 +54,8 @@ class LagMonitor:
         """`lag_s` if that entry waits for this member's disk, otherwise 0."""
         self.stalled = ""
         """Why this member cannot keep up, or "" once it has recovered."""
+        self.is_needed: Callable[[], bool] = lambda: False
+        """Whether no other host takes work, so that a longer recovery would protect nothing."""
         self._ticked_at = now
         self._time = 0.0
         self._uncommitted: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
@@ -156,12 +160,14 @@ class LagMonitor:
         is_slow_disk = self.sync_s > max(TOLERATED_LAG_S, SLOWER_RATIO * self._commit_s)
         if self.lag_s > TOLERATED_LAG_S or is_slow_disk:
             self._slow_at = self._time
-        elif self.stalled and self._time - self._slow_at >= self._recovery_s:
-            self.stalled, self._recovered_at, self._penalty_s = "", self._time, 0.0
+        elif self.stalled:
+            recovery_s = RECOVERY_FIRST_S if self.is_needed() else self._recovery_s
+            if self._time - self._slow_at >= recovery_s:
+                self.stalled, self._recovered_at, self._penalty_s = "", self._time, 0.0
 
     def _stall(self, why: str) -> None:
         if not self.stalled:
             self.stalled = why
-            relapsed = self._time - self._recovered_at < RECOVERY_MAX_S
+            relapsed = self._time - self._recovered_at < RELAPSE_S
             doubled_s = min(2 * self._recovery_s, RECOVERY_MAX_S)
             self._recovery_s = doubled_s if relapsed else RECOVERY_FIRST_S

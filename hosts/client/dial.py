@@ -262,7 +262,7 @@ class Dialler:
         addresses += [one for one in self._learned if str(one) not in named]
         refused = False
         for content in (False, True) if or_cut_off else (False,):
-            for address in [one for one in addresses if one not in failed]:
+            for address in (one for one in addresses if one not in failed):
                 try:
                     async with asyncio.timeout(self.silence_s):
                         found = await self._greeted(address, revision)
@@ -279,6 +279,9 @@ class Dialler:
                     self._last = found
                     self.group = (found.identity or Identity()).group or self.group
                     return found
+                if self._discover and self._last is None and found.peers:  # they may serve
+                    known = {str(one) for one in addresses}
+                    addresses += [one for one in found.peers if str(one) not in known]
                 await found.close()
         said = "; ".join(f"{at}: {str(why) or 'no answer'}" for at, why in failed.items())
         self.refusals.on_no_host(asyncio.get_running_loop().time(), refused=refused and or_cut_off)

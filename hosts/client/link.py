@@ -259,7 +259,8 @@ class Link:
             await self._leave(present, carrying)
             return None
         ends = await _cancelled([*carrying, *watching])
-        why = next((end for end in ends if isinstance(end, Exception)), "it reaches no majority")
+        unable = "it reaches no majority, or cannot keep up with it"
+        why = next((end for end in ends if isinstance(end, Exception)), unable)
         self.connection, self.trouble = None, f"host {present.host_id!r} was lost: {why}"
         log.info("%s", self.trouble)
         await self._hang_up(present, self.trouble)

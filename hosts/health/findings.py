@@ -54,7 +54,8 @@ class Findings:
         named = [
             (report["term"], report["leader"])
             for host, report in self.reports.items()
-            if report["ready"] and (report["leader"] == host or report["leader"] in self.older)
+            if (report["ready"] or (report.get("stalled") and not report["storage_full"]))
+            and (report["leader"] == host or report["leader"] in self.older)
         ]
         return max(named)[1] if named else None
 

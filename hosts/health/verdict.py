@@ -225,7 +225,8 @@ def _of_links(found: Findings) -> Iterator[Found]:
 
 def _of_host(found: Findings, host: str, report: Report) -> Iterator[Found]:
     disk = report["disk"]
-    if report["storage_full"] or report["stores_full"]:
+    hangs = report.get("sync_s", 0) >= SLOW_SYNC_S
+    if (report["storage_full"] and not hangs) or report["stores_full"]:
         remedy = (
             "Free some space, or check whether the disk hangs. The host then resumes automatically."
         )

@@ -104,6 +104,8 @@ class AgentHosts:
         self._alive: dict[int, str] = {}
         self._former: dict[str, HostRow] = {}
         """The last rows of the hosts that have lost their leases and are still connected."""
+        self._speaks: dict[str, int] = {}
+        """Outlives a host's row, so that a host without a lease is not taken for an old one."""
         self._looked_at: int = -1
         self.changes = 0
         """How often the rows have changed."""
@@ -125,6 +127,7 @@ class AgentHosts:
             self._remember(row)
         self._former = {host: row for host, row in self._former.items() if host not in rows}
         self._rows = rows
+        self._speaks.update((row.id, row.speaks) for row in rows.values())
         self._alive = {row.lease: row.id for row in rows.values()}
         self.changes += 1
         return True
@@ -167,5 +170,4 @@ class AgentHosts:
 
     def speaks(self, host: str) -> int:
         """Return the agent protocol version of a host: see `SPEAKS`."""
-        row = self._rows.get(host)
-        return 1 if row is None else row.speaks
+        return self._speaks.get(host, 1)

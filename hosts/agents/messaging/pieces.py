@@ -12,7 +12,7 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.errors import Cancelled, Compacted, Timeout
+from quorate.core.errors import Cancelled, Compacted, QuorateError, Timeout
 from quorate.hosts.agents.messaging.reader import WINDOW_BYTES, WINDOW_PIECES
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Origin
@@ -135,12 +135,12 @@ class Pieces:
         self._sent = self._read = after
         self._send()
 
-    def detach(self) -> None:
-        """Disconnect the reader. It may resume later."""
+    def detach(self, error: QuorateError | None = None) -> None:
+        """Disconnect the reader with `error`, or as cancelled. It may resume later."""
         reader, self._reader = self._reader, None
         if reader is not None:
             gone = Cancelled(f"{self.message.method}: its reader left; the stream continues")
-            reader.answer(self._reader_id, False, gone, False)
+            reader.answer(self._reader_id, False, error or gone, False)
 
     def is_read_by(self, host: str, id_: int) -> bool:
         """Return whether this ask is still waiting for items or for the outcome."""

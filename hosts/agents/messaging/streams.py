@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.errors import Compacted, QuorateError, UsageError
+from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, UsageError
 from quorate.core.group.requests import Reply
 from quorate.hosts.agents.messaging.pieces import Pieces
 from quorate.hosts.model.generators import STREAM
@@ -100,7 +100,7 @@ class Streams:
         if found is not None:
             found[1].on_read(upto)
 
-    def leave(self, peer: str, id_: int, why: str) -> bool:
+    def leave(self, peer: str, id_: int, why: str, error: QuorateError | None = None) -> bool:
         """Handle a reader that left, and return whether it was known here."""
         found = self._readers.pop((peer, id_), None)
         if found is None:
@@ -112,14 +112,16 @@ class Streams:
             if activation.turn_of(pieces.message) is None or not pieces.kept:
                 activation.cancel(pieces.message, why)
                 return True
-        pieces.detach()
+        pieces.detach(error)
         return True
 
     def on_peer_down(self, peer: str) -> None:
         """Remove the readers on a disconnected host."""
         for host, id_ in list(self._readers):
             if host == peer:
-                self.leave(host, id_, f"the reader's host {peer!r} cannot be reached")
+                # The reader may get the error through a relay, and must then resume the stream.
+                why = f"the reader's host {peer!r} cannot be reached"
+                self.leave(host, id_, why, OutcomeUnknown(why))
 
     # --- retention --------------------------------------------------------------------------------
 

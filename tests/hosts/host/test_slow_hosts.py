@@ -190,7 +190,8 @@ def test_a_stalled_host_names_its_disk_and_takes_work_again_after_recovery():
     async def scenario():
         async with busy_cluster() as (cluster, leader, follower):
             disk_of(cluster, follower).hung = True
-            await wait(4)
+            await wait(15)
+            assert leader.runtime.agents.parts.hosts.speaks(follower.id) > 1
             assert "disk" in not_ready_reason(follower.status())
             assert not can_serve(follower)
             with pytest.raises(quorate.Timeout, match="its disk is much slower"):
@@ -207,6 +208,28 @@ def test_a_stalled_host_names_its_disk_and_takes_work_again_after_recovery():
             assert (await leader.health()).ok
             await leader.agents.start(Counter, "counter", hints={"host": follower.id})
             assert leader.agents.look("counter").host == follower.id
+
+    run(scenario())
+
+
+def test_hosts_that_have_recovered_take_agents_soon_if_no_other_host_can():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            counter = await follower.agents.start(Counter, "counter", hints={"host": leader.id})
+            followers = [host for host in cluster.hosts.values() if host is not leader]
+            for host in followers * 4:
+                await wait(10)
+                disk_of(cluster, host).hung = True
+                await wait(3)
+                disk_of(cluster, host).hung = False
+            disk_of(cluster, followers[0]).hung = True
+            await wait(3)
+            disk_of(cluster, followers[0]).hung = False
+            await wait(0.5)
+            assert all(host.group.stalled for host in followers)
+            await cluster.kill(leader)
+            await wait(1)
+            assert await counter.options(timeout=6).add()
 
     run(scenario())
 

@@ -27,8 +27,9 @@ class Recorder(quorate.Agent):
         await asyncio.sleep(delay_s)  # tidy-ok: virtual time
         return self.numbers
 
-    async def count(self, stop: int) -> AsyncIterator[int]:
+    async def count(self, stop: int, gap_s: float = 0.0) -> AsyncIterator[int]:
         for number in range(stop):
+            await asyncio.sleep(gap_s)  # tidy-ok: virtual time
             yield number
 
 
@@ -145,5 +146,23 @@ def test_a_loss_is_reported_even_if_the_relay_loses_its_link_to_the_sender_too()
                 network.cut(network.links[caller.leader, peer], notice_s=0.0)
             with pytest.raises(quorate.OutcomeUnknown):
                 await asyncio.wait_for(call, 2)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("second_cut_after_s", [0.0, 0.6])
+def test_a_stream_with_retry_continues_through_the_relay(second_cut_after_s: float) -> None:
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, recorder):
+
+            async def read() -> list[int]:
+                return [number async for number in recorder.options(retry=20).count(60, 0.1)]
+
+            reading = asyncio.create_task(read())
+            await asyncio.sleep(1)  # tidy-ok: virtual time
+            network.block(network.links[owner.id, caller.id], SILENT_S)
+            await asyncio.sleep(second_cut_after_s)  # tidy-ok: virtual time
+            network.block(network.links[caller.id, owner.id], SILENT_S)
+            assert await reading == list(range(60))
 
     run(scenario())
