@@ -156,7 +156,8 @@ class Network:
     rng: random.Random
     transcript: Transcript
     weather: Weather = field(default_factory=Weather)
-    make_lanes: Callable[[WireLimits], Lanes] = Lanes
+    # Looked up at each call, so that an injected bug can replace the class.
+    make_lanes: Callable[[WireLimits], Lanes] = lambda limits: Lanes(limits)
     link_class: type[Link] = Link
     on_malformed: Callable[[str, str, str], object] = lambda source, target, text: None
     hosts: dict[str, Host] = field(default_factory=dict[str, Host])
