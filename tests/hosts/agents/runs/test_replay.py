@@ -192,6 +192,7 @@ def test_a_race_between_real_io_that_ends_otherwise_suspends_the_run(then):
         assert (stage.run.status, EFFECTS) == ("suspended", ["tell"])
         takes.update(ship=0.5, refund=0.1)
         assert await stage.run == "finally refund"
+        await pause(0.5)  # the body does not cancel the loser of its race
 
     play(scenario)
 
