@@ -115,6 +115,13 @@ def expire_in_any_term(lease: int, generation: int, term: int) -> Any:
     return commands.lease_expire(lease, generation, 0)
 
 
+def expire_without_a_majority(self: Any) -> None:
+    """A leader that is cut off proposes expiries, which makes late ones common."""
+    self._timer = None
+    if self._active_term and not self._stopped:
+        self._expire(self._active_term, self._timer_at, True)
+
+
 # --- names ----------------------------------------------------------------------------------------
 
 
@@ -392,7 +399,10 @@ MUTANTS = (
     Mutant(
         "old-expiry-counts",
         "agents",
-        ((lease_clock, "lease_expire", expire_in_any_term),),
+        (
+            (lease_clock, "lease_expire", expire_in_any_term),
+            (lease_keeper.LeaseKeeper, "_on_timer", expire_without_a_majority),
+        ),
         {**FEW, "kinds": ("isolate", "isolate_leader", "pause", "kill_leader"), "per_s": 3.0},
     ),
     Mutant(
