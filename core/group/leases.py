@@ -126,7 +126,13 @@ class Leases:
     `host.leases`.
     """
 
-    def __init__(self, group: GroupTransport, *, session_ttl_s: float) -> None:
+    def __init__(
+        self,
+        group: GroupTransport,
+        *,
+        session_ttl_s: float,
+        is_behind: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._group = group
         self.undoing = Undoing(group)
         self._session_ttl_s = session_ttl_s
@@ -141,10 +147,7 @@ class Leases:
         self._stopped = False
         self._counts = dict.fromkeys(("granted", "lost", "keepalives", "unanswered"), 0)
         self.on_lost: Callable[[int, str], None] = lambda lease, why: None
-        self.is_behind: Callable[[], bool] = lambda: False
-        """Leases are not renewed while this is true. The host could not see a lock that it is
-        granted, and would block the other waiters for longer than if it were dead.
-        """
+        self._is_behind = is_behind
 
     def now(self) -> float:
         return self._group.clock.monotonic()
@@ -398,7 +401,8 @@ class Leases:
 
     def _ask(self, due: list[LeaseHold], now: float) -> None:
         leader = self._group.leader
-        if leader is None or self.is_behind():
+        # A host that is behind cannot see a lock that it is granted, and would block the others.
+        if leader is None or self._is_behind():
             return
         for start in range(0, len(due), LEASES_PER_MESSAGE_MAX):
             some = due[start : start + LEASES_PER_MESSAGE_MAX]

@@ -65,7 +65,7 @@ REFUSALS: Mapping[str, Row] = {
         StorageFull,
         True,
         Retry.NEVER,
-        "the leader's disk is full or hangs; writes resume when it recovers",
+        "the leader's disk is full or hangs; writes resume when space returns or the disk recovers",
     ),
     "TRANSFERRING": Row(NotLeader, True, Retry.LATER, "the leadership is being handed over"),
     "REMOVED": Row(
@@ -107,7 +107,8 @@ class Ending(Enum):
     NO_LEADER = "no leader was known for too long"
     NO_QUORUM = "this host cannot reach a majority of the voters"
     STORAGE_FULL = (
-        "this host's disk is full or hangs, and no other host leads; writes resume when it recovers"
+        "this host's disk is full or hangs, and no other host leads; writes resume when space "
+        "returns or the disk recovers"
     )
     QUEUE_FULL = "too many calls are waiting on this host"
     STOP_UNSENT = "the host stopped before the command left it"
