@@ -114,8 +114,9 @@ class LeaderCheck:
         self._log_bytes = log_bytes
 
     def _is_excused(self) -> bool:
-        """Return whether the leader's loop is blocked, which is no reason to replace it."""
-        return self._now() - self._engine.stall_noticed_at < EXCUSED_S
+        """Return whether the leader's loop is blocked, or an election would wait for this disk."""
+        is_blocked = self._now() - self._engine.stall_noticed_at < EXCUSED_S
+        return is_blocked or self._raft.lag.sync_s > SLOW_ROUND_TRIP_S
 
     # --- deciding ---------------------------------------------------------------------------------
 

@@ -101,3 +101,19 @@ def test_the_mutant_is_found(mutant: Mutant) -> None:
     task = Task(("liveness",), plant=mutant.name, hosts=3)
     findings = (text for seed in range(5) for text in task.run(task.options(seed)).findings)
     assert any(FINDINGS[mutant.name] in text for text in findings)
+
+
+REGRESSIONS = {
+    "late renewals on a narrow link": 73,
+    "a throttled process": 107,
+    "a slow leader under large writes": 119,
+    "a voter that is writing its term": 120,
+    "syncs of one second": 123,
+    "slow disks everywhere under large writes": 5274,
+}
+
+
+@pytest.mark.parametrize("case", REGRESSIONS)
+def test_a_seed_that_found_a_fault_holds(case: str) -> None:
+    report = TASK.run(TASK.options(REGRESSIONS[case]))
+    assert report.verdict == "held", report.findings
