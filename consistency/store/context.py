@@ -292,9 +292,10 @@ class StoreContext(ReplicaHooks):
     def nearest(self, hosts: Iterable[str], first: str = "") -> list[str]:
         """Return the other `hosts` whose links are up: `first`, then the nearest.
 
-        Hosts with a stalled disk follow the others, and silent hosts come last.
+        Hosts that have failed recently follow the others. Hosts with a stalled disk are next, and
+        silent hosts come last.
         """
-        world, stalled = self.world, self.silence.stalled
+        world, stalled, failed = self.world, self.silence.stalled, self.silence.has_failed
         reached = [h for h in hosts if h != self.host_id and world.is_up(h)]
         silent = [host for host in reached if self.silence.is_silent(host)]
         for host in silent:
@@ -302,10 +303,8 @@ class StoreContext(ReplicaHooks):
         for host in reached:
             if host in stalled:
                 self.silence.refresh(host)
-        return sorted(
-            reached,
-            key=lambda h: (h != first, h in silent, h in stalled, world.rtt_s(h) or 0.0, h),
-        )
+        by_distance = sorted(reached, key=lambda h: (world.rtt_s(h) or 0.0, h))
+        return sorted(by_distance, key=lambda h: (h != first, h in silent, h in stalled, failed(h)))
 
     def _disk_has_stalled(self) -> bool:
         return self._replica is not None and self._replica.log.has_stalled()

@@ -94,6 +94,11 @@ async def answering_owner(
         preferred = [peer for peer in peers if peer not in silence.stalled]
         if all(silence.is_silent(peer, ALL_SILENT_S) for peer in preferred):
             preferred = peers
+        # An update cannot be taken back, so a reliable owner is worth the wait for its ping.
+        reliable = [
+            peer for peer in preferred if not (silence.has_failed(peer) or silence.is_silent(peer))
+        ]
+        preferred = reliable or preferred
         for peer in preferred if late else preferred[:1]:
             # If not even a ping can be sent, the update fails in the same way, with the reason.
             if silence.is_answering(peer) or not silence.ping(peer):

@@ -3,6 +3,7 @@
 A link takes seconds to notice a partition that drops packets, which is as long as a call's default
 timeout. Calls that depend on an owner therefore ping it. An idle host sends nothing. The answer
 to a ping also says whether the owner's disk has stalled, so that updates can avoid that owner.
+An owner that has recently answered late or lost its link is avoided too, even while it answers.
 
 Invariant: silence only decides which owner is asked. It never ends a request that was sent.
 """
@@ -26,6 +27,8 @@ LATE_S: Final = 0.02
 """That evidence lapses when a later update is unanswered for this long, plus two round trips."""
 REPORT_AGE_MAX_S: Final = 2 * RECENT_S
 """It also lapses when the host's last report on its disk is this old."""
+FAILURE_MEMORY_S: Final = 30.0
+"""How long a host is avoided after its link broke or a ping took longer than `RECENT_S`."""
 PING_AGAIN_S: Final = 0.25
 PING_TIMEOUT_S: Final = 10.0
 
@@ -50,6 +53,7 @@ class Silence:
         self._pings: dict[str, list[float]] = {}
         """When the unanswered pings were sent, oldest first."""
         self._pong_at: dict[str, float] = {}
+        self._failed_at: dict[str, float] = {}
         self.stalled: set[str] = set()
         """The peers whose last answer to a ping reported a stalled disk."""
         group.requests.handle(PING, lambda peer, args, reply: reply(disk_has_stalled()))
@@ -64,6 +68,14 @@ class Silence:
         self._asked_at.pop(peer, None)
         self._pings.pop(peer, None)
         self.refresh(peer)  # a peer with a stalled disk still answers reads
+
+    def on_failure(self, peer: str) -> None:
+        """Record that the link to `peer` broke, or that `peer` did not answer a ping in time."""
+        self._failed_at[peer] = self._now()
+
+    def has_failed(self, peer: str) -> bool:
+        """Return whether `peer` has had a failure within `FAILURE_MEMORY_S`."""
+        return self._now() - self._failed_at.get(peer, float("-inf")) < FAILURE_MEMORY_S
 
     def refresh(self, peer: str) -> None:
         """Ping `peer` if its last report on its disk is older than `RECENT_S`."""
@@ -104,6 +116,8 @@ class Silence:
         return True
 
     def _on_ping_ended(self, peer: str, sent_at: float, answer: asyncio.Future[Any]) -> None:
+        if self._now() - sent_at > RECENT_S:
+            self.on_failure(peer)
         # An older release rejects the method, which is an answer too.
         if not answer.cancelled() and not isinstance(answer.exception(), OutcomeUnknown):
             self._pong_at[peer] = self._now()

@@ -202,6 +202,8 @@ class Stores(StoreNotifier):
 
     def on_peer(self, peer: str, *, up: bool) -> None:
         if self._open is not None:
+            if not up:
+                self._open.plane.silence.on_failure(peer)
             self._open.on_peer(peer, up=up)
             self._open.plane.notification.notify()
 

@@ -109,6 +109,8 @@ REGRESSIONS = {
     "a slow leader under large writes": 119,
     "a voter that is writing its term": 120,
     "syncs of one second": 123,
+    "a store's owner behind slow links": 6121,
+    "a store's owner that flaps": 6248,
     "slow disks everywhere under large writes": 5274,
 }
 

@@ -11,7 +11,7 @@ import pytest
 from quorate import NotCommitted, OutcomeUnknown, StaleReplica
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica.redo_log import STALL_MEMORY_S
-from quorate.consistency.store.silence import PING, RECENT_S, Silence
+from quorate.consistency.store.silence import FAILURE_MEMORY_S, PING, RECENT_S, Silence
 from tests.consistency.store.test_forwarding import key_not_of, owners, settled
 from tests.scenarios import FAST, run_scenario
 
@@ -115,6 +115,34 @@ def test_a_write_avoids_an_owner_whose_disk_has_stalled(reads: bool) -> None:
             await s.store.get(s.key)
             await asyncio.sleep(0.1)  # tidy-ok: virtual time
             assert (await s.store.put(s.key, 3)).replicas == (owner,)
+
+    play(scenario)
+
+
+def test_writes_avoid_an_owner_whose_answers_arrive_late() -> None:
+    async def scenario(s: Scene) -> None:
+        for link in s.cluster.world.network.of(s.owners[0]):
+            link.fault.slow_s = 1.0
+        await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
+        for value in range(30):
+            assert (await s.store.put(s.key, value, timeout=0.5)).replicas[0] in s.owners[1:]
+            await asyncio.sleep(0.2)  # tidy-ok: virtual time
+
+    play(scenario)
+
+
+def test_an_owner_whose_link_broke_is_avoided_for_a_while_unless_it_is_needed() -> None:
+    async def scenario(s: Scene) -> None:
+        network = s.cluster.world.network
+        network.cut(network.links["a", s.owners[0]], notice_s=0.0)
+        await asyncio.sleep(1)  # tidy-ok: virtual time
+        assert (await s.store.put(s.key, 1)).replicas == (s.owners[1],)
+        s.block(s.owners[1:])
+        await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
+        assert (await s.store.put(s.key, 2, timeout=0.4)).replicas == (s.owners[0],)
+        s.heal()
+        await asyncio.sleep(FAILURE_MEMORY_S)  # tidy-ok: virtual time
+        assert (await s.store.put(s.key, 3)).replicas == (s.owners[0],)
 
     play(scenario)
 
