@@ -110,6 +110,8 @@ class Streams:
             if not activation.alive:
                 return False  # the agent moved before the stream started
             if activation.turn_of(pieces.message) is None or not pieces.kept:
+                if error is not None:  # the reader has not cancelled, and must not be told so
+                    pieces.detach(error)
                 activation.cancel(pieces.message, why)
                 return True
         pieces.detach(error)

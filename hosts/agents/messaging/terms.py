@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from quorate.core.errors import AgentNotFound, UsageError
+from quorate.core.errors import AgentNotFound, OutcomeUnknown, UsageError
 from quorate.hosts.agents.activation.attempts import GUARANTEED
 from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.keepalive import Keepalive
@@ -139,9 +139,12 @@ class Terms:
     def on_peer_down(self, peer: str) -> None:
         """Stop the streams and the stoppable asks of a disconnected host."""
         self._streams.on_peer_down(peer)
-        for (host, _), found in list(self._stoppable.items()):
+        why = f"the caller's host {peer!r} cannot be reached"
+        for (host, _), (activation, message) in list(self._stoppable.items()):
             if host == peer:
-                self._stop(*found, f"the caller's host {peer!r} cannot be reached")
+                # The caller has not cancelled, and may get the error through a relay.
+                message.fail(OutcomeUnknown(f"agent {activation.name!r}, {message.method}: {why}"))
+                self._stop(activation, message, why)
 
     def _stop(self, activation: Activation, message: Message, why: str) -> None:
         self.stopped += 1

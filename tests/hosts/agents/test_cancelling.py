@@ -156,7 +156,7 @@ def test_a_call_whose_asker_is_gone_is_stopped(world: World) -> None:
         await until(lambda: there.lines)
         a, b, _ = (host.runtime.agents for host in world.hosts)
         b.parts.terms.on_peer_down("a")
-        with pytest.raises(Cancelled, match="cannot be reached"):
+        with pytest.raises(OutcomeUnknown, match="cannot be reached"):
             await pending
         assert there.lines == ["begun", "stopped"]
         assert not a.parts.calls.finder.pending
