@@ -9,10 +9,13 @@ Invariants:
 - A sender numbers its routes to each target. The target drops a message from an earlier route once
   it has received one from a later route, so a change of route does not reorder messages.
 - A change of route that may have lost messages is reported like a reconnect: down, then up.
+- A route is full, like a lane of a link, while its target has not confirmed a window of bytes. The
+  intermediate host can therefore keep the messages for which its own link has no room.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -34,6 +37,10 @@ PROBED_HOSTS_MAX: Final = 3
 """How many hosts are tried as the relay for one target in each check."""
 HELD_BYTES_MAX: Final = 8 * 1024 * 1024
 """The size of the messages to one target that may wait for the return to the direct link."""
+WINDOW_BYTES: Final = 8 * 1024 * 1024
+"""A route refuses the messages of a lane while this much of that lane is unconfirmed."""
+BACKLOG_BYTES_MAX: Final = 128 * 1024 * 1024
+"""The size of the messages to one target that may wait on the intermediate host."""
 SENDERS_REMEMBERED_MAX: Final = 1024
 
 Message = dict[str, Any]
@@ -44,11 +51,23 @@ class _Detour:
     """A route through the host `via`."""
 
     via: str
+    opened_at: float
     confirmed_at: float
-    drain_probe: float | None = None
-    """The last probe of a route that is being left. Later messages are held until it returns."""
+    sent_bytes: list[int] = field(default_factory=lambda: [0] * len(Lane))
+    """The total for each lane. A probe behind the messages carries it to the target and back."""
+    arrived_bytes: list[int] = field(default_factory=lambda: [0] * len(Lane))
+    is_draining: bool = False
+    """Whether the route is being left. New messages are held until the others have arrived."""
     held: list[bytes] = field(default_factory=list[bytes])
     held_bytes: int = 0
+
+
+@dataclass(slots=True)
+class _Backlog:
+    """The messages of other hosts that wait for room on the link to one target."""
+
+    messages: deque[tuple[Message, int]] = field(default_factory=deque[tuple[Message, int]])
+    size_bytes: int = 0
 
 
 class Relay:
@@ -88,6 +107,7 @@ class Relay:
         """The highest route number received, by (sender, incarnation)."""
         self._forwarded: dict[str, dict[str, None]] = {}
         """By target, the senders whose messages this host has forwarded."""
+        self._backlogs: dict[str, _Backlog] = {}
         self._losses: dict[str, dict[str, None]] = {}
         """By sender, the targets of reported losses. A reconnect may have lost the report too."""
         self._checks = 0
@@ -123,10 +143,15 @@ class Relay:
         detour = self._detours.get(peer)
         if detour is None:
             return self._links.send(peer, message, lane)
+        if detour.sent_bytes[lane] - detour.arrived_bytes[lane] >= WINDOW_BYTES:
+            return False
         body = codec.dumps(message)
-        if detour.drain_probe is None:
+        if not detour.is_draining:
             # One lane for all, because the sender cannot see the queues of the second link.
-            return self._post(detour.via, peer, {"body": body}, Lane.NORMAL)
+            sent = self._post(detour.via, peer, {"body": body}, Lane.NORMAL)
+            if sent:
+                detour.sent_bytes[lane] += len(body)
+            return sent
         if detour.held_bytes + len(body) > HELD_BYTES_MAX:
             return False
         detour.held.append(body)
@@ -154,17 +179,20 @@ class Relay:
             detour.confirmed_at = min(now, detour.confirmed_at + late_s)  # this host's own stall
             if now - detour.confirmed_at > SILENCE_MAX_S:
                 self._reset_route(peer, None)
-            elif detour.drain_probe is None and self._works(peer):
-                detour.drain_probe = now
-                self._post(detour.via, peer, {"probe": now}, Lane.NORMAL)
-            elif detour.drain_probe is None:
-                self._post(detour.via, peer, {"probe": now})
+                continue
+            self._post(detour.via, peer, {"probe": now})
+            detour.is_draining = detour.is_draining or self._works(peer)
+            if detour.is_draining or detour.sent_bytes != detour.arrived_bytes:
+                probe = [detour.opened_at, *detour.sent_bytes]
+                self._post(detour.via, peer, {"probe": probe}, Lane.NORMAL)
+        for target in list(self._backlogs):
+            self._send_backlog(target)
         peers = self._links.peers
         for peer in peers:
             if peer in self._detours or self._works(peer):
                 continue
             if peer in offers and self._works(offers[peer]):
-                self._reset_route(peer, _Detour(offers[peer], now))
+                self._reset_route(peer, _Detour(offers[peer], now, now))
                 continue
             relays = [via for via in peers if RELAY in self._links.about(via) and self._works(via)]
             for step in range(min(PROBED_HOSTS_MAX, len(relays))):
@@ -190,8 +218,13 @@ class Relay:
             self._offers.setdefault(peer, via)
         elif detour.via == via:
             detour.confirmed_at = self._clock.monotonic()
-            if probe == detour.drain_probe:
-                self._return_to_link(peer, detour)
+            match probe:
+                case [detour.opened_at, int(urgent), int(normal), int(bulk)]:
+                    detour.arrived_bytes = [urgent, normal, bulk]
+                    if detour.is_draining and detour.arrived_bytes == detour.sent_bytes:
+                        self._return_to_link(peer, detour)
+                case _:
+                    pass
 
     def _return_to_link(self, peer: str, detour: _Detour) -> None:
         """Leave a detour whose messages have all arrived, without failing the calls under way."""
@@ -212,6 +245,7 @@ class Relay:
         for target, detour in list(self._detours.items()):
             if detour.via == peer:
                 self._reset_route(target, None)
+        self._backlogs.pop(peer, None)
         for sender in self._forwarded.pop(peer, ()):
             self._report_loss(sender, peer)
 
@@ -263,11 +297,37 @@ class Relay:
         sent = False
         if RELAY in self._links.about(target):
             with suppress(LimitExceeded):
-                sent = self._links.send(target, message, lane)
+                if lane is Lane.URGENT or target not in self._backlogs:
+                    sent = self._links.send(target, message, lane)
+                if not sent and lane is Lane.NORMAL and self._links.is_up(target):
+                    sent = self._add_to_backlog(target, message)
         if "body" in message and sent:
             self._forwarded.setdefault(target, {})[sender] = None
         elif "body" in message:
             self._report_loss(sender, target)
+
+    def _add_to_backlog(self, target: str, message: Message) -> bool:
+        backlog = self._backlogs.setdefault(target, _Backlog())
+        size_bytes = len(codec.dumps(message))
+        if backlog.size_bytes + size_bytes > BACKLOG_BYTES_MAX:
+            return False
+        backlog.messages.append((message, size_bytes))
+        backlog.size_bytes += size_bytes
+        return True
+
+    def _send_backlog(self, target: str) -> None:
+        backlog = self._backlogs[target]
+        while backlog.messages:
+            message, size_bytes = backlog.messages[0]
+            try:
+                if not self._links.send(target, message):
+                    break
+            except LimitExceeded:
+                self._report_loss(message["from"], target)
+            backlog.messages.popleft()
+            backlog.size_bytes -= size_bytes
+        if not backlog.messages or not self._links.is_up(target):
+            del self._backlogs[target]
 
     def _report_loss(self, sender: str, target: str) -> None:
         if target in self._links.peers:

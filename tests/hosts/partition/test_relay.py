@@ -1,6 +1,7 @@
 """Calls between two hosts whose link is broken go through a third host."""
 
 import asyncio
+import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -9,6 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.wire import relay
+from quorate.core.wire.limits import Lane
 
 SILENT_S = 6.0
 """How long a host takes to close a link that has gone silent."""
@@ -26,6 +28,13 @@ class Recorder(quorate.Agent):
     async def recorded(self, delay_s: float = 0.0) -> list[int]:
         await asyncio.sleep(delay_s)  # tidy-ok: virtual time
         return self.numbers
+
+    async def size(self, data: bytes) -> int:
+        return len(data)
+
+    async def chunks(self, stop: int, size_bytes: int) -> AsyncIterator[bytes]:
+        for _ in range(stop):
+            yield random.randbytes(size_bytes)
 
     async def count(self, stop: int, gap_s: float = 0.0) -> AsyncIterator[int]:
         for number in range(stop):
@@ -164,5 +173,83 @@ def test_a_stream_with_retry_continues_through_the_relay(second_cut_after_s: flo
             await asyncio.sleep(second_cut_after_s)  # tidy-ok: virtual time
             network.block(network.links[caller.id, owner.id], SILENT_S)
             assert await reading == list(range(60))
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("call", ["stream", "stoppable"])
+def test_a_call_whose_replies_lose_their_link_is_not_reported_as_cancelled(call: str) -> None:
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, recorder):
+
+            async def ask() -> object:
+                if call == "stream":
+                    return [number async for number in recorder.count(60, 0.1)]
+                return await recorder.options(on_cancel="stop").recorded(4.0)
+
+            asking = asyncio.create_task(ask())
+            await asyncio.sleep(0.5)  # tidy-ok: virtual time
+            network.block(network.links[owner.id, caller.id], SILENT_S)
+            with pytest.raises(quorate.OutcomeUnknown, match="cannot be reached"):
+                await asking
+            async with asyncio.timeout(0.5):  # the turn has been stopped
+                assert await recorder.recorded() == []
+
+    run(scenario())
+
+
+async def narrow_detour(network, caller, owner) -> None:
+    """Break the direct links, and make the relay's outgoing links slower than its incoming ones."""
+    for source, target in ((caller, owner), (owner, caller)):
+        network.block(network.links[source.id, target.id], 0.0)
+        network.links[caller.leader, target.id].fault.bytes_per_s = 2e6
+    await asyncio.sleep(1)  # tidy-ok: virtual time
+
+
+@pytest.mark.parametrize("load", ["calls", "stream"])
+def test_a_burst_through_the_relay_fails_no_call(load: str) -> None:
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, recorder):
+            await narrow_detour(network, caller, owner)
+            await caller.agents.start(Recorder, "other", hints={"host": owner.id})
+            unrelated = asyncio.ensure_future(caller.agents.get("other").recorded(3.0))
+            recorder = recorder.options(timeout=30)
+            if load == "calls":
+                calls = []
+                for _ in range(12):
+                    calls.append(asyncio.ensure_future(recorder.size(random.randbytes(300_000))))
+                    await asyncio.sleep(0.06)  # tidy-ok: virtual time
+                sizes = await asyncio.gather(*calls)
+            else:
+                chunks = recorder.options(retry=30).chunks(12, 300_000)
+                sizes = [len(chunk) async for chunk in chunks]
+            assert sizes == [300_000] * 12
+            assert await unrelated == []
+
+    run(scenario())
+
+
+def test_a_full_route_refuses_one_lane_and_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(relay, "WINDOW_BYTES", 2_000_000)
+
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, _):
+            await narrow_detour(network, caller, owner)
+            received: list[int] = []
+            owner.runtime.relay._deliver = lambda _, message: received.extend(message.get("n", ()))
+            send, sent, refused = caller.runtime.relay.send, 0, 0
+            while sent < 60:
+                message = {"type": "res", "n": [sent], "data": bytes(100_000)}
+                if send(owner.id, message, Lane.BULK):
+                    sent += 1
+                else:
+                    refused += 1
+                    assert send(owner.id, {"type": "res", "n": []})
+                assert sent - len(received) <= 20
+                await asyncio.sleep(0.04)  # tidy-ok: virtual time
+            network.heal()
+            await asyncio.sleep(3)  # tidy-ok: virtual time
+            assert refused and received == list(range(60))
+            assert not caller.runtime.relay._detours
 
     run(scenario())
