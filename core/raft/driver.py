@@ -22,7 +22,7 @@ from quorate.core.raft.forwarding import FORWARDED, Forwarding, OnReadPoint
 from quorate.core.raft.handover import Done
 from quorate.core.raft.hooks import Hooks, Net
 from quorate.core.raft.journal import Journal
-from quorate.core.raft.lag import LagMonitor
+from quorate.core.raft.lag import SLOW_SYNC_S, LagMonitor
 from quorate.core.raft.maintenance import Maintenance, align
 from quorate.core.raft.members import Change, Configuration
 from quorate.core.raft.outbox import Message
@@ -448,6 +448,15 @@ class RaftDriver:
     def _on_timer(self) -> None:
         self._timer = None
         self.wake()
+
+    def why_slow(self) -> str:
+        """Return what is known to delay this member's calls, or ""."""
+        engine, why = self.engine, self.lag.why_slow()
+        if not why and engine.is_leader and self.lag.commit_wait_s >= SLOW_SYNC_S:
+            connected = len(engine.configuration.voters) - len(engine.silent_voters())
+            if connected >= engine.configuration.quorum:
+                return "a majority is connected, but has not written the latest entries to disk"
+        return why
 
     def statistics(self) -> dict[str, Any]:
         """Return the role, term, indexes, and the statistics of the log, state and followers."""

@@ -72,6 +72,11 @@ class LagMonitor:
         return max(self._writing_s, self._last_sync_s)
 
     @property
+    def commit_wait_s(self) -> float:
+        """How long the oldest uncommitted entry has waited for a majority."""
+        return self._time - self._uncommitted[0].since if self._uncommitted else 0.0
+
+    @property
     def is_behind(self) -> bool:
         """Whether the lag is over its limit at this moment."""
         return self.disk_lag_s >= DISK_LAG_MAX_S or self.lag_s >= LAG_MAX_S

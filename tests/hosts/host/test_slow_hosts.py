@@ -212,6 +212,36 @@ def test_a_stalled_host_names_its_disk_and_takes_work_again_after_recovery():
     run(scenario())
 
 
+def test_the_leader_names_a_majority_that_does_not_write():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, _):
+            for host in cluster.hosts.values():
+                disk_of(cluster, host).hung = host is not leader
+            for _ in range(3):
+                with pytest.raises(quorate.Unavailable, match="connected, but has not written"):
+                    await leader.kv.put("key", 1, timeout=2)
+            for host in cluster.hosts.values():
+                disk_of(cluster, host).hung = False
+            await wait(2)
+            assert not leader.runtime.driver.why_slow()
+
+    run(scenario())
+
+
+def test_a_leader_that_is_cut_off_does_not_blame_the_disks():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, _):
+            for link in cluster.world.network.of(leader.id):
+                cluster.world.network.block(link, 6.0)
+            with pytest.raises(quorate.Unavailable):
+                await leader.kv.put("key", 1, timeout=0.1)
+            for _ in range(60):
+                assert "majority is connected" not in leader.runtime.driver.why_slow()
+                await wait(0.05)
+
+    run(scenario())
+
+
 def test_hosts_that_have_recovered_take_agents_soon_if_no_other_host_can():
     async def scenario():
         async with busy_cluster() as (cluster, leader, follower):
