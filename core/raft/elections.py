@@ -188,6 +188,10 @@ class ElectionRules(FollowerRules):
             and self._is_up_to_date(message)
             and not self._hears_a_leader()
         )
+        # Of two hosts that campaign at once, the lower one withdraws, or they would split the vote.
+        ours = (self.journal.last_term, self.journal.last_index, self.host_id)
+        if ok and (message["last_term"], message["last"], peer) > ours:
+            self._pre_votes = set()
         self._answer(peer, {"type": "pre_vote_reply", "round": message["round"], "ok": ok})
 
     def _answer(self, peer: str, reply: Message) -> None:
