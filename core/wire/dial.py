@@ -19,7 +19,7 @@ from quorate.core.wire import address as addresses
 if TYPE_CHECKING:
     from quorate.core.wire.shared import Shared
 
-NOT_SENT_BYTES: Final = 128 * 1024
+NOT_SENT_BYTES: Final = 32 * 1024
 """The limit on unsent bytes in the kernel, where urgent messages can no longer overtake them."""
 
 Target = tuple[int, str, int]

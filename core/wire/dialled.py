@@ -68,7 +68,8 @@ class Dialled(asyncio.Protocol):
             self._transport.abort()
             return
         limits = self._shared.limits
-        high = limits.transport_buffer_bytes_max // 2
+        # One more write can follow below this mark: half a chunk of small frames, and a chunk.
+        high = limits.transport_buffer_bytes_max - 3 * limits.chunk_bytes // 2
         self._transport.set_write_buffer_limits(high=high, low=high // 4)
         ssl_object: Any = self._transport.get_extra_info("ssl_object")
         if ssl_object is not None:

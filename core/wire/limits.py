@@ -38,7 +38,7 @@ class WireLimits:
     urgent_queue_bytes_max: int = 8 * MIB
     normal_queue_bytes_max: int = 32 * MIB
     bulk_queue_bytes_max: int = 32 * MIB
-    transport_buffer_bytes_max: int = 256 * KIB
+    transport_buffer_bytes_max: int = 128 * KIB
     """The limit of the transport's buffer, where urgent messages can no longer overtake others."""
 
     unauthenticated_connections_max: int = 64

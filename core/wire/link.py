@@ -125,11 +125,11 @@ class Link:
         connection = self._connection
         if connection is None or not self.up:
             return
-        half = self._shared.limits.transport_buffer_bytes_max // 2 - self._shared.limits.chunk_bytes
+        half_chunk = self._shared.limits.chunk_bytes // 2
         written = 0
         lanes = self._lanes
         while not self._paused and lanes:
-            frames = lanes.take(half)
+            frames = lanes.take(half_chunk)
             data = frames[0] if len(frames) == 1 else b"".join(frames)
             self._shared.counters.bytes_out += len(data)
             self._shared.counters.frames_out += len(frames)
