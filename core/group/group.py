@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar, TypeVarTuple, cast
 
 from quorate.core.clock import Clock, Scheduler
@@ -32,7 +32,7 @@ from quorate.core.group.outcomes import Ending
 from quorate.core.group.own_loop import OwnLoop
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
-from quorate.core.group.requests import Requests, Send
+from quorate.core.group.requests import DETOUR, Requests, Send
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
 from quorate.core.group.suspects import Suspects
@@ -48,6 +48,7 @@ from quorate.core.machine.watches import Space
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 ID_BITS = 63
+DETOUR_AFTER_S = 0.3
 
 
 class GroupDriver(Protocol):
@@ -99,6 +100,9 @@ class Group:
         self.broken: QuorateError | None = None
         self.stopped = False
         self.quorum_reachable = True
+        self.voters: Sequence[str] = ()
+        self.late_renewals = 0
+        """How many lease renewals have had no answer within `DETOUR_AFTER_S`."""
         self.stalled = ""
         """Why this host cannot keep up with the log, or "" if it can."""
         self.folders_lost = 0
@@ -233,7 +237,21 @@ class Group:
 
     async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any:
         """Ask the leader to renew these leases, and return those that are still valid."""
-        return await self.requests.ask(leader, KEEPALIVE, [leases], timeout_s)
+        detour = self.scheduler.call_later(DETOUR_AFTER_S, lambda: self._detour(leader, leases))
+        try:
+            return await self.requests.ask(leader, KEEPALIVE, [leases], timeout_s)
+        finally:
+            detour.cancel()
+
+    def _detour(self, leader: str, leases: list[int]) -> None:
+        """Repeat a renewal through another voter, because it may be stuck behind this host's data.
+
+        The leader postpones the expiry when it arrives. Only the direct answer confirms the lease.
+        """
+        self.late_renewals += 1
+        others = [voter for voter in self.voters if voter not in (leader, self.host_id)]
+        if others and leader != self.host_id:
+            self.requests.notify(self.rng.choice(others), DETOUR, [leader, leases])
 
     async def wait_granted(self, place: lines.Place, lease: lines.Losable | None) -> int | None:
         """See `lines.wait_granted`."""

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any, Protocol, cast
 
 from quorate.core.clock import Clock
@@ -32,8 +33,10 @@ from quorate.core.group.transport import KEEPALIVE
 
 URGENT = "urgent"
 """The field that marks a message which must not wait behind data."""
-PING, SURVEY, REPLACE = "leader.ping", "leader.survey", "leader.replace"
-URGENT_METHODS = frozenset((KEEPALIVE, PING, SURVEY, REPLACE))
+DETOUR = "keepalive.detour"
+PING, COMPARE = "leader.ping", "leader.compare"
+SURVEY, REPLACE = "leader.survey", "leader.replace"
+URGENT_METHODS = frozenset((KEEPALIVE, DETOUR, PING, COMPARE, SURVEY, REPLACE))
 PENDING_REQUESTS_MAX = 4096
 ANSWERING_REQUESTS_MAX = 256
 DEADLINE_MS_MAX = 24 * 3_600_000
@@ -43,6 +46,7 @@ UNSENT_ANSWERS_MAX = 256
 UNSENT_KEPT_S = 5.0
 """How long a response waits for room on a connection."""
 AGAIN_S = 0.05
+NOTIFY_TIMEOUT_S = 1.0
 RUNS_REMEMBERED_MAX = 8
 """How many incarnations of a peer's process are remembered, to recognise their late requests."""
 ERROR_TEXT_CHARS_MAX = 500
@@ -168,11 +172,6 @@ class Requests:
             ("asked", "answered", "handled", "malformed", "refused", "repeated"), 0
         )
 
-    @property
-    def oldest_renewal(self) -> int | None:
-        """The ID of the oldest lease renewal that has no answer yet."""
-        return next((asked.id for asked in self._asked.values() if asked.method == KEEPALIVE), None)
-
     def handle(self, method: str, handler: Handler) -> None:
         """Register `handler` for `method`."""
         self._handlers[method] = handler
@@ -196,6 +195,11 @@ class Requests:
     ) -> asyncio.Future[Any]:
         """Like `ask`, but return a future for the result."""
         return self._begin(peer, method, args, timeout_s).waiter
+
+    def notify(self, peer: str, method: str, args: list[Any]) -> None:
+        """Call `method` on `peer` if that is possible, and ignore the outcome."""
+        with suppress(QuorateError):
+            self._drop(self._begin(peer, method, args, NOTIFY_TIMEOUT_S))
 
     def _begin(self, peer: str, method: str, args: list[Any], timeout_s: float) -> _PendingRequest:
         if self._stopped:

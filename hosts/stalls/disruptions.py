@@ -1,7 +1,8 @@
-"""Counts this host's pauses and disconnections, which stall it if they are frequent.
+"""Counts this host's pauses, disconnections and slow round trips, which stall it if they recur.
 
-A disruption counts only if the leader has had none itself. A fault that hits every host would
-otherwise stall them all, and leave no host for their agents.
+A disruption counts only if the leader has had none itself, and quickly reaches a majority without
+this host. A fault that hits every host would otherwise stall them all, and leave no host for their
+agents.
 """
 
 from __future__ import annotations
@@ -9,23 +10,29 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any, Final
 
 from quorate.core.clock import SystemClock
-from quorate.core.errors import QuorateError
+from quorate.core.errors import QuorateError, UsageError
 from quorate.core.group.group import Group
-from quorate.core.group.requests import Reply
-from quorate.core.raft.lag import LagMonitor
+from quorate.core.group.requests import COMPARE, Reply, answer
+from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.agents.health.watchdog import Watchdog
+from quorate.hosts.stalls.pings import SLOWER_RATIO, majority_round_trip, ping, round_trips
 
-IS_STEADY: Final = "leader.is_steady"
 STEADY_S: Final = 10.0
 """How long the leader must have been free of disruptions."""
 RECONNECT_S: Final = 0.2
-ANSWER_TIMEOUT_S: Final = 5.0
+ANSWER_TIMEOUT_S: Final = 10.0
 PAUSE_PENALTY_S: Final = 0.3
-DISCONNECTION_PENALTY_S: Final = 1.0
+LINK_PENALTY_S: Final = 1.0
+SLOW_LINK_MIN_S: Final = 0.75
+"""Links are slow if no majority answers within this time, or half of a longer agents' lease."""
+POLL_S: Final = 0.05
+LINK_CHECK_GAP_S: Final = 1.0
+"""The time between two checks of fast links, unless the leader has fallen silent."""
 BLOCKED_REPORTS_MIN: Final = 3
 """The watchdog reports a blocked loop repeatedly. It cannot while the whole process is paused."""
 BUSY_CPU_RATIO: Final = 0.3
@@ -35,19 +42,22 @@ BUSY_CPU_RATIO: Final = 0.3
 class DisruptionMonitor:
     """Reports this host's disruptions to its lag monitor."""
 
-    def __init__(self, group: Group, lag: LagMonitor) -> None:
-        self._group, self._lag = group, lag
+    def __init__(self, group: Group, raft: RaftDriver, lease_s: float) -> None:
+        self._group, self._raft = group, raft
+        self._slow_link_s = max(SLOW_LINK_MIN_S, lease_s / 2)
         self._now = group.clock.monotonic
-        self._disrupted_at = -math.inf
-        self._is_cut_off = False
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._blocked_reports = 0
+        self._disrupted_at = self._links_checked_at = -math.inf
+        self._is_cut_off = self._is_checking_links = False
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._leader: str | None = None
+        """The last known leader. A host with slow links often knows of none."""
+        self._blocked_reports = self._comparisons = 0
         self._woke_at, self._cpu_s = self._now(), 0.0
         self._watchdog: Watchdog | None = None
         if isinstance(group.clock, SystemClock):
             self._watchdog = Watchdog.of(asyncio.get_running_loop(), self._now)
             self._watchdog.while_standing[self._on_blocked] = None
-        group.requests.handle(IS_STEADY, self._on_asked)
+        group.requests.handle(COMPARE, self._on_asked)
 
     def stop(self) -> None:
         """Stop counting. Safe to call twice."""
@@ -70,24 +80,86 @@ class DisruptionMonitor:
             self._is_cut_off = self._is_cut_off or self._group.leader is not None
         elif self._is_cut_off:
             self._is_cut_off = False
-            self._on_disrupted("its links fail again and again", DISCONNECTION_PENALTY_S)
+            if not self._comparisons:  # otherwise `check_links` has seen the same outage
+                self._on_disrupted("its links fail again and again", LINK_PENALTY_S)
+
+    def check_links(self, is_leader_silent: bool) -> None:
+        """Count a disruption if a majority of the voters answers this host late."""
+        self._leader = self._group.leader or self._leader
+        is_due = is_leader_silent or self._now() - self._links_checked_at > LINK_CHECK_GAP_S
+        if is_due and not self._is_checking_links:
+            self._is_checking_links, self._links_checked_at = True, self._now()
+            # The leader's silence has already taken about half of the limit.
+            self._spawn(self._check_links(self._slow_link_s / (2 if is_leader_silent else 1)))
+
+    async def _check_links(self, limit_s: float) -> None:
+        group, configuration = self._group, self._raft.engine.configuration
+        pings = {self._spawn(ping(group, voter, ANSWER_TIMEOUT_S)) for voter in group.voters}
+        # Polls are counted instead of seconds, so that a blocked loop does not look like a link.
+        polls_left, answers_missing = math.ceil(limit_s / POLL_S), configuration.quorum
+        while 0 < answers_missing <= len(pings):
+            done, pings = await asyncio.wait(
+                pings, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED
+            )
+            answers_missing -= sum(task.result() is not None for task in done)
+            if not done:
+                polls_left -= 1
+                if polls_left == 0:
+                    self._on_disrupted("its links are much slower than the others'", LINK_PENALTY_S)
+        for task in pings:
+            task.cancel()
+        self._is_checking_links = False
+
+    def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        task = self._group.own_loop.create_task(work, "disruption")
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
 
     def _on_blocked(self, blocked_s: float) -> None:
         self._blocked_reports += 1
 
-    def _on_asked(self, peer: str, args: list[Any], reply: Reply) -> None:
-        reply(not self._is_cut_off and self._now() - self._disrupted_at > STEADY_S)
-
     def _on_disrupted(self, why: str, penalty_s: float) -> None:
         self._disrupted_at = self._now()
         if not self._group.stopped:
-            task = self._group.own_loop.create_task(self._count(why, penalty_s), "disruption")
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self._spawn(self._count(why, penalty_s))
 
     async def _count(self, why: str, penalty_s: float) -> None:
-        await asyncio.sleep(RECONNECT_S)
-        leader, requests = self._group.leader, self._group.requests
-        with suppress(QuorateError):  # without an answer, nothing shows that the others are better
-            if leader and await requests.ask(leader, IS_STEADY, [], ANSWER_TIMEOUT_S):
-                self._lag.on_disrupted(why, penalty_s)
+        """Compare this host with the others, and report the disruption if they are better."""
+        deadline = self._now() + ANSWER_TIMEOUT_S
+        self._comparisons += 1
+        try:
+            while self._now() < deadline:
+                await asyncio.sleep(RECONNECT_S)
+                if leader := self._group.leader or self._leader:
+                    with suppress(QuorateError):
+                        return await self._count_if_worse(leader, why, penalty_s)
+        finally:
+            self._comparisons -= 1
+
+    async def _count_if_worse(self, leader: str, why: str, penalty_s: float) -> None:
+        began, delay_s = self._now(), self._slow_link_s
+        try:
+            reply = await self._group.requests.ask(leader, COMPARE, [], ANSWER_TIMEOUT_S)
+        except UsageError:  # an earlier release cannot show that the others are better
+            return
+        majority_s, is_still_slow = reply[:2]
+        if is_still_slow:  # unlike an outage that has ended, this weighs as much as it delays
+            delay_s = max(delay_s, self._now() - began - self._slow_link_s)
+            penalty_s = max(penalty_s, delay_s)
+        if delay_s > SLOWER_RATIO * majority_s:
+            self._raft.lag.on_disrupted(why, penalty_s)
+
+    def _on_asked(self, peer: str, args: list[Any], reply: Reply) -> None:
+        self._spawn(answer(self._compare_with(peer), reply))
+
+    async def _compare_with(self, peer: str) -> list[object]:
+        """Return the round trip to a majority without `peer`, and whether `peer` answers late.
+
+        The round trip is infinite if this host has had disruptions itself.
+        """
+        group = self._group
+        trips = await round_trips(group, sorted({*group.voters, peer}), self._slow_link_s)
+        is_steady = not self._is_cut_off and self._now() - self._disrupted_at > STEADY_S
+        majority_s = majority_round_trip(trips, self._raft.engine.configuration.quorum, peer)
+        return [majority_s if is_steady else math.inf, peer not in trips]

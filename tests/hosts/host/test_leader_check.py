@@ -9,7 +9,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.network import Network
-from quorate.hosts import leader_check
+from quorate.hosts.stalls import leader_check
 
 Fault = Callable[[Network, str, str], None]
 """Takes the network, the leader and a follower that makes no calls."""
@@ -86,7 +86,7 @@ def test_leader_stays_without_the_check(monkeypatch: pytest.MonkeyPatch, fault: 
 
 
 def test_slow_links_cause_elections_without_the_comparison(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leader_check, "SLOW_LEADER_RATIO", 0.0)
+    monkeypatch.setattr(leader_check, "SLOWER_RATIO", 0.0)
     assert run(elections_under(all_slow))[1] > 0
 
 
@@ -104,5 +104,23 @@ def test_a_second_slow_leader_is_replaced_too() -> None:
                 assert follower.leader != leader.id
                 network.heal()
                 await asyncio.sleep(30)  # tidy-ok: virtual time
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("killed_after_s", [1.0, 1.3, 1.6, 1.9])
+def test_followers_on_slow_links_do_not_split_the_vote(killed_after_s: float) -> None:
+    async def scenario() -> None:
+        async with VirtualCluster.local(3) as cluster:
+            leader = await cluster.leader()
+            follower = next(host for host in cluster.hosts.values() if host is not leader)
+            await follower.kv.put("key", 0)
+            for link in cluster.world.network.links.values():
+                link.fault.slow_s = 0.075
+            await asyncio.sleep(killed_after_s)  # tidy-ok: virtual time
+            term = follower.status()["term"]
+            await cluster.kill(leader)
+            await follower.kv.put("key", 1)
+            assert follower.status()["term"] == term + 1
 
     run(scenario())

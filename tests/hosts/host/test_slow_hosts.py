@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 import pytest
 
@@ -14,6 +15,7 @@ from quorate.core.raft.engine import HardenedRaft
 from quorate.hosts.admin.clients.group import can_serve
 from quorate.hosts.admin.health import not_ready_reason
 from quorate.hosts.agents.activation.crashes import Crashes
+from quorate.hosts.stalls.disruptions import DisruptionMonitor
 
 pytestmark = pytest.mark.usefixtures("quiet")
 
@@ -57,7 +59,7 @@ def set_sync_time(cluster, host, seconds):
 
 
 @asynccontextmanager
-async def busy_cluster(size=3):
+async def busy_cluster(size=3, **settings):
     """Yield (cluster, leader, follower), while a follower writes five times a second."""
 
     async def write(host):
@@ -66,7 +68,7 @@ async def busy_cluster(size=3):
                 await host.kv.put("load", 1, timeout=0.2)
             await wait(0.2)
 
-    async with VirtualCluster.local(size) as cluster:
+    async with VirtualCluster.local(size, **settings) as cluster:
         for host in cluster.hosts.values():
             host.agents.register(Counter)
             host.agents.register(Importer)
@@ -384,6 +386,53 @@ def test_short_disruptions_stall_a_host_only_if_the_others_have_none(fault, ever
             assert stalled == (set() if everywhere else {follower.id})
 
     run(scenario())
+
+
+async def hosts_stalled_by(fault, *, everywhere=False, **settings):
+    """Return the roles of the hosts that are stalled 12 s after `fault(network, links)`."""
+    async with busy_cluster(**settings) as (cluster, _, follower):
+        network = cluster.world.network
+        links = list(network.links.values()) if everywhere else network.of(follower.id)
+        await fault(network, links)
+        stalled = [host for host in cluster.hosts.values() if host.group.stalled]
+        network.heal()
+        await wait(15)
+        assert not any(host.group.stalled for host in cluster.hosts.values())
+        return ["faulty" if host is follower else "healthy" for host in stalled]
+
+
+async def slow_links(network, links):
+    for link in links:
+        link.fault.slow_s = 0.5
+    await wait(12)
+
+
+async def outages(network, links, count=4):
+    for _ in range(count):
+        for link in links:
+            network.block(link, 60)
+        await wait(1.1)
+        network.heal()
+        await wait(2)
+
+
+@pytest.mark.parametrize("everywhere", [False, True])
+@pytest.mark.parametrize("fault", [slow_links, outages])
+def test_bad_links_stall_a_host_only_if_the_others_are_better(fault, everywhere):
+    assert run(hosts_stalled_by(fault, everywhere=everywhere)) == ([] if everywhere else ["faulty"])
+
+
+def test_one_outage_stalls_no_host():
+    assert not run(hosts_stalled_by(partial(outages, count=1)))
+
+
+def test_a_longer_lease_tolerates_slower_links():
+    assert not run(hosts_stalled_by(slow_links, agent_lease_s=5))
+
+
+def test_injected_blindness_to_slow_links_keeps_the_host_at_work(monkeypatch):
+    monkeypatch.setattr(DisruptionMonitor, "check_links", lambda self, is_leader_silent: None)
+    assert not run(hosts_stalled_by(slow_links))
 
 
 async def interrupt_a_step(fault):

@@ -11,21 +11,20 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from quorate.core.errors import QuorateError, UsageError
+from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.requests import PING, REPLACE, SURVEY, Reply, answer
 from quorate.core.raft.driver import RaftDriver
+from quorate.hosts.stalls.pings import SLOWER_RATIO, majority_round_trip, round_trips
 
 CHECK_INTERVAL_S: Final = 0.2
 PING_TIMEOUT_S: Final = 0.5
 SURVEY_TIMEOUT_S: Final = 0.8
 SLOW_ROUND_TRIP_S: Final = 0.25
-SLOW_LEADER_RATIO: Final = 2.5
-"""A slow leader answers after `SLOW_ROUND_TRIP_S`, and this many times later than a majority."""
 SLOW_SURVEYS: Final = 2
 """Consecutive surveys that must find the leader slow, because one stall is not a reason."""
 BROKEN_LINK_S: Final = 2.0
@@ -41,7 +40,7 @@ OVERLOADED_S: Final = 300.0
 """How long no leader is replaced after that."""
 
 
-class Report(NamedTuple):
+class SurveyAnswer(NamedTuple):
     """A voter's answer to a survey."""
 
     round_trips: dict[str, float]
@@ -53,9 +52,17 @@ class Report(NamedTuple):
 
 
 class LeaderCheck:
-    """Compares the leader with the other voters, and answers their surveys."""
+    """Compares the leader with the other voters, and answers their surveys.
 
-    def __init__(self, group: Group, raft: RaftDriver) -> None:
+    Args:
+        group: This host's view of the Raft group.
+        raft: This host's Raft member.
+        on_delay: Called when this host has a reason to check its own links as well. The argument
+            is whether the leader has been silent.
+    """
+
+    def __init__(self, group: Group, raft: RaftDriver, on_delay: Callable[[bool], None]) -> None:
+        self._on_delay = on_delay
         self._group = group
         self._raft = raft
         self._engine = raft.engine
@@ -88,22 +95,25 @@ class LeaderCheck:
     async def _watch(self) -> None:
         engine = self._engine
         while True:
-            waiting = self._waiting_for_leader()
+            waiting, late_renewals = self._waiting_for_leader(), self._group.late_renewals
             await asyncio.sleep(CHECK_INTERVAL_S)
             self._note_log_growth()
             if engine.is_leader:
                 await self._transfer_if_link_is_broken()
-            elif engine.leader is not None and engine.is_voter and not self._is_excused():
+            else:
                 is_silent = self._now() - engine.heard_at > SLOW_ROUND_TRIP_S
-                if is_silent or waiting & self._waiting_for_leader():
+                is_waiting = bool(waiting & self._waiting_for_leader())
+                is_delayed = is_silent or is_waiting or self._group.late_renewals > late_renewals
+                if is_delayed or self._group.stalled:  # a stalled host has no renewals to wait for
+                    self._on_delay(is_silent and engine.leader is not None)
+                if is_delayed and engine.leader and engine.is_voter and not self._is_excused():
                     await self._replace_if_slow(engine.leader, engine.term)
 
     def _waiting_for_leader(self) -> set[tuple[str, int | None]]:
-        """Return the IDs of this host's oldest unanswered command, read and lease renewal."""
+        """Return the IDs of this host's oldest unanswered command and read."""
         oldest = {
             "command": next(iter(self._group.submitter.proposer.inflight), None),
             "read": self._raft.forwarding.oldest_read,
-            "renewal": self._requests.oldest_renewal,
         }
         return {(kind, id_) for kind, id_ in oldest.items() if id_ is not None}
 
@@ -121,9 +131,9 @@ class LeaderCheck:
     # --- deciding ---------------------------------------------------------------------------------
 
     async def _replace_if_slow(self, leader: str, term: int) -> None:
-        if await self._round_trips([leader], SLOW_ROUND_TRIP_S):
+        if await round_trips(self._group, [leader], SLOW_ROUND_TRIP_S):
             return
-        slow: dict[str, Report] = {}
+        slow: dict[str, SurveyAnswer] = {}
         for _ in range(SLOW_SURVEYS):
             reports = await self._survey(self._voters_except(leader))
             slow = {voter: report for voter, report in reports.items() if report.finds_leader_slow}
@@ -151,7 +161,7 @@ class LeaderCheck:
         while silent := silent & engine.silent_voters():
             heard = set(self._voters_except(self._engine.host_id)) - engine.silent_voters()
             # A voter that is still writing the new term is silent, but answers a ping.
-            silent -= (await self._round_trips(sorted(silent), PING_TIMEOUT_S)).keys()
+            silent -= (await round_trips(self._group, sorted(silent), PING_TIMEOUT_S)).keys()
             successors = {
                 voter: {peer for peer in silent if trips.get(peer, math.inf) < SLOW_ROUND_TRIP_S}
                 for voter, (trips, _, _, is_slow) in (await self._survey(sorted(heard))).items()
@@ -171,26 +181,13 @@ class LeaderCheck:
     def _voters_except(self, excluded: str) -> list[str]:
         return [voter for voter in self._engine.configuration.voters if voter != excluded]
 
-    async def _round_trips(self, voters: list[str], timeout_s: float) -> dict[str, float]:
-        round_trips: dict[str, float] = {}
-
-        async def ping(voter: str) -> None:
-            began = self._now()
-            with suppress(QuorateError):
-                with suppress(UsageError):  # the answer of an earlier release
-                    await self._requests.ask(voter, PING, [], timeout_s)
-                round_trips[voter] = self._now() - began
-
-        await asyncio.gather(*map(ping, voters))
-        return round_trips
-
-    async def _survey(self, voters: list[str]) -> dict[str, Report]:
-        reports: dict[str, Report] = {}
+    async def _survey(self, voters: list[str]) -> dict[str, SurveyAnswer]:
+        reports: dict[str, SurveyAnswer] = {}
 
         async def ask(voter: str) -> None:
             with suppress(QuorateError):
                 fields = await self._requests.ask(voter, SURVEY, [], SURVEY_TIMEOUT_S)
-                reports[voter] = Report(*fields[:4])  # a later release may add fields
+                reports[voter] = SurveyAnswer(*fields[:4])  # a later release may add fields
 
         await asyncio.gather(*map(ask, voters))
         return reports
@@ -198,19 +195,15 @@ class LeaderCheck:
     async def _report(self) -> list[object]:
         engine, quorum = self._engine, self._engine.configuration.quorum
         leader = engine.leader or self._engine.host_id
-        round_trips = await self._round_trips(
-            list(self._engine.configuration.voters), PING_TIMEOUT_S
-        )
-        others = sorted(seconds for voter, seconds in round_trips.items() if voter != leader)
-        majority_s = others[quorum - 1] if len(others) >= quorum else math.inf
-        limit_s = max(SLOW_ROUND_TRIP_S, SLOW_LEADER_RATIO * majority_s)
+        trips = await round_trips(self._group, engine.configuration.voters, PING_TIMEOUT_S)
+        limit_s = max(SLOW_ROUND_TRIP_S, SLOWER_RATIO * majority_round_trip(trips, quorum, leader))
         has_recovered = any(
-            voter != leader and round_trips.get(voter, math.inf) < SLOW_ROUND_TRIP_S
+            voter != leader and trips.get(voter, math.inf) < SLOW_ROUND_TRIP_S
             for voter, at in self._found_slow_at.items()
             if self._now() - at < SUCCESSION_S
         )
-        is_slow = round_trips.get(leader, PING_TIMEOUT_S) > limit_s
-        if leader in round_trips and self._now() - self._busy_at < EXCUSED_S:
+        is_slow = trips.get(leader, PING_TIMEOUT_S) > limit_s
+        if leader in trips and self._now() - self._busy_at < EXCUSED_S:
             is_slow = False
         if is_slow and has_recovered:
             self._overloaded_at = self._now()
@@ -218,4 +211,4 @@ class LeaderCheck:
             is_slow = False
         if is_slow:
             self._found_slow_at[leader] = self._now()
-        return [round_trips, is_slow, engine.journal.last_index, engine.defers]
+        return [trips, is_slow, engine.journal.last_index, engine.defers]
