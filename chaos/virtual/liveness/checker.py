@@ -39,6 +39,8 @@ class Call:
     began: float
     ended: float = math.inf
     error: str = ""
+    was_interrupted: bool = False
+    """Whether the agent's faulty host gave the agent up during the call, which acts as a crash."""
 
 
 @dataclass(slots=True)
@@ -62,7 +64,7 @@ class Checker:
         since_fault_s = call.began - self.fault_at
         limit_s = DISK_FAULT_CALL_S if self.fault in DISK_FAULTS else RECOVERY_S
         limit_s += self._round_trips_s(since_fault_s)
-        if call.caller in self.faulty or since_fault_s < RECOVERY_S:
+        if call.caller in self.faulty or call.was_interrupted or since_fault_s < RECOVERY_S:
             return math.inf
         if self.all_syncs_s:  # other operations contain calls whose default timeout may expire
             return limit_s + SLOW_SYNCS * self.all_syncs_s if call.operation == "key" else math.inf

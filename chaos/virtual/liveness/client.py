@@ -29,7 +29,7 @@ class Client:
         class Worker(quorate.Agent):
             kind = "liveness.Worker"
 
-            async def on_start(self) -> None:
+            async def on_activate(self) -> None:
                 on_activated(self.name)
 
             async def write(self, value: str) -> str:
@@ -45,6 +45,11 @@ class Client:
         self.lock: Lock | None = None
         """The lock that this host holds throughout the run."""
         self.is_set_up = False
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the host has given up its work because it cannot keep up."""
+        return bool(self._host.group.stalled)
 
     async def set_up(self) -> None:
         """Take the lock, and start the agent, step and job that the host must keep."""

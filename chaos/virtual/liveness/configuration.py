@@ -13,6 +13,7 @@ from quorate.chaos.virtual.nemesis import Trouble
 from quorate.chaos.virtual.network import Weather
 from quorate.chaos.virtual.options import Options
 from quorate.core.errors import UsageError
+from quorate.core.wire.dial import NOT_SENT_BYTES
 from quorate.core.wire.limits import WireLimits
 
 LIVENESS = "liveness"
@@ -22,7 +23,8 @@ RECOVERY_S = 3.0
 """Calls that begin this long after the fault must succeed."""
 AGENT_RECOVERY_S = 15.0
 """The agents of a faulty host must answer this long after the fault."""
-SOCKET_BYTES = 512 * 1024
+NETWORK_BYTES = 128 * 1024
+"""The bytes that the network holds for a link, beside those in the sender's buffers."""
 LARGE_WRITERS, LARGE_VALUE_BYTES, LARGE_WRITES_S = 10, 250_000, 6.0
 FULL_LINK_BYTES_PER_S = 2e6
 """The bandwidth in seeds with large writes. A low one is filled with little processor time."""
@@ -89,7 +91,9 @@ def draw_options(
             delay_min_s=chosen.round_trip_s * 0.45,
             delay_max_s=chosen.round_trip_s * 0.55,
             bytes_per_s=math.inf,  # each link has its own bandwidth
-            socket_bytes_max=SOCKET_BYTES,
+            socket_bytes_max=WireLimits().transport_buffer_bytes_max
+            + NOT_SENT_BYTES
+            + NETWORK_BYTES,
             limits=WireLimits(),
         ),
         more={"conditions": chosen},

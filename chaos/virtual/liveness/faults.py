@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable
 from functools import partial
@@ -85,6 +86,8 @@ def flapping(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
     network = nemesis.world.network
     down_s, up_s = rng.choice((0.3, 1.0, 3.0)), rng.choice((0.3, 1.0, 3.0))
     links, notice_s = network.of(machine.id), rng.choice(NOTICE_S)
+    if notice_s > down_s:  # the timer of one outage must not close a connection during a later one
+        notice_s = math.inf
 
     def block() -> None:
         for link in links:

@@ -154,10 +154,14 @@ class LivenessSubject(Subject):
     async def _call(self, call: Call, name: str) -> None:
         limit_s, default_s = self._checker.limit_s(call), Settings().timeout_s
         timeout_s = default_s if limit_s == math.inf else max(default_s, limit_s)
+        owner = self._checker.activations[call.target][-1]
+        may_fail_over = owner in self._checker.faulty and not self._clients[owner].is_stalled
         try:
             await self._clients[call.caller].call(call.operation, call.target, name, timeout_s)
         except quorate.QuorateError as error:
             call.error = f"{type(error).__name__}: {error}"
+            if may_fail_over and isinstance(error, quorate.OutcomeUnknown):
+                call.was_interrupted = self._clients[owner].is_stalled
             self.world.transcript.note(call)
             is_dead_letter = isinstance(error, (quorate.JobFailed, quorate.TooManyCrashes))
             if is_dead_letter and call.target in self._healthy:
@@ -225,4 +229,5 @@ class LivenessSubject(Subject):
         return {
             "answered": sum(call.ended < math.inf and not call.error for call in checker.calls),
             "leader_changes": len(checker.leaders[1:]),
+            "agent_moves": sum(len(hosts[1:]) for hosts in checker.activations.values()),
         }

@@ -12,6 +12,7 @@ from quorate.chaos.virtual.liveness.checker import Call, Checker
 from quorate.chaos.virtual.liveness.configuration import Conditions, draw_options
 from quorate.chaos.virtual.seeds import Task
 from quorate.core.errors import UsageError
+from quorate.core.group.lease_keeper import LeaseKeeper
 
 TASK = Task(("liveness",))
 SEEDS = range(6 if os.environ.get("QUORATE_SOAK") else 1)
@@ -40,6 +41,7 @@ def checker_with(*calls: Call, faulty: tuple[str, ...] = ("c",)) -> Checker:
         (Call("key", "c", "b", 5, 6, "Timeout"), False),
         (Call("agent", "a", "c", 14, 19, "Timeout"), False),
         (Call("agent", "a", "c", 15, 19, "Timeout"), True),
+        (Call("agent", "a", "c", 15, 16, "OutcomeUnknown", was_interrupted=True), False),
     ],
 )
 def test_calls_of_healthy_hosts_must_succeed_in_time(call: Call, is_violation: bool) -> None:
@@ -109,10 +111,30 @@ REGRESSIONS = {
     "a slow leader under large writes": 119,
     "a voter that is writing its term": 120,
     "syncs of one second": 123,
+    "round trips of one second": 6039,
+    "two hosts with slow links": 5042,
+    "very slow links under large writes": 6093,
+    "outages of one second": 5133,
+    "a stall during a call": 6221,
+    "a split vote on slow links": 7083,
+    "renewals behind large writes": 5167,
     "a store's owner behind slow links": 6121,
     "a store's owner that flaps": 6248,
     "slow disks everywhere under large writes": 5274,
 }
+
+
+def test_the_checker_sees_an_agent_fail_over() -> None:
+    options = draw_options(0, seconds=5, faults=["hung_disk"], hosts=3, leader_is_faulty=False)
+    assert TASK.run(options).counts["agent_moves"] == 1
+
+
+def test_renewals_without_a_detour_cost_a_healthy_host_its_agent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(LeaseKeeper, "_on_detour", lambda self, peer, args, reply: reply(None))
+    report = TASK.run(TASK.options(REGRESSIONS["renewals behind large writes"]))
+    assert "healthy host" in report.findings[0]
 
 
 @pytest.mark.parametrize("case", REGRESSIONS)
