@@ -1,11 +1,13 @@
 """The leader's task for queues: it expires takes, ends delays and deletes finished jobs.
 
 Delays and retention follow cluster time. A take expires when this leader has seen it unchanged for
-its ttl, or when cluster time says so and its worker has had time to reach this leader.
+its ttl, or when cluster time says so and its worker has had time to reach this leader. While
+commits are slow, an expiry also waits for the extensions that may be on their way.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Coroutine, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
 PAGE_ROWS: Final = 500
 TAKEOVER_S: Final = 2.0
 """How long a new leader waits for the renewal of a take that is overdue."""
+PROBE_TIMEOUT_S: Final = 60.0
 ROUND_S: Final = 0.2
 """A long backlog is swept in rounds of this length, so that takes expire in between."""
 
@@ -34,6 +37,12 @@ class Maintenance(LeaderTask):
         super().__init__(world, "queue maintenance")
         self._jobs = jobs
         self._takes = Countdown(self._group)
+
+    def on_beat(self) -> None:
+        # Followers note this too, because a slow period often ends with a new leader.
+        if self._group.reads.why_slow():
+            self._takes.slow_at_ms = self._group.time.now_ms()
+        super().on_beat()
 
     def _on_not_leading(self) -> None:
         super()._on_not_leading()
@@ -50,7 +59,7 @@ class Maintenance(LeaderTask):
         now = self._group.clock.monotonic
         while writes is self._jobs.writes and self._group.leads:
             if expired:
-                await writes.expire(CALL_S, expired)
+                await self._expire(writes, expired)
             until = now() + ROUND_S
             while now() < until:
                 if not writes.is_due():
@@ -58,12 +67,24 @@ class Maintenance(LeaderTask):
                 await writes.sweep(CALL_S)
             expired = self._takes.run_out(writes)
 
+    async def _expire(self, writes: Writes, takes: list[Running]) -> None:
+        """End the takes, unless they are extended once this leader has shown that it can commit."""
+        group = self._group
+        term, began = group.term, group.clock.monotonic()
+        await writes.expire(PROBE_TIMEOUT_S, [])
+        # What delayed this empty command also delayed the workers, which retry within `CALL_S`.
+        await asyncio.sleep(min(group.clock.monotonic() - began, CALL_S))
+        if group.term == term and writes is self._jobs.writes:
+            await writes.expire(CALL_S, takes)
+
 
 class Countdown:
     """Finds the takes that have expired, a page at a time."""
 
     def __init__(self, group: Group) -> None:
         self._group = group
+        self.slow_at_ms = 0
+        """When this host was last slow to commit. Takes may have been extended late until then."""
         self.forget()
 
     def forget(self) -> None:
@@ -92,5 +113,5 @@ class Countdown:
         ttl_s = row.ttl_ms / 1000
         if not row.renewed_ms:  # an earlier release took or renewed it
             return ttl_s
-        left_s = (row.renewed_ms - self._group.time.now_ms()) / 1000 + ttl_s
+        left_s = (max(row.renewed_ms, self.slow_at_ms) - self._group.time.now_ms()) / 1000 + ttl_s
         return min(ttl_s, max(left_s, 0) + TAKEOVER_S)

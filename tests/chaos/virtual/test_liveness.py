@@ -121,6 +121,8 @@ REGRESSIONS = {
     "a store's owner behind slow links": 6121,
     "a store's owner that flaps": 6248,
     "slow disks everywhere under large writes": 5274,
+    "a job's extension on slow disks, five hosts": 6056,
+    "a job's extension on slow disks, three hosts": 5159,
 }
 
 
