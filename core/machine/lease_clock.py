@@ -115,7 +115,7 @@ class LeaseClock:
             running.deadline = now + running.ttl_s * self._stretch
 
     def is_due(self, now: float) -> bool:
-        """Return whether `due` may have an expiry to propose."""
+        """Return whether a lease has run out. If so, it is at the top of the heap."""
         heap = self._heap
         while heap and heap[0][0] <= now:
             running = self._running.get(heap[0][1])
@@ -144,21 +144,18 @@ class LeaseClock:
         `was_away` means that the leader was stalled or cut off, and may have missed keepalives.
         """
         commands: list[Command] = []
-        heap = self._heap
-        while heap and heap[0][0] <= now:
-            _, lease, generation = heappop(heap)
-            running = self._running.get(lease)
-            if running is None or running.generation != generation:
-                continue
-            if running.deadline <= now and was_away and not running.excused:
+        while self.is_due(now):
+            _, lease, generation = self._heap[0]
+            running = self._running[lease]
+            if was_away and not running.excused:
                 running.excused = True
                 running.deadline = now + AWAY_RATIO * running.ttl_s
-            elif running.deadline <= now:
+            else:
                 running.proposed = True
                 running.deadline = now + self._propose_again_s
                 self._proposed_total += 1
                 commands.append(lease_expire(lease, generation, self._term))
-            heappush(heap, (running.deadline, lease, generation))
+            heapreplace(self._heap, (running.deadline, lease, generation))
         return commands
 
     def next_due(self) -> float | None:

@@ -34,6 +34,7 @@ from quorate.hosts.model.lifecycle import Happening, Status
 from quorate.hosts.model.message import Message, Work
 from quorate.hosts.model.names import home_of
 from quorate.hosts.model.seen import belong_to
+from quorate.hosts.model.slices import in_slices
 from quorate.hosts.model.spec import spec_of
 
 if TYPE_CHECKING:
@@ -53,8 +54,6 @@ REASON_CHARS_MAX: Final = 300
 SLICES: Final = 10
 SLICE_AGENTS_MIN: Final = 256
 """Each tick checks this many agents for idleness, or a tenth of them if that is more."""
-ITERATION_AGENTS_MAX: Final = 256
-"""How many activations are ended or resumed in one loop iteration when the lease changes."""
 
 
 class Activations:
@@ -365,27 +364,18 @@ class Activations:
                 self.lose(activation)
 
         self._lease.released.clear()
-        self._in_slices(deque(self.here.values()), lose, self._lease.released.set)
+        self._for_each(lose, self._lease.released.set)
 
     def resume_all(self) -> None:
         """Wake the activations, because the lease is valid again."""
-        self._in_slices(deque(self.here.values()), Activation.nudge, lambda: None)
+        self._for_each(Activation.nudge, lambda: None)
 
-    def _in_slices(
-        self,
-        activations: deque[Activation],
-        action: Callable[[Activation], None],
-        on_done: Callable[[], None],
-    ) -> None:
-        """Apply `action` to the activations that are still here, one slice per loop iteration."""
-        for _ in range(min(ITERATION_AGENTS_MAX, len(activations))):
-            activation = activations.popleft()
+    def _for_each(self, action: Callable[[Activation], None], on_done: Callable[[], None]) -> None:
+        def act_if_here(activation: Activation) -> None:
             if self.here.get(activation.name) is activation:
                 action(activation)
-        if activations:
-            self.world.loop.call_soon(self._in_slices, activations, action, on_done)
-        else:
-            on_done()
+
+        in_slices(self.world.loop, deque(self.here.values()), act_if_here, on_done)
 
     def take_away(self, name: str) -> Activation | None:
         """Remove the activation of an agent that has moved. The caller must end it."""

@@ -17,6 +17,7 @@ lease up. It joins again once it has recovered.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -35,6 +36,7 @@ from quorate.hosts.agents.directory.hosts import (
 )
 from quorate.hosts.model.classes import Classes
 from quorate.hosts.model.environment import AgentWorld
+from quorate.hosts.model.slices import in_slices
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -43,7 +45,6 @@ RETRY_MIN_S: Final = 0.05
 ATTEMPTS_PER_PERIOD_MAX: Final = 4
 JOIN_RETRY_S: Final = 0.2
 CALL_TIMEOUT_S: Final = 5.0
-WAITERS_PER_SLICE: Final = 256
 JOIN_TIMEOUT_S: Final = 15.0
 LATE_WAIT_S: Final = 30.0
 """How long a confirmation is awaited after it has become useless, to learn that it is late."""
@@ -383,15 +384,8 @@ class HostLease:
         self.state = state
         for listener in tuple(self._listeners):
             listener(state)
-        waiters, self._waiters = list(self._waiters), {}
-        self._wake_in_slices(waiters, 0)
-
-    def _wake_in_slices(self, waiters: list[asyncio.Future[None]], start: int) -> None:
-        end = start + WAITERS_PER_SLICE
-        for waiter in waiters[start:end]:
-            _wake(waiter)
-        if end < len(waiters):
-            self._world.loop.call_soon(self._wake_in_slices, waiters, end)
+        waiters, self._waiters = deque(self._waiters), {}
+        in_slices(self._world.loop, waiters, _wake)
 
     # --- shutdown ---------------------------------------------------------------------------------
 
