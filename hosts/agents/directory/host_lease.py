@@ -20,11 +20,12 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import Timer
 from quorate.core.errors import LeaseExpired, QuorateError, Refused
-from quorate.core.group.lease_hold import margin_s
+from quorate.core.group.freezes import FreezeDetector
+from quorate.core.group.lease_hold import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.machine import commands, results
 from quorate.hosts.agents.directory.hosts import (
     NAMESPACE,
@@ -41,8 +42,6 @@ from quorate.hosts.model.slices import in_slices
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
 
-RETRY_MIN_S: Final = 0.05
-ATTEMPTS_PER_PERIOD_MAX: Final = 4
 JOIN_RETRY_S: Final = 0.2
 CALL_TIMEOUT_S: Final = 5.0
 JOIN_TIMEOUT_S: Final = 15.0
@@ -72,8 +71,10 @@ class HostLease:
         self._valid_until = float("-inf")
         self._tried_at = float("-inf")
         self._confirmed_at = float("-inf")
-        self._froze_at = float("-inf")
-        self._timer_at = self._late_since = float("inf")
+        self._candidate = 0
+        """The lease with which the host is joining. It is renewed, but no agent relies on it."""
+        self._freezes = FreezeDetector(world.group.clock.monotonic, self._ttl_s)
+        self._late_since = float("inf")
         self._started = False
         self.on_survived: Callable[[int], None] = lambda lease: None
         """Called with a lease that ends although this process has not frozen."""
@@ -175,37 +176,26 @@ class HostLease:
         lease = group.new_id()
         self._confirmed_at = self._clock()
         # On slow disks, these two commands take longer than the lease lasts.
-        renewing = self._world.loop.create_task(self._renew_while_joining(lease))
+        self._candidate = lease
+        self._plan()
         try:
             _, _, answer = await group.propose(
                 commands.lease_grant(int(self._ttl_s * 1000), lease), 32, JOIN_TIMEOUT_S
             )
             results.raise_for(answer, "lease of the host's agents")
-            if self._clock() >= self._expiry():
-                await self._renew_once(lease)
+            if self._clock() >= self._expiry() and group.leader:
+                await self._keep_alive(group.leader, lease, self._clock())
             if self._clock() >= self._expiry() or group.stalled:
                 raise LeaseExpired("this host is too slow to renew a lease in time")
             self.lease = lease
             await self._tell(JOIN_TIMEOUT_S)
         finally:
-            renewing.cancel()
+            self._candidate = 0
         if self.lease != lease:
             raise LeaseExpired("the lease ended while the host was registering")
         self._counts["joined"] += 1
         self._confirm(self._confirmed_at)
         self._plan()
-
-    async def _renew_while_joining(self, lease: int) -> None:
-        while True:
-            await asyncio.sleep(self._ttl_s / 3)
-            await self._renew_once(lease)
-
-    async def _renew_once(self, lease: int) -> None:
-        """Renew a lease that is not in use yet, and that the leader may not know yet."""
-        sent_at, group = self._clock(), self._group
-        with suppress(QuorateError):
-            if group.leader and lease in await group.renew(group.leader, [lease], self._ttl_s):
-                self._confirmed_at = max(self._confirmed_at, sent_at)
 
     def _row(self) -> HostRow:
         return HostRow(
@@ -254,36 +244,35 @@ class HostLease:
 
     # --- renewal ----------------------------------------------------------------------------------
 
+    @property
+    def _renewed(self) -> int:
+        return self._candidate or self.lease
+
     def _plan(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        self._note_freeze()
-        if self._stopped or not self.lease:
+        if self._stopped or not self._renewed:
+            self._freezes.expect()
             return
-        retry_s = max(RETRY_MIN_S, self._ttl_s / 3 / ATTEMPTS_PER_PERIOD_MAX)
+        # The leader may keep a candidate's keepalives waiting for its disk, so they are not rushed.
+        attempts = 1 if self._candidate else ATTEMPTS_PER_PERIOD_MAX
+        retry_s = max(RETRY_MIN_S, self._ttl_s / 3 / attempts)
         due = max(self._confirmed_at + self._ttl_s / 3, self._tried_at + retry_s)
         now = self._clock()
         if self.state == "held":
             due = min(due, self._valid_until)
-        self._timer_at = max(due, now + 0.001)
-        self._timer = self._group.scheduler.call_later(self._timer_at - now, self._on_timer)
-
-    def _note_freeze(self) -> None:
-        """Record a freeze if the timer, which is being replaced, is overdue by a renewal period."""
-        if self._clock() - self._timer_at > self._ttl_s / 3:
-            self._froze_at = self._clock()
-        self._timer_at = float("inf")
+        due = max(due, now + 0.001)
+        self._freezes.expect(due)
+        self._timer = self._group.scheduler.call_later(due - now, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer = None
-        if self._stopped or not self.lease:
-            return
-        self.valid()
-        now = self._clock()
-        due = self._confirmed_at + self._ttl_s / 3
-        if due <= now:
-            self._ask(now)
+        if self._renewed and not self._stopped:
+            self.valid()
+            now = self._clock()
+            if self._confirmed_at + self._ttl_s / 3 <= now:
+                self._ask(now)
         self._plan()
 
     def _ask(self, now: float) -> None:
@@ -292,19 +281,23 @@ class HostLease:
         if leader is None:
             return
         self._counts["keepalives"] += 1
-        self._spawn(self._keep_alive(leader, self.lease, now), "agents' lease keepalive")
+        self._spawn(self._keep_alive(leader, self._renewed, now), "agents' lease keepalive")
 
     async def _keep_alive(self, leader: str, lease: int, sent_at: float) -> None:
+        is_candidate = lease == self._candidate
+        timeout_s = self._ttl_s if is_candidate else self._ttl_s + LATE_WAIT_S
         try:
-            answer: Any = await self._group.renew(leader, [lease], self._ttl_s + LATE_WAIT_S)
+            answer: Any = await self._group.renew(leader, [lease], timeout_s)
         except QuorateError:
             return
-        if lease != self.lease or self._stopped:
+        if lease != self._renewed or self._stopped:
             return
-        alive = cast("list[Any]", answer) if isinstance(answer, list) else []
-        if lease in alive:
+        is_alive = isinstance(answer, list) and lease in answer
+        if is_alive and self._candidate:
+            self._confirmed_at = max(self._confirmed_at, sent_at)
+        elif is_alive:
             self._confirm(sent_at)
-        else:
+        elif not is_candidate:  # a candidate's keepalive may have overtaken its grant
             self.on_gone([lease])
 
     def _confirm(self, sent_at: float) -> None:
@@ -360,8 +353,7 @@ class HostLease:
     def on_gone(self, leases: list[int]) -> None:
         """Handle leases that the Raft group has ended."""
         if self.lease in leases and self.lease:
-            self._note_freeze()
-            if self._froze_at <= self._confirmed_at:
+            if not self._freezes.froze_since(self._confirmed_at):
                 self.on_survived(self.lease)
             self.lease = 0
             self._valid_until = float("-inf")

@@ -1,0 +1,32 @@
+"""Tells a process that froze from one that lost a lease while it was running."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+
+
+class FreezeDetector:
+    """Detects freezes by the lateness of the timer that renews a lease.
+
+    Args:
+        now: Returns the monotonic time.
+        ttl_s: The TTL of the lease. A timer that is late by a renewal period shows a freeze.
+    """
+
+    def __init__(self, now: Callable[[], float], ttl_s: float) -> None:
+        self._now, self._late_s = now, ttl_s / 3
+        self._due_at, self._froze_at = inf, -inf
+
+    def expect(self, due_at: float = inf) -> None:
+        """Record when the next timer is due. By default, there is none."""
+        if self._is_overdue():
+            self._froze_at = self._now()
+        self._due_at = due_at
+
+    def froze_since(self, at: float) -> bool:
+        """Return whether a freeze has ended after the monotonic time `at`."""
+        return self._froze_at > at or self._is_overdue()
+
+    def _is_overdue(self) -> bool:
+        return self._now() - self._due_at > self._late_s
