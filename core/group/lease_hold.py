@@ -58,6 +58,8 @@ class LeaseHold:
     tried_at: float = 0.0
     lost: str = ""
     """Why the lease was lost, or "" while it is held."""
+    is_renewed: bool = False
+    """Whether a keepalive has been confirmed, which shows that the leader has applied the grant."""
 
     @property
     def valid_until(self) -> float:
@@ -84,6 +86,7 @@ class LeaseHold:
         """Record that the leader confirmed a keepalive that was sent at `sent_at`."""
         if not self.lost:
             self.confirmed_at = max(self.confirmed_at, sent_at)
+            self.is_renewed = True
 
     def on_refused(self) -> None:
         """Record that the group no longer has the lease."""

@@ -363,7 +363,10 @@ class Leases:
         """Renew leases as they become due, until none is held."""
         while self._held and not self._stopped:
             now = self.now()
-            self._ask(self._due(now), now)
+            due = self._due(now)
+            # The answer about a new lease may wait for the leader's disk, and must delay no other.
+            self._ask([hold for hold in due if hold.is_renewed], now)
+            self._ask([hold for hold in due if not hold.is_renewed], now)
             if not self._times:
                 break
             self._wake.clear()
