@@ -139,8 +139,10 @@ class VirtualFolder(DataFolder):
         path: Path,
         loop: asyncio.AbstractEventLoop | Scheduler,
         faults: StorageFaults = NO_FAULTS,
+        on_open_stores: Callable[[], None] = lambda: None,
     ) -> None:
         self.path, self.faults = path, faults
+        self._on_open_stores = on_open_stores
         self._disk, self._scheduler = disk, cast(Scheduler, loop)
         self.log = MemoryEngine(TABLES, self._scheduler, disk.model, image=disk.log)
         self.journal = Journal(self.log, folder_id=disk.folder_id, mark=disk.mark)
@@ -161,6 +163,7 @@ class VirtualFolder(DataFolder):
     def open_stores(
         self, host_id: str, settings: Settings, loop: asyncio.AbstractEventLoop
     ) -> StoreFolder:
+        self._on_open_stores()
         self._disk.has_stores = True
         self._stores = VirtualStores(self._disk, self._scheduler)
         return self._stores

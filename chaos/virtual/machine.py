@@ -31,6 +31,8 @@ PLACE = Path("on-a-simulated-disk")
 WAKE_STEPS_S = 0.5
 """After a longer pause, the host is notified that it was suspended, as by `hosts.waking`."""
 
+AHEAD_S_MAX = 1.0
+
 
 class MachineListener(Protocol):
     """Receives the errors and stops of a machine's host."""
@@ -165,8 +167,16 @@ class Machine:
         loop: asyncio.AbstractEventLoop,
         faults: StorageFaults,
     ) -> VirtualFolder:
-        self.folder = VirtualFolder(self.disk, path, loop, faults)
+        self.folder = VirtualFolder(self.disk, path, loop, faults, self.reset_fast_clock)
         return self.folder
+
+    def reset_fast_clock(self) -> None:
+        """Correct a wall clock that is far ahead, before a host or its stores start with it.
+
+        The other hosts would reject those stores' updates until their own clocks caught up.
+        """
+        if self.hardware.ahead_s > AHEAD_S_MAX:
+            self.hardware.repair()
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> None:
         """Run a coroutine in this machine's process. It ends when the process is killed."""

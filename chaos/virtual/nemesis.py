@@ -28,11 +28,6 @@ class Trouble:
 Kind = Callable[["Nemesis", random.Random], object]
 OnDisk = Literal["wiped", "copied", "put back"]
 
-AHEAD_S_MAX = 1.0
-"""A clock that is further ahead is reset before its host starts. Otherwise, other hosts would
-reject that host's store updates until their own clocks caught up.
-"""
-
 
 def plan(seed: object, kinds: Sequence[str], per_s: float, seconds: float) -> tuple[Trouble, ...]:
     """Draw a fault schedule that lasts `seconds`, with about `per_s` faults per second."""
@@ -110,8 +105,7 @@ class Nemesis:
         """Start a process on `machine` if it has none."""
         if machine.life is None and machine.id not in self.out:
             self.world.transcript.note(machine.id, "starts")
-            if machine.hardware.ahead_s > AHEAD_S_MAX:
-                machine.hardware.repair()
+            machine.reset_fast_clock()
             machine.start()
             self._on_start(machine)
 

@@ -62,7 +62,9 @@ class Account(Agent):
 
     async def notes(self) -> list[str]:
         """Return the labels of the turns whose eventual write is there."""
-        return [label for label in await self.read("turns") if await self.state.get(label)]
+        # At once: each read may be a round trip, and their sum would exceed the call's deadline.
+        notes = await asyncio.gather(*map(self.state.get, await self.read("turns")))
+        return [label for label in notes if label]
 
 
 def account(host: Host, name: str) -> Any:
