@@ -20,6 +20,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.group.freezes import FreezeDetector
 from quorate.core.group.lease_hold import LeaseHold, lease_id
 from quorate.core.group.once import Change
 from quorate.core.group.transport import GroupTransport
@@ -132,6 +133,7 @@ class Leases:
         *,
         session_ttl_s: float,
         is_behind: Callable[[], bool] = lambda: False,
+        on_survived: Callable[[int], None] = lambda lease: None,
     ) -> None:
         self._group = group
         self.undoing = Undoing(group)
@@ -148,6 +150,9 @@ class Leases:
         self._counts = dict.fromkeys(("granted", "lost", "keepalives", "unanswered"), 0)
         self.on_lost: Callable[[int, str], None] = lambda lease, why: None
         self._is_behind = is_behind
+        self._on_survived = on_survived
+        """Called with a session lease that is lost although this process has not frozen."""
+        self._freezes = FreezeDetector(self.now, session_ttl_s)
 
     def now(self) -> float:
         return self._group.clock.monotonic()
@@ -351,10 +356,12 @@ class Leases:
         self.on_gone([lease for lease in list(self._held) if machine.lease(lease) is None])
 
     def _lose(self, lease: Lease) -> None:
-        if self._held.pop(lease.id, None) is not None:
+        if (found := self._held.pop(lease.id, None)) is not None:
             self._counts["lost"] += 1
             if not self._stopped:
                 self.on_lost(lease.id, lease.lost)
+                if lease is self._session and not self._freezes.froze_since(found[1].confirmed_at):
+                    self._on_survived(lease.id)
             lease.become_lost()
 
     # --- the renewal loop -------------------------------------------------------------------------
@@ -371,11 +378,13 @@ class Leases:
                 break
             self._wake.clear()
             after_s = max(0.001, self._times[0][0] - now)
+            self._freezes.expect(now + after_s)
             timer = self._group.scheduler.call_later(after_s, self._wake.set)
             try:
                 await self._wake.wait()
             finally:
                 timer.cancel()
+                self._freezes.expect()
 
     def _due(self, now: float) -> list[LeaseHold]:
         """Drop the expired leases, and return those that are due for renewal now or soon."""

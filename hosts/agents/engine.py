@@ -222,6 +222,12 @@ class AgentEngine:
         """Give up or resume work, because `Group.stalled` has changed."""
         self.parts.lease.on_stalled()
         self.parts.jobs.on_stalled()
+        self.parts.topics.wake_groups()
+
+    def on_session_survived(self, lease: int) -> None:
+        """Report that the messages claimed under this lost session lease did not crash the host."""
+        if self.parts.topics.has_groups:
+            self.parts.activations.crashes.report_survival(lease)
 
     def on_woke(self) -> None:
         """Check the lease and the timers after this process was suspended."""

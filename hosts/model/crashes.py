@@ -13,6 +13,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
+from quorate.core.machine.machine import Machine
 from quorate.core.machine.stamped import read_stamped
 
 CRASHES: Final = "quorate.crashes"
@@ -97,6 +98,11 @@ def read_record(data: bytes) -> CrashRecord:
 def survival_key(lease: int) -> str:
     """Return the key that a host writes when it has outlived this lease without freezing."""
     return f"survived {lease:x}"
+
+
+def has_survived(machine: Machine, lease: int) -> bool:
+    """Return whether the holder of this lease has reported that it neither died nor froze."""
+    return machine.kv_get(survival_key(lease), CRASHES) is not None
 
 
 def prefix_of(life: int) -> str:

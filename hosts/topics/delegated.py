@@ -136,6 +136,10 @@ class DelegatedShare(Share):
         self._look_at = min(self._look_at, self._now() + seconds + TIMER_SLACK_S)
 
     @property
+    def _is_taking(self) -> bool:
+        return True  # a stall of this host does not end the other process's lease
+
+    @property
     def _uses_line(self) -> bool:
         # An HTTP worker has no generation, and a new lease for each message.
         return "generation" in self._state and super()._uses_line

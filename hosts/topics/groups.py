@@ -19,6 +19,7 @@ from quorate.core.group.leases import Lease
 from quorate.core.group.suspects import TIMER_SLACK_S
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
+from quorate.hosts.model.crashes import has_survived
 from quorate.hosts.topics import claims, dead_letters, rows
 from quorate.hosts.topics.background import ROUND_BYTES, BackgroundWork
 from quorate.hosts.topics.claims import Claim
@@ -191,8 +192,12 @@ class Share(Consumers):
             [self._at(first), rows.delete(restart_key), newest, missed],
         )
 
+    @property
+    def _is_taking(self) -> bool:
+        return not self.is_leaving and not self.background.group.stalled
+
     def _has_room(self, plan: Round) -> bool:
-        is_open = not (plan.is_closed or self.is_leaving or plan.is_full)
+        is_open = self._is_taking and not (plan.is_closed or plan.is_full)
         return is_open and len(plan.taken) < len(self.asking)
 
     def _plan_ends(self) -> tuple[list[int], list[Command]]:
@@ -245,7 +250,7 @@ class Share(Consumers):
             return
         has_acted = len(plan.writes) > writes_before
         join = rows.put(own := self._idle_key(self._lease), 0)
-        if self.is_leaving or len(plan.taken) >= len(self.asking):
+        if not self._is_taking or len(plan.taken) >= len(self.asking):
             # Alone in the line, it is in nobody's way, and its members may ask again soon.
             if is_in_line and (plan.writes or is_writing or len(index.line) > 1):
                 plan.writes.append(rows.delete(own))
@@ -335,7 +340,7 @@ class Share(Consumers):
 
     def _take_over(self, claim: Claim, log: Log, plan: Round, now_ms: int) -> list[Command]:
         retry, row = next(iter(self.asking)).retry, self._message(log, claim.position)
-        if row is None:
+        if row is None or has_survived(self.background.group.machine, claim.lease):
             after = claims.handed_back(claim)
         else:
             after = claims.taken_over(claim, retry, now_ms, self.background.group.rng.random())

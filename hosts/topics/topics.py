@@ -70,6 +70,11 @@ class Topics:
         self._is_leaving = False
         self.session: Callable[[], Awaitable[Lease]] = _no_session
 
+    @property
+    def has_groups(self) -> bool:
+        """Whether this host has joined a consumer group."""
+        return bool(self._shares)
+
     def reader(self, topic: str, pattern: str, place: Place | None) -> Reader:
         """Return the reader of a plain watch. `place` None starts with the next message."""
         place = self._start_of(topic, place)
@@ -242,6 +247,10 @@ class Topics:
     def resume(self) -> None:
         """Let consumer groups take messages again, because the host stays."""
         self._set_leaving(is_leaving=False)
+        self.wake_groups()
+
+    def wake_groups(self) -> None:
+        """Start a round of each consumer group, because the host may take messages again."""
         for share in self._shares.values():
             share.look_soon()
 

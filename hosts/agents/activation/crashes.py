@@ -31,11 +31,13 @@ from quorate.hosts.model.crashes import (
     CRASHES,
     GIVEN_UP,
     CrashRecord,
+    has_survived,
     key_of,
     prefix_of,
     read_record,
     survival_key,
 )
+from quorate.hosts.model.failed_starts import is_supervised_start
 from quorate.hosts.model.leader_task import LeaderTask
 
 if TYPE_CHECKING:
@@ -94,7 +96,12 @@ class Crashes:
         lease.on_survived = self._on_survived
 
     def _on_survived(self, lease: int) -> None:
-        if lease == self.recorded_under and not self._stopped:
+        if lease == self.recorded_under:
+            self.report_survival(lease)
+
+    def report_survival(self, lease: int) -> None:
+        """Record in the background that this host has outlived `lease` without freezing."""
+        if not self._stopped:
             self._spawn(self._report_survival(lease))
 
     async def _report_survival(self, lease: int) -> None:
@@ -123,6 +130,8 @@ class Crashes:
         if activation.anonymous or activation.degraded:
             return None
         machine, is_taken = self.world.group.machine, activation.name in self._taken
+        if is_supervised_start(machine, activation.record):
+            self.recorded_under = activation.record.lease  # its binding records the start
         if follows_lost_start(machine, activation.name, activation.record):
             # Its supervisor counts the crashes, so it only has to stay apart from other suspects.
             guard = Guard(self, activation, key_of(activation.life, "on_start"), "its start")
@@ -262,7 +271,7 @@ class Guard:
         if row is None:
             return CrashRecord(self._activation.name, self._activation.life), 0
         record, given_up = read_record(row.value), machine.kv_get(GIVEN_UP, CRASHES)
-        record = record.without(lambda lease: bool(machine.kv_get(survival_key(lease), CRASHES)))
+        record = record.without(lambda lease: has_survived(machine, lease))
         if given_up is not None and given_up.mod_revision > row.mod_revision:
             record = record.excused(self._crashes_max)
         if record.lease and machine.lease(record.lease) is None:

@@ -27,6 +27,7 @@ from quorate.hosts.agents.api.blueprint import START_S, Blueprint, KindOf
 from quorate.hosts.agents.state.lost_starts import WAITING, has_begun
 from quorate.hosts.model import failed_starts
 from quorate.hosts.model.classes import BUILT_IN
+from quorate.hosts.model.crashes import has_survived
 from quorate.hosts.model.hooks import shared
 from quorate.hosts.model.names import check_name
 
@@ -238,6 +239,8 @@ class Keeper(Agent):
         if "size" in self.args or self._was_not_run(name, error):  # a pool has no budget
             wait_s = wait_s or failed_starts.NOT_RUN_WAIT_S
         is_lost = kind == "host_lost"
+        if is_lost and record and has_survived(self._world.group.machine, record.lease):
+            return last._replace(life=record.life)
         if is_lost and last.losses and record and not has_begun(self._world.group.machine, record):
             return last._replace(life=record.life)  # it was still waiting for other suspects
         if wait_s is not None:
