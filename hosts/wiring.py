@@ -65,7 +65,7 @@ class RaftNet:
         return queued
 
 
-class RequestNet:
+class RequestSender:
     """Sends requests and responses between hosts, with lease renewals in the urgent lane.
 
     Renewals are not relayed. A host that cannot reach the leader cannot commit, so its leases must
