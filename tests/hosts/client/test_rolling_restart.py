@@ -16,7 +16,7 @@ import quorate
 from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.admin.server import AdminServer
 from quorate.hosts.client import frames
-from quorate.hosts.client.dial import usable_peers
+from quorate.hosts.client.dial import Dialler, usable_peers
 from quorate.hosts.membership.departure import admin_address
 from tests.hosts.admin.served import patch_global
 from tests.hosts.client.world import (
@@ -275,6 +275,22 @@ async def test_a_client_keeps_to_its_addresses(why: str, caplog: pytest.LogCaptu
             with pytest.raises(quorate.Timeout):
                 await client.kv.get("k", timeout=0.5)
     assert caplog.text.count("connected to host") == 1
+
+
+@scenario
+async def test_a_new_client_skips_a_stalled_host_for_one_that_it_announces() -> None:
+    async with hosts(3) as cluster:
+        a = cluster.hosts["a"]
+        await until(lambda: admin_address(a.runtime, "b"))
+        a.group.stalled = "its disk hangs"
+        for discover, wanted in ((True, {"b", "c"}), (False, {"a"})):
+            dialler = Dialler(a.admin_address, None, None, 10.0, discover)
+            try:
+                connection = await dialler.find(0)
+                assert connection.host_id in wanted
+                assert connection.serves == discover
+            finally:
+                await dialler.close()
 
 
 def test_the_token_goes_to_no_peer_with_less_protection() -> None:
