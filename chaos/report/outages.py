@@ -6,7 +6,8 @@ is therefore only as precise as the interval between calls. The wait for the fir
 is startup, not an outage, if it ends before the first fault.
 
 Latency is not an outage. While links or disks are slow, a wait in which no call fails is an outage
-only if it is much longer than the calls that succeed under the same faults.
+only if it is much longer than the calls that succeed under the same faults. The cluster has an
+outage only while one of its hosts has one.
 """
 
 from __future__ import annotations
@@ -168,13 +169,17 @@ def measure(
         group = groups[level, kind]
         hosts = sorted({call.host for call in group})
         noun = "calls" if all(call.f == "call" for call in group) else f"{kind}s"
-        for host in (None, *filter(None, hosts)):
+        services: list[Service] = []
+        for host in (*filter(None, hosts), None):
             own = [call for call in group if host in (None, call.host)]
             called = hosts if host is None else [host]
             down = [(begin, end) for begin, end, gone in stopped if gone.issuperset(called)]
             acknowledged = sum(call.outcome == "ok" for call in own)
             gaps = _without_latency(_gaps(own, down, min_s, first_fault), own, slowed)
-            found.append(Service(level, kind, host, len(own), acknowledged, gaps, noun))
+            if host is None and services:  # the median of all hosts hides a slow host's latency
+                gaps = tuple(gap for gap in gaps if any(_meets(gap, one) for one in services))
+            services.append(Service(level, kind, host, len(own), acknowledged, gaps, noun))
+        found += [services[-1], *services[:-1]]
     return found
 
 
@@ -191,6 +196,10 @@ def _rank(group: tuple[str, Kind]) -> tuple[int, str, bool]:
 
 def _end(call: Call) -> float:
     return call.start if call.end is None else call.end
+
+
+def _meets(gap: Outage, service: Service) -> bool:
+    return any(outage.start < gap.end and gap.start < outage.end for outage in service.outages)
 
 
 def _gaps(

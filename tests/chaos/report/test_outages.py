@@ -153,3 +153,10 @@ def test_on_slow_links_only_unusual_waits_and_failures_are_outages():
     calls = history(*slow, long_wait, refusal)
     fault = {"name": "latency", "t": 0, "pairs": [["a", "b"]], "kinds": ["slow"]}
     assert periods(outages(calls, [fault]))["strong writes", "a"] == [(4, 7), (8, 10)]
+
+
+def test_the_cluster_has_no_outage_while_no_host_has_one():
+    slow = [("a", "write", "strong", start, start + 1, "ok") for start in range(6)]
+    calls = history(*slow, *steady("b", "write", "strong", 0, 2))
+    fault = {"name": "latency", "t": 0, "pairs": [["a", "b"]], "kinds": ["slow"]}
+    assert not any(periods(outages(calls, [fault])).values())
