@@ -1,9 +1,9 @@
 """Evaluates the expectations of an experiment against what its run recorded.
 
 A host is excused while it is down or paused. For operations that need a majority, it is also
-excused while it cannot reach one. A host whose disk is slow or stalled is excused too. Nobody is
-excused while that would leave no host to serve the operations, or if the expectation names its
-hosts. An expectation with nothing to judge is unknown.
+excused while it cannot reach one, or reaches one only over narrow links. A host whose disk is slow
+or stalled is excused too. Nobody is excused while that would leave no host to serve the operations,
+or if the expectation names its hosts. An expectation with nothing to judge is unknown.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Final
 from quorate.chaos.experiment.model import Expectation, Experiment
 from quorate.chaos.experiment.statements import STOP_MIN_S, concerns, interval_s
 from quorate.chaos.report import units
-from quorate.chaos.report.faults import Frame, film
+from quorate.chaos.report.faults import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
 from quorate.chaos.report.recorded import Call, Recorded
 from quorate.consistency.check.verdict import Verdict, Word
@@ -107,7 +107,8 @@ class _Timing:
         self._hosts = tuple(experiment.hosts)
         self._interval_s = interval_s(expectation, experiment.operations)
         self._begin_s, self._end_s = (t - recorded.zero_s for t in recorded.run["timeline"])
-        self._frames = film(recorded.faults, max(recorded.end_s, self._end_s) + 1)
+        faults = [_with_last_sync(fault) for fault in recorded.faults]
+        self._frames = film(faults, max(recorded.end_s, self._end_s) + 1)
         self._calls: dict[tuple[str, str, str], list[Call]] = {}
         """The calls of each level, kind and host that the expectation is about."""
         for one in experiment.operations:
@@ -162,6 +163,8 @@ class _Timing:
         found: list[Period] = []
         for frame in self._frames:
             able = [one for one in issuing if self._can_serve(frame, one, level)]
+            strict = _narrow_as_cut(frame)
+            able = [one for one in able if self._can_serve(strict, one, level)] or able
             if able and host not in able:
                 end = frame.end
                 if frame.hosts.get(host) == "down":  # its clients start after its process
@@ -247,6 +250,18 @@ class _Timing:
 
     def _moment(self, time_s: float) -> str:
         return units.moment(max(0.0, time_s - self._begin_s))
+
+
+def _with_last_sync(fault: Fault) -> Fault:
+    """Extend a slow-disk fault, because a sync that is already delayed takes its full time."""
+    if fault.end is None:
+        return fault
+    return replace(fault, end=fault.end + fault.more.get("sync_delay_s", 0.0))
+
+
+def _narrow_as_cut(frame: Frame) -> Frame:
+    narrow = [pair for fault in frame.faults if fault.kind == "narrow" for pair in fault.pairs]
+    return replace(frame, links={**frame.links, **dict.fromkeys(narrow, "cut")})
 
 
 def _until(call: Call) -> float:

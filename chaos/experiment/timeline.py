@@ -315,6 +315,8 @@ class Timeline:
         event["pairs"] = [list(pair) for pair in fault.pairs]
         if fault.pairs:
             event["kinds"] = [fault.condition.kind]
+        if fault.name == "slow-disk":
+            event["sync_delay_s"] = fault.sync_delay_s
         self._on_fault(event)
 
 

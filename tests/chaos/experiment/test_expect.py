@@ -20,6 +20,9 @@ ISOLATE_A = {"name": "isolate", "pairs": [list(pair) for pair in ("ab", "ba", "a
 DEAF_A = {"name": "cut", "kinds": ["black_hole"], "pairs": [["b", "a"], ["c", "a"]]}
 KILL_A = {"name": "kill", "hosts": ["a"]}
 KILL_AB = {"name": "kill", "hosts": ["a", "b"]}
+NARROW_A = {**ISOLATE_A, "name": "bandwidth", "kinds": ["narrow"]}
+NARROW_ALL = {**NARROW_A, "pairs": [*ISOLATE_A["pairs"], ["b", "c"], ["c", "b"]]}
+SLOW_DISK_A = {"name": "slow-disk", "hosts": ["a"], "sync_delay_s": 1.0}
 RESUME = "strong writes resume within 2 s"
 Failing = Mapping[str, tuple[float, float]]
 
@@ -78,6 +81,12 @@ def decided(
         ),
         (RESUME, KILL_AB, dict.fromkeys(HOSTS, (2, 6)), "broken"),
         (RESUME, ISOLATE_A, {"b": (9, 10)}, "unknown: strong writes on host b"),
+        (RESUME, NARROW_A, {"a": (2, 6)}, "held: no outage"),
+        (RESUME, NARROW_A, {"b": (2, 6)}, "broken"),
+        (RESUME, NARROW_ALL, {"a": (2, 6)}, "broken"),
+        ("eventual writes never stop", NARROW_A, {"a": (2, 6)}, "broken"),
+        (RESUME, SLOW_DISK_A, {"a": (2, 8.5)}, "held: at worst, strong writes on host a"),
+        (RESUME, SLOW_DISK_A, {"a": (2, 9.5)}, "broken"),
         (RESUME, None, {}, "unknown: there was no fault"),
         ("strong writes on a resume within 2 s", ISOLATE_A, {"a": (2, 6)}, "broken"),
         ("writes resume within 50 ms", ISOLATE_A, {"b": (2, 2.1)}, "broken"),

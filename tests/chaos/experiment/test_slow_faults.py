@@ -60,6 +60,20 @@ def test_a_host_with_a_stalled_disk_does_not_count(tmp_path: Path) -> None:
     assert record.run["verdict"] == "held", reasons_of(record)
 
 
+@pytest.mark.parametrize(
+    "action",
+    [
+        "slow the disk of a follower by 3 s for 4 s",
+        "limit the bandwidth to 1 kB/s between a follower and the others",
+    ],
+)
+def test_a_host_with_a_slow_disk_or_narrow_links_does_not_count(
+    tmp_path: Path, action: str
+) -> None:
+    record = run(write(tmp_path, f"at 1 s {action}", expect="strong writes resume within 1.5 s"))
+    assert record.run["verdict"] == "held", reasons_of(record)
+
+
 def test_limited_bandwidth_delays_large_writes(tmp_path: Path) -> None:
     timeline = "at 1 s limit the bandwidth to 1.6 Mbit/s between all and all for 4 s"
     operation = 'write = "strong"\nrate = 2\nclients = 1\nhosts = ["a"]\nvalue_bytes = 40000'
