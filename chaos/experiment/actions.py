@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final, cast
 
 from quorate.chaos.experiment import phrases
@@ -31,7 +32,7 @@ FORMS: Final = {
         "limit the bandwidth to RATE between HOSTS and HOSTS",
     ),
     "slow": (r"the disks? of (.+) by (.+)", "slow the disk of HOSTS by DURATION"),
-    "stall": (r"the disks? of (.+)", "stall the disk of HOSTS"),
+    "stall": (r"the disks? of (.+)", "stall the disk of HOSTS [for DURATION]"),
     "heal": (r"", "heal"),
     "kill": (r"(.+)", "kill HOSTS"),
     "stop": (r"(.+)", "stop HOSTS"),
@@ -86,19 +87,20 @@ def parse_action(entry: object, hosts: Sequence[str]) -> Action:
     for_s = None if parts[4] is None else phrases.seconds(parts[4], "the time after 'for'")
     pattern, form = FORMS[verb]
     rest = re.fullmatch(pattern, parts[3])
+    usage = f'write "at TIME {form}", not {text!r}'
     if rest is None or (for_s is not None and verb in ("heal", "start")):
-        raise UsageError(f'write "at TIME {form}", not {text!r}')
-    known = (*hosts, *ROLES)
+        raise UsageError(usage)
+    targets = partial(phrases.targets, known=(*hosts, *ROLES), usage=usage)
     action = Action(cast(ActionKind, KINDS.get(verb, verb)), at_s, for_s)
     if verb == "add":
         delay_s = phrases.seconds(rest[1], "the latency")
         jitter_s = phrases.seconds(rest[2] or "0 s", "the jitter", zero=True)
         if jitter_s > delay_s:
             raise UsageError("the jitter must not be above the latency")
-        groups = tuple(phrases.targets(side, known) for side in rest.groups()[2:])
+        groups = tuple(targets(side) for side in rest.groups()[2:])
         action = replace(action, groups=groups, delay_s=delay_s, jitter_s=jitter_s)
     elif verb == "limit":
-        groups = tuple(phrases.targets(side, known) for side in rest.groups()[1:])
+        groups = tuple(targets(side) for side in rest.groups()[1:])
         action = replace(action, groups=groups, rate_kb_s=phrases.kilobytes_per_s(rest[1]))
     elif verb == "slow":
         delay_s = phrases.seconds(rest[2], "the delay of each sync")
@@ -107,12 +109,12 @@ def parse_action(entry: object, hosts: Sequence[str]) -> Action:
                 f"the delay of each sync must be at most {SYNC_DELAY_MAX_S:g} s, not {rest[2]}: "
                 'for a longer wait, write "stall the disk of HOSTS for DURATION"'
             )
-        action = replace(action, hosts=phrases.targets(rest[1], known), delay_s=delay_s)
+        action = replace(action, hosts=targets(rest[1]), delay_s=delay_s)
     elif verb in ("partition", "cut"):
         sides = rest.groups() if verb == "cut" else rest[1].split(" from ")
-        action = replace(action, groups=tuple(phrases.targets(side, known) for side in sides))
+        action = replace(action, groups=tuple(targets(side) for side in sides))
     elif verb != "heal":
-        action = replace(action, hosts=phrases.targets(rest[1] or "all", known))
+        action = replace(action, hosts=targets(rest[1] or "all"))
     _check_targets(action, hosts)
     return action
 

@@ -102,10 +102,15 @@ def sentence(value: object, what: str) -> str:
     return text
 
 
-def targets(text: str, known: Sequence[str]) -> tuple[str, ...]:
-    """Parse a list such as "the leader, b and a follower" into names from `known`."""
+def targets(text: str, known: Sequence[str], usage: str = "") -> tuple[str, ...]:
+    """Parse a list such as "the leader, b and a follower" into names from `known`.
+
+    `usage` is the error message for a phrase such as "a by 3 s", which is no misspelled name.
+    """
     found: list[str] = []
     for part in re.split(r" ?, ?(?:and )?| and ", text):
         name = re.sub(r"^(the |(a|another) (?=follower$))", "", part.strip())
+        if usage and len(name.split()) > 2:  # "a follower" has two words
+            raise UsageError(usage)
         found.append(choice(name, "host", known))
     return tuple(found)
