@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from math import inf
 from pathlib import Path
-from random import Random
 from time import monotonic
 from typing import ClassVar
 
 from quorate.chaos.experiment import worker
 from quorate.chaos.experiment.model import Experiment
 from quorate.chaos.experiment.run import ExperimentRun, options_for
-from quorate.chaos.live.faults.fault import Scene
+from quorate.chaos.live.faults.fault import inject_fault
 from quorate.chaos.live.lab.cluster import LabCluster
 from quorate.chaos.live.lab.links import Condition, Pair
 from quorate.chaos.live.running.options import RunResult
@@ -39,11 +38,10 @@ class LiveStage:
         await self._cluster.links.apply(links)
 
     async def set_disk(self, host: str, delay_s: float) -> None:
-        scene = Scene(self._cluster, Random(0))
         if delay_s == inf:
-            await scene.inject_fault(host, "fsync-stalls")
+            await inject_fault(self._cluster, host, "fsync-stalls")
         else:
-            await scene.inject_fault(host, "fsync-slow", delay_ms=delay_s * 1000)
+            await inject_fault(self._cluster, host, "fsync-slow", delay_ms=delay_s * 1000)
 
     async def kill(self, host: str) -> None:
         await self._cluster.kill(host)

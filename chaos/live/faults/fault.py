@@ -65,6 +65,28 @@ class ClusterApi(Protocol):
     async def heal(self) -> None: ...
 
 
+async def inject_fault(cluster: ClusterApi, host: str, which: str, **fields: Any) -> dict[str, Any]:
+    """Inject a fault into a host's process.
+
+    Args:
+        cluster: The host's cluster.
+        host: The ID of the host.
+        which: A name from `host_faults.INJECTIONS`.
+        **fields: The arguments of that fault.
+
+    Returns:
+        The host's answer.
+
+    Raises:
+        LabError: The host refused, or did not respond.
+    """
+    answer = await cluster.order(host, "fault", ORDER_S, which=which, **fields)
+    if not answer.get("ok"):
+        why = f"{answer.get('error')}: {answer.get('text')}"
+        raise LabError(f"host {host!r} could not inject {which!r}: {why}")
+    return answer
+
+
 @dataclass(slots=True)
 class Scene:
     """The context of a fault: the cluster, a random generator and a sleep function."""
@@ -79,11 +101,7 @@ class Scene:
 
     async def inject_fault(self, host: str, which: str, **fields: Any) -> dict[str, Any]:
         """Inject an in-process fault. Raises `LabError` if the host refuses or does not respond."""
-        answer = await self.cluster.order(host, "fault", ORDER_S, which=which, **fields)
-        if not answer.get("ok"):
-            why = f"{answer.get('error')}: {answer.get('text')}"
-            raise LabError(f"host {host!r} could not inject {which!r}: {why}")
-        return answer
+        return await inject_fault(self.cluster, host, which, **fields)
 
     async def leader_or_any(self) -> str:
         """Return the leader, or any responsive host if there is no leader."""

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+from math import inf
 from pathlib import Path
+from unittest.mock import ANY, AsyncMock
 
 import pytest
 
+from quorate.chaos.experiment.live import LiveStage
 from quorate.chaos.experiment.load import load
 from quorate.chaos.experiment.source import ExperimentError
 from quorate.chaos.experiment.virtual import run_virtual
+from quorate.chaos.process.errors import LabError
 from quorate.chaos.report.recorded import Recorded, read_folder
 from quorate.chaos.report.tables import reasons_of
 
@@ -144,3 +149,13 @@ def test_a_wrong_action_is_refused(tmp_path: Path, action: str, message: str) ->
 def test_a_wrong_replica_count_is_refused(tmp_path: Path, replicas: str) -> None:
     with pytest.raises(ExperimentError, match=r"toml:2: replicas.* whole number from 1 to 3"):
         load(write(tmp_path, top=f"replicas = {replicas}"))
+
+
+def test_the_live_stage_sends_disk_faults_and_reports_a_refusal() -> None:
+    cluster = AsyncMock()
+    cluster.order.return_value = {"ok": True}
+    asyncio.run(LiveStage(cluster).set_disk("a", 0.5))
+    cluster.order.assert_awaited_once_with("a", "fault", ANY, which="fsync-slow", delay_ms=500)
+    cluster.order.return_value = {"error": "UsageError", "text": "no disk"}
+    with pytest.raises(LabError, match="could not inject 'fsync-stalls': UsageError: no disk"):
+        asyncio.run(LiveStage(cluster).set_disk("a", inf))
