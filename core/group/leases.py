@@ -23,6 +23,7 @@ from quorate.core.errors import (
 from quorate.core.group.freezes import FreezeDetector
 from quorate.core.group.lease_hold import LeaseHold, lease_id
 from quorate.core.group.once import Change
+from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.undoing import Undoing
 from quorate.core.machine import commands, results
@@ -144,7 +145,7 @@ class Leases:
         self._times: list[tuple[float, int]] = []
         """A heap of (next check, lease). A time may be earlier than necessary."""
         self._stream: asyncio.Task[None] | None = None
-        self._asking: set[asyncio.Task[None]] = set()
+        self._asking = TaskSet(group.own_loop, "keepalive")
         self._wake = asyncio.Event()
         self._stopped = False
         self._counts = dict.fromkeys(("granted", "lost", "keepalives", "unanswered"), 0)
@@ -418,11 +419,7 @@ class Leases:
             return
         for start in range(0, len(due), LEASES_PER_MESSAGE_MAX):
             some = due[start : start + LEASES_PER_MESSAGE_MAX]
-            task = self._group.own_loop.create_task(
-                self._renew_some(leader, some, now), "keepalive"
-            )
-            self._asking.add(task)
-            task.add_done_callback(self._asking.discard)
+            self._asking.spawn(self._renew_some(leader, some, now))
 
     async def _renew_some(self, leader: str, holds: list[LeaseHold], sent_at: float) -> None:
         """Send one keepalive. After a failure, the renewal loop retries at short intervals."""

@@ -11,6 +11,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from quorate.core.errors import QuorateError, RemovedFromCluster, Unavailable
+from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine.commands import Command
 
@@ -24,7 +25,7 @@ class Undoing:
 
     def __init__(self, group: GroupTransport) -> None:
         self._group = group
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet(group.own_loop, "undo")
 
     def soon(self, command: Command) -> asyncio.Task[None]:
         """Propose the command in a task that retries until the group accepts or rejects it."""
@@ -32,10 +33,7 @@ class Undoing:
 
     def run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Like `soon`, for cleanup that needs more than one command."""
-        task = self._group.own_loop.create_task(work, "undo")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+        return self._tasks.spawn(work)
 
     async def _until_answered(self, command: Command) -> None:
         with self._group.lasting.retries("the release of a lock or lease") as failed:

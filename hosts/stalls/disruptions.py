@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any, Final
 
@@ -18,6 +17,7 @@ from quorate.core.clock import SystemClock
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.group.group import Group
 from quorate.core.group.requests import COMPARE, Reply, answer
+from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.agents.health.watchdog import Watchdog
 from quorate.hosts.stalls.pings import SLOWER_RATIO, majority_round_trip, ping, round_trips
@@ -48,7 +48,7 @@ class DisruptionMonitor:
         self._now = group.clock.monotonic
         self._disrupted_at = self._links_checked_at = -math.inf
         self._is_cut_off = self._is_checking_links = False
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet(group.own_loop, "disruption")
         self._leader: str | None = None
         """The last known leader. A host with slow links often knows of none."""
         self._blocked_reports = self._comparisons = 0
@@ -63,8 +63,9 @@ class DisruptionMonitor:
         """Stop counting. Safe to call twice."""
         if self._watchdog is not None:
             self._watchdog.while_standing.pop(self._on_blocked, None)
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
+
+    # --- pauses -----------------------------------------------------------------------------------
 
     def on_woke(self) -> None:
         """Count a pause of the process. A blocking method would only move with its agent."""
@@ -73,6 +74,11 @@ class DisruptionMonitor:
         if not was_busy and self._blocked_reports < BLOCKED_REPORTS_MIN:
             self._on_disrupted("its process is paused again and again", PAUSE_PENALTY_S)
         self._woke_at, self._cpu_s, self._blocked_reports = self._now(), cpu_s, 0
+
+    def _on_blocked(self, blocked_s: float) -> None:
+        self._blocked_reports += 1
+
+    # --- links ------------------------------------------------------------------------------------
 
     def on_quorum(self, *, reachable: bool) -> None:
         """Count a loss of the majority when it ends."""
@@ -90,11 +96,11 @@ class DisruptionMonitor:
         if is_due and not self._is_checking_links:
             self._is_checking_links, self._links_checked_at = True, self._now()
             # The leader's silence has already taken about half of the limit.
-            self._spawn(self._check_links(self._slow_link_s / (2 if is_leader_silent else 1)))
+            self._tasks.spawn(self._check_links(self._slow_link_s / (2 if is_leader_silent else 1)))
 
     async def _check_links(self, limit_s: float) -> None:
         group, configuration = self._group, self._raft.engine.configuration
-        pings = {self._spawn(ping(group, voter, ANSWER_TIMEOUT_S)) for voter in group.voters}
+        pings = {self._tasks.spawn(ping(group, voter, ANSWER_TIMEOUT_S)) for voter in group.voters}
         # Polls are counted instead of seconds, so that a blocked loop does not look like a link.
         polls_left, answers_missing = math.ceil(limit_s / POLL_S), configuration.quorum
         while 0 < answers_missing <= len(pings):
@@ -110,19 +116,12 @@ class DisruptionMonitor:
             task.cancel()
         self._is_checking_links = False
 
-    def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        task = self._group.own_loop.create_task(work, "disruption")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
-
-    def _on_blocked(self, blocked_s: float) -> None:
-        self._blocked_reports += 1
+    # --- comparison with the other hosts ----------------------------------------------------------
 
     def _on_disrupted(self, why: str, penalty_s: float) -> None:
         self._disrupted_at = self._now()
         if not self._group.stopped:
-            self._spawn(self._count(why, penalty_s))
+            self._tasks.spawn(self._count(why, penalty_s))
 
     async def _count(self, why: str, penalty_s: float) -> None:
         """Compare this host with the others, and report the disruption if they are better."""
@@ -151,7 +150,7 @@ class DisruptionMonitor:
             self._raft.lag.on_disrupted(why, penalty_s)
 
     def _on_asked(self, peer: str, args: list[Any], reply: Reply) -> None:
-        self._spawn(answer(self._compare_with(peer), reply))
+        self._tasks.spawn(answer(self._compare_with(peer), reply))
 
     async def _compare_with(self, peer: str) -> list[object]:
         """Return the round trip to a majority without `peer`, and whether `peer` answers late.

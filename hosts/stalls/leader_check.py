@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.requests import PING, REPLACE, SURVEY, Reply, answer
+from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.stalls.pings import SLOWER_RATIO, majority_round_trip, round_trips
 
@@ -68,29 +69,21 @@ class LeaderCheck:
         self._engine = raft.engine
         self._now = group.clock.monotonic
         self._requests = group.requests
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet(group.own_loop, "leader check")
         self._busy_at = self._overloaded_at = -math.inf
         self._log_bytes = raft.engine.journal.bytes_since_base
         self._found_slow_at: dict[str, float] = {}
         self._requests.handle(PING, lambda peer, args, reply: reply(None))
-        self._requests.handle(
-            SURVEY, lambda peer, args, reply: self._spawn(answer(self._report(), reply))
-        )
+        self._requests.handle(SURVEY, self._on_survey)
         self._requests.handle(REPLACE, self._on_replace)
 
     def start(self) -> None:
         """Begin the periodic check."""
-        self._spawn(self._watch())
+        self._tasks.spawn(self._watch())
 
     def stop(self) -> None:
         """Cancel all checks. Safe to call twice."""
-        for task in self._tasks:
-            task.cancel()
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work, name="leader check")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.cancel()
 
     async def _watch(self) -> None:
         engine = self._engine
@@ -191,6 +184,9 @@ class LeaderCheck:
 
         await asyncio.gather(*map(ask, voters))
         return reports
+
+    def _on_survey(self, peer: str, args: list[Any], reply: Reply) -> None:
+        self._tasks.spawn(answer(self._report(), reply))
 
     async def _report(self) -> list[object]:
         engine, quorum = self._engine, self._engine.configuration.quorum

@@ -151,6 +151,7 @@ SHELLS: dict[str, str] = {
     "core/clock.py": "the one place that reads the clocks and seeds a generator",
     "core/platform.py": "what differs between operating systems",
     "core/shielding.py": "futures that outlive a cancelled caller",
+    "core/group/task_set.py": "creates and cancels background tasks",
     "core/endings.py": "tasks that ignore their end",
     "core/forks.py": "descriptors, and the epoll of the loop",
     "core/codec.py": "names uuid.UUID among the values it carries",

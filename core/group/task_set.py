@@ -1,0 +1,35 @@
+"""Keeps a component's background tasks referenced until they end."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+from quorate.core.group.own_loop import OwnLoop
+
+T = TypeVar("T")
+
+
+class TaskSet(set[asyncio.Task[Any]]):
+    """The unfinished tasks of one component.
+
+    Args:
+        own_loop: Runs the tasks.
+        name: The name of each task.
+    """
+
+    def __init__(self, own_loop: OwnLoop, name: str) -> None:
+        self._own_loop, self._name = own_loop, name
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Run `work` in a new task, and return it. Raises `UsageError` on another loop."""
+        task = self._own_loop.create_task(work, self._name)
+        self.add(task)
+        task.add_done_callback(self.discard)
+        return task
+
+    def cancel(self) -> None:
+        """Cancel all tasks, without waiting for them to end."""
+        for task in self:
+            task.cancel()
