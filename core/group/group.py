@@ -86,6 +86,7 @@ class Group:
         timeout_s: float = 5.0,
         is_removed: Callable[[], bool] = lambda: True,
         storage_full: Callable[[], bool] = lambda: False,
+        voters: Callable[[], Sequence[str]] = lambda: (),
     ) -> None:
         limits = limits or ProposerLimits()
         self.host_id = host_id
@@ -100,7 +101,6 @@ class Group:
         self.broken: QuorateError | None = None
         self.stopped = False
         self.quorum_reachable = True
-        self.voters: Sequence[str] = ()
         self.late_renewals = 0
         """How many lease renewals have had no answer within `DETOUR_AFTER_S`."""
         self.stalled = ""
@@ -111,6 +111,7 @@ class Group:
         self._owner = owner
         self._driver: GroupDriver | None = None
         self._storage_full = storage_full
+        self._voters = voters
         self.time = ClusterTime(clock, lambda: owner.machine.time)
         self.timers = ClusterTimers(self.time, scheduler)
         self.suspects = Suspects()
@@ -249,7 +250,7 @@ class Group:
         The leader postpones the expiry when it arrives. Only the direct answer confirms the lease.
         """
         self.late_renewals += 1
-        others = [voter for voter in self.voters if voter not in (leader, self.host_id)]
+        others = [voter for voter in self._voters() if voter not in (leader, self.host_id)]
         if others and leader != self.host_id:
             self.requests.notify(self.rng.choice(others), DETOUR, [leader, leases])
 

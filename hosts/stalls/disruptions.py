@@ -100,7 +100,8 @@ class DisruptionMonitor:
 
     async def _check_links(self, limit_s: float) -> None:
         group, configuration = self._group, self._raft.engine.configuration
-        pings = {self._tasks.spawn(ping(group, voter, ANSWER_TIMEOUT_S)) for voter in group.voters}
+        voters = configuration.voters
+        pings = {self._tasks.spawn(ping(group, voter, ANSWER_TIMEOUT_S)) for voter in voters}
         # Polls are counted instead of seconds, so that a blocked loop does not look like a link.
         polls_left, answers_missing = math.ceil(limit_s / POLL_S), configuration.quorum
         while 0 < answers_missing <= len(pings):
@@ -157,8 +158,8 @@ class DisruptionMonitor:
 
         The round trip is infinite if this host has had disruptions itself.
         """
-        group = self._group
-        trips = await round_trips(group, sorted({*group.voters, peer}), self._slow_link_s)
+        hosts = sorted({*self._raft.engine.configuration.voters, peer})
+        trips = await round_trips(self._group, hosts, self._slow_link_s)
         is_steady = not self._is_cut_off and self._now() - self._disrupted_at > STEADY_S
         majority_s = majority_round_trip(trips, self._raft.engine.configuration.quorum, peer)
         return [majority_s if is_steady else math.inf, peer not in trips]
