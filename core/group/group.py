@@ -32,7 +32,7 @@ from quorate.core.group.outcomes import Ending
 from quorate.core.group.own_loop import OwnLoop
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
-from quorate.core.group.requests import DETOUR, Requests, Send
+from quorate.core.group.requests import HEDGE, Requests, Send
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
 from quorate.core.group.suspects import Suspects
@@ -48,7 +48,7 @@ from quorate.core.machine.watches import Space
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 ID_BITS = 63
-DETOUR_AFTER_S = 0.3
+HEDGE_AFTER_S = 0.3
 
 
 class GroupDriver(Protocol):
@@ -102,7 +102,7 @@ class Group:
         self.stopped = False
         self.quorum_reachable = True
         self.late_renewals = 0
-        """How many lease renewals have had no answer within `DETOUR_AFTER_S`."""
+        """How many lease renewals have had no answer within `HEDGE_AFTER_S`."""
         self.stalled = ""
         """Why this host cannot keep up with the log, or "" if it can."""
         self.folders_lost = 0
@@ -238,13 +238,13 @@ class Group:
 
     async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any:
         """Ask the leader to renew these leases, and return those that are still valid."""
-        detour = self.scheduler.call_later(DETOUR_AFTER_S, lambda: self._detour(leader, leases))
+        hedge = self.scheduler.call_later(HEDGE_AFTER_S, lambda: self._hedge(leader, leases))
         try:
             return await self.requests.ask(leader, KEEPALIVE, [leases], timeout_s)
         finally:
-            detour.cancel()
+            hedge.cancel()
 
-    def _detour(self, leader: str, leases: list[int]) -> None:
+    def _hedge(self, leader: str, leases: list[int]) -> None:
         """Repeat a renewal through another voter, because it may be stuck behind this host's data.
 
         The leader postpones the expiry when it arrives. Only the direct answer confirms the lease.
@@ -252,7 +252,7 @@ class Group:
         self.late_renewals += 1
         others = [voter for voter in self._voters() if voter not in (leader, self.host_id)]
         if others and leader != self.host_id:
-            self.requests.notify(self.rng.choice(others), DETOUR, [leader, leases])
+            self.requests.notify(self.rng.choice(others), HEDGE, [leader, leases])
 
     async def wait_granted(self, place: lines.Place, lease: lines.Losable | None) -> int | None:
         """See `lines.wait_granted`."""

@@ -21,7 +21,7 @@ from quorate.core.clock import Timer
 from quorate.core.errors import NotCommitted, NotLeader, QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.leases import LEASES_PER_MESSAGE_MAX
-from quorate.core.group.requests import DETOUR, Reply
+from quorate.core.group.requests import HEDGE, Reply
 from quorate.core.group.transport import KEEPALIVE
 from quorate.core.machine.agent_commands import agent_sweep
 from quorate.core.machine.commands import Command
@@ -62,7 +62,7 @@ class LeaseKeeper:
         self._round_at = 0.0
         self._next_round_at = float("-inf")
         group.requests.handle(KEEPALIVE, self.on_keepalive)
-        group.requests.handle(DETOUR, self._on_detour)
+        group.requests.handle(HEDGE, self._on_hedge)
 
     # --- leadership -------------------------------------------------------------------------------
 
@@ -134,7 +134,7 @@ class LeaseKeeper:
             self._round_at = at
             self._round_timer = self._group.scheduler.call_later(at - now, self._confirm)
 
-    def _on_detour(self, peer: str, args: list[Any], reply: Reply) -> None:
+    def _on_hedge(self, peer: str, args: list[Any], reply: Reply) -> None:
         """Pass `[leader, [lease, ...]]` on as a keepalive."""
         leader, leases = args
         if leader == self._group.leader:

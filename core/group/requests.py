@@ -33,10 +33,10 @@ from quorate.core.group.transport import KEEPALIVE
 
 URGENT = "urgent"
 """The field that marks a message which must not wait behind data."""
-DETOUR = "keepalive.detour"
+HEDGE = "keepalive.hedge"
 PING, COMPARE = "leader.ping", "leader.compare"
 SURVEY, REPLACE = "leader.survey", "leader.replace"
-URGENT_METHODS = frozenset((KEEPALIVE, DETOUR, PING, COMPARE, SURVEY, REPLACE))
+URGENT_METHODS = frozenset((KEEPALIVE, HEDGE, PING, COMPARE, SURVEY, REPLACE))
 PENDING_REQUESTS_MAX = 4096
 ANSWERING_REQUESTS_MAX = 256
 DEADLINE_MS_MAX = 24 * 3_600_000

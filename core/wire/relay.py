@@ -47,7 +47,7 @@ Message = dict[str, Any]
 
 
 @dataclass(slots=True)
-class _Detour:
+class _RelayedRoute:
     """A route through the host `via`."""
 
     via: str
@@ -99,7 +99,8 @@ class Relay:
         self._deliver = deliver
         self._on_route = on_route
         self._incarnation = 0
-        self._detours: dict[str, _Detour] = {}
+        self._routes: dict[str, _RelayedRoute] = {}
+        """By target. A target without a relayed route is reached by its direct link."""
         self._offers: dict[str, str] = {}
         """By target, a host through which a probe has returned since the last check."""
         self._route_numbers: dict[str, int] = {}
@@ -132,7 +133,7 @@ class Relay:
 
     def is_up(self, peer: str) -> bool:
         """Return whether this host can send to `peer`, directly or through another host."""
-        return peer in self._detours or self._links.is_up(peer)
+        return peer in self._routes or self._links.is_up(peer)
 
     def send(self, peer: str, message: Message, lane: Lane = Lane.NORMAL) -> bool:
         """Queue a message on the current route. The result and errors are those of `Mesh.send`."""
@@ -140,22 +141,22 @@ class Relay:
         if number is None:
             return self._links.send(peer, message, lane)
         message = {**message, "route": [self._incarnation, number]}
-        detour = self._detours.get(peer)
-        if detour is None:
+        route = self._routes.get(peer)
+        if route is None:
             return self._links.send(peer, message, lane)
-        if detour.sent_bytes[lane] - detour.arrived_bytes[lane] >= WINDOW_BYTES:
+        if route.sent_bytes[lane] - route.arrived_bytes[lane] >= WINDOW_BYTES:
             return False
         body = codec.dumps(message)
-        if not detour.is_draining:
+        if not route.is_draining:
             # One lane for all, because the sender cannot see the queues of the second link.
-            sent = self._post(detour.via, peer, {"body": body}, Lane.NORMAL)
+            sent = self._post(route.via, peer, {"body": body}, Lane.NORMAL)
             if sent:
-                detour.sent_bytes[lane] += len(body)
+                route.sent_bytes[lane] += len(body)
             return sent
-        if detour.held_bytes + len(body) > HELD_BYTES_MAX:
+        if route.held_bytes + len(body) > HELD_BYTES_MAX:
             return False
-        detour.held.append(body)
-        detour.held_bytes += len(body)
+        route.held.append(body)
+        route.held_bytes += len(body)
         return True
 
     def _post(self, via: str, target: str, fields: Message, lane: Lane = Lane.URGENT) -> bool:
@@ -175,75 +176,75 @@ class Relay:
         offers, self._offers = self._offers, {}
         late_s = max(0.0, now - self._checked_at - CHECK_INTERVAL_S)
         self._checked_at = now
-        for peer, detour in list(self._detours.items()):
-            detour.confirmed_at = min(now, detour.confirmed_at + late_s)  # this host's own stall
-            if now - detour.confirmed_at > SILENCE_MAX_S:
+        for peer, route in list(self._routes.items()):
+            route.confirmed_at = min(now, route.confirmed_at + late_s)  # this host's own stall
+            if now - route.confirmed_at > SILENCE_MAX_S:
                 self._reset_route(peer, None)
                 continue
-            self._post(detour.via, peer, {"probe": now})
-            detour.is_draining = detour.is_draining or self._works(peer)
-            if detour.is_draining or detour.sent_bytes != detour.arrived_bytes:
-                probe = [detour.opened_at, *detour.sent_bytes]
-                self._post(detour.via, peer, {"probe": probe}, Lane.NORMAL)
+            self._post(route.via, peer, {"probe": now})
+            route.is_draining = route.is_draining or self._works(peer)
+            if route.is_draining or route.sent_bytes != route.arrived_bytes:
+                probe = [route.opened_at, *route.sent_bytes]
+                self._post(route.via, peer, {"probe": probe}, Lane.NORMAL)
         for target in list(self._backlogs):
             self._send_backlog(target)
         peers = self._links.peers
         for peer in peers:
-            if peer in self._detours or self._works(peer):
+            if peer in self._routes or self._works(peer):
                 continue
             if peer in offers and self._works(offers[peer]):
-                self._reset_route(peer, _Detour(offers[peer], now, now))
+                self._reset_route(peer, _RelayedRoute(offers[peer], now, now))
                 continue
             relays = [via for via in peers if RELAY in self._links.about(via) and self._works(via)]
             for step in range(min(PROBED_HOSTS_MAX, len(relays))):
                 via = relays[(self._checks * PROBED_HOSTS_MAX + step) % len(relays)]
                 self._post(via, peer, {"probe": now})
 
-    def _reset_route(self, peer: str, detour: _Detour | None) -> None:
+    def _reset_route(self, peer: str, route: _RelayedRoute | None) -> None:
         """Replace a route that may have lost messages. None selects the direct link."""
         was_up = self.is_up(peer)
         self._route_numbers[peer] = self._route_numbers.get(peer, 0) + 1
-        if detour is None:
-            del self._detours[peer]
+        if route is None:
+            del self._routes[peer]
         else:
-            self._detours[peer] = detour
+            self._routes[peer] = route
         if was_up:
             self._on_route(peer, False)
         if self.is_up(peer):
             self._on_route(peer, True)
 
     def _on_echo(self, via: str, peer: str, probe: object) -> None:
-        detour = self._detours.get(peer)
-        if detour is None:
+        route = self._routes.get(peer)
+        if route is None:
             self._offers.setdefault(peer, via)
-        elif detour.via == via:
-            detour.confirmed_at = self._clock.monotonic()
+        elif route.via == via:
+            route.confirmed_at = self._clock.monotonic()
             match probe:
-                case [detour.opened_at, int(urgent), int(normal), int(bulk)]:
-                    detour.arrived_bytes = [urgent, normal, bulk]
-                    if detour.is_draining and detour.arrived_bytes == detour.sent_bytes:
-                        self._return_to_link(peer, detour)
+                case [route.opened_at, int(urgent), int(normal), int(bulk)]:
+                    route.arrived_bytes = [urgent, normal, bulk]
+                    if route.is_draining and route.arrived_bytes == route.sent_bytes:
+                        self._return_to_link(peer, route)
                 case _:
                     pass
 
-    def _return_to_link(self, peer: str, detour: _Detour) -> None:
-        """Leave a detour whose messages have all arrived, without failing the calls under way."""
-        sent = all(self._links.send(peer, codec.loads(body)) for body in detour.held)
+    def _return_to_link(self, peer: str, route: _RelayedRoute) -> None:
+        """Leave a route whose messages have all arrived, without failing the calls under way."""
+        sent = all(self._links.send(peer, codec.loads(body)) for body in route.held)
         if sent and self._links.is_up(peer):
-            del self._detours[peer]
+            del self._routes[peer]
         else:
             self._reset_route(peer, None)
 
     def on_link(self, peer: str, *, up: bool) -> None:
         """Handle the direct link to `peer` going up or down."""
-        if peer not in self._detours:
+        if peer not in self._routes:
             self._on_route(peer, up)
         if up:
             for target in self._losses.pop(peer, ()):
                 self._post(peer, peer, {"from": target, "lost": True})
             return
-        for target, detour in list(self._detours.items()):
-            if detour.via == peer:
+        for target, route in list(self._routes.items()):
+            if route.via == peer:
                 self._reset_route(target, None)
         self._backlogs.pop(peer, None)
         for sender in self._forwarded.pop(peer, ()):
@@ -270,7 +271,7 @@ class Relay:
             self._post(peer, sender, {"echo": message["probe"]})
         elif "echo" in message:
             self._on_echo(peer, sender, message["echo"])
-        elif "lost" in message and sender in self._detours and self._detours[sender].via == peer:
+        elif "lost" in message and sender in self._routes and self._routes[sender].via == peer:
             self._reset_route(sender, None)
 
     def _accept(self, sender: str, message: Message) -> None:

@@ -131,10 +131,10 @@ def test_the_checker_sees_an_agent_fail_over() -> None:
     assert TASK.run(options).counts["agent_moves"] == 1
 
 
-def test_renewals_without_a_detour_cost_a_healthy_host_its_agent(
+def test_renewals_without_hedging_cost_a_healthy_host_its_agent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(LeaseKeeper, "_on_detour", lambda self, peer, args, reply: reply(None))
+    monkeypatch.setattr(LeaseKeeper, "_on_hedge", lambda self, peer, args, reply: reply(None))
     report = TASK.run(TASK.options(REGRESSIONS["renewals behind large writes"]))
     assert "healthy host" in report.findings[0]
 

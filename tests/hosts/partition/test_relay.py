@@ -123,7 +123,7 @@ def test_return_to_the_direct_link_fails_no_call_and_loses_no_tell() -> None:
                 await asyncio.sleep(0.01)  # tidy-ok: virtual time
             await slow_call
             assert await recorder.recorded() == list(range(150))
-            assert not caller.runtime.relay._detours
+            assert not caller.runtime.relay._routes
 
     run(scenario())
 
@@ -198,7 +198,7 @@ def test_a_call_whose_replies_lose_their_link_is_not_reported_as_cancelled(call:
     run(scenario())
 
 
-async def narrow_detour(network, caller, owner) -> None:
+async def narrow_relayed_route(network, caller, owner) -> None:
     """Break the direct links, and make the relay's outgoing links slower than its incoming ones."""
     for source, target in ((caller, owner), (owner, caller)):
         network.block(network.links[source.id, target.id], 0.0)
@@ -210,7 +210,7 @@ async def narrow_detour(network, caller, owner) -> None:
 def test_a_burst_through_the_relay_fails_no_call(load: str) -> None:
     async def scenario() -> None:
         async with followers() as (network, caller, owner, recorder):
-            await narrow_detour(network, caller, owner)
+            await narrow_relayed_route(network, caller, owner)
             await caller.agents.start(Recorder, "other", hints={"host": owner.id})
             unrelated = asyncio.ensure_future(caller.agents.get("other").recorded(3.0))
             recorder = recorder.options(timeout=30)
@@ -234,7 +234,7 @@ def test_a_full_route_refuses_one_lane_and_loses_nothing(monkeypatch: pytest.Mon
 
     async def scenario() -> None:
         async with followers() as (network, caller, owner, _):
-            await narrow_detour(network, caller, owner)
+            await narrow_relayed_route(network, caller, owner)
             received: list[int] = []
             owner.runtime.relay._deliver = lambda _, message: received.extend(message.get("n", ()))
             send, sent, refused = caller.runtime.relay.send, 0, 0
@@ -250,6 +250,6 @@ def test_a_full_route_refuses_one_lane_and_loses_nothing(monkeypatch: pytest.Mon
             network.heal()
             await asyncio.sleep(3)  # tidy-ok: virtual time
             assert refused and received == list(range(60))
-            assert not caller.runtime.relay._detours
+            assert not caller.runtime.relay._routes
 
     run(scenario())
