@@ -197,7 +197,13 @@ class Requests:
         return self._begin(peer, method, args, timeout_s).waiter
 
     def notify(self, peer: str, method: str, args: list[Any]) -> None:
-        """Call `method` on `peer` if that is possible, and ignore the outcome."""
+        """Call `method` on `peer` if that is possible, and ignore the outcome.
+
+        Args:
+            peer: The ID of the host, which can be this one.
+            method: The name under which the peer has registered a handler.
+            args: The arguments of the handler.
+        """
         with suppress(QuorateError):
             self._drop(self._begin(peer, method, args, NOTIFY_TIMEOUT_S))
 

@@ -71,6 +71,8 @@ class Maintenance(LeaderTask):
         """End the takes, unless they are extended once this leader has shown that it can commit."""
         group = self._group
         term, began = group.term, group.clock.monotonic()
+        # Even a cluster that seems fast needs this: the disks may have just become slow, and a
+        # missing extension may be the only sign of it so far.
         await writes.expire(PROBE_TIMEOUT_S, [])
         # What delayed this empty command also delayed the workers, which retry within `CALL_S`.
         await asyncio.sleep(min(group.clock.monotonic() - began, CALL_S))

@@ -17,7 +17,16 @@ SLOWER_RATIO: Final = 2.5
 
 
 async def ping(group: Group, host: str, timeout_s: float) -> float | None:
-    """Return the seconds until `host` answers, or None if it does not within `timeout_s`."""
+    """Measure the round trip to one host.
+
+    Args:
+        group: This host's view of the Raft group.
+        host: The ID of the host, which can be this one.
+        timeout_s: Seconds to wait for the answer.
+
+    Returns:
+        The seconds until the host answered, or None if it did not answer in time.
+    """
     began = group.clock.monotonic()
     with suppress(QuorateError):
         with suppress(UsageError):  # the answer of an earlier release
@@ -27,7 +36,16 @@ async def ping(group: Group, host: str, timeout_s: float) -> float | None:
 
 
 async def round_trips(group: Group, hosts: Iterable[str], timeout_s: float) -> dict[str, float]:
-    """Return the seconds by host, without the hosts that do not answer within `timeout_s`."""
+    """Measure the round trips to several hosts concurrently.
+
+    Args:
+        group: This host's view of the Raft group.
+        hosts: The IDs of the hosts.
+        timeout_s: Seconds to wait for the answers.
+
+    Returns:
+        The seconds by host, without the hosts that did not answer in time.
+    """
     hosts = list(hosts)
     answers = await asyncio.gather(*(ping(group, host, timeout_s) for host in hosts))
     pairs = zip(hosts, answers, strict=True)
@@ -35,6 +53,15 @@ async def round_trips(group: Group, hosts: Iterable[str], timeout_s: float) -> d
 
 
 def majority_round_trip(trips: dict[str, float], quorum: int, excluded: str) -> float:
-    """Return the time within which `quorum` hosts other than `excluded` answered, or infinity."""
+    """Find how fast a majority answers without one host.
+
+    Args:
+        trips: The result of `round_trips`.
+        quorum: The number of hosts in a majority.
+        excluded: The host whose answer does not count.
+
+    Returns:
+        The seconds within which `quorum` other hosts answered, or infinity if too few did.
+    """
     others = sorted(seconds for host, seconds in trips.items() if host != excluded)
     return others[quorum - 1] if len(others) >= quorum else math.inf
