@@ -24,6 +24,7 @@ from quorate.core.errors import (
     TooManyCrashes,
     Unavailable,
 )
+from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.hosts.agents.activation.isolation import Isolation
 from quorate.hosts.agents.state.lost_starts import follows_lost_start
@@ -89,7 +90,7 @@ class Crashes:
         self.collector = _Collector(world)
         self._taken: set[str] = set()
         """Agents that were taken over and have not been activated here yet."""
-        self._writes: set[asyncio.Task[None]] = set()
+        self._writes = TaskSet(world.group.own_loop, "crash record")
         self._stopped = False
         self.recorded_under = 0
         """The last lease under which a start was recorded."""
@@ -102,7 +103,7 @@ class Crashes:
     def report_survival(self, lease: int) -> None:
         """Record in the background that this host has outlived `lease` without freezing."""
         if not self._stopped:
-            self._spawn(self._report_survival(lease))
+            self._writes.spawn(self._report_survival(lease))
 
     async def _report_survival(self, lease: int) -> None:
         """Write the report, retrying until this host can reach the group or stops."""
@@ -196,7 +197,7 @@ class Crashes:
         if not writes or self._stopped:
             self.isolation.leave(guard)
             return
-        self._spawn(self._write(guard, writes))
+        self._writes.spawn(self._write(guard, writes))
 
     def on_ended(self, guard: Guard) -> None:
         """Note the end of an attempt, which may leave an isolated piece alone on the host."""
@@ -204,16 +205,11 @@ class Crashes:
         self.isolation.admit_next()
         last = next(iter(self.started), None)
         if last is not None and self.is_alone(last) and not self._stopped:
-            self._spawn(last.mark_alone())
+            self._writes.spawn(last.mark_alone())
 
     def is_alone(self, guard: Guard) -> bool:
         """Return whether the work is isolated, and no other suspect has started beside it."""
         return guard in self.isolation.running and self.started.keys() == {guard}
-
-    def _spawn(self, write: Coroutine[Any, Any, None]) -> None:
-        task = self.world.loop.create_task(write, name="crash record")
-        self._writes.add(task)
-        task.add_done_callback(self._writes.discard)
 
     async def _write(self, guard: Guard, writes: list[commands.Command]) -> None:
         group = self.world.group
@@ -237,8 +233,7 @@ class Crashes:
         self._stopped = True
         self.isolation.stop()
         self.collector.stop()
-        for task in self._writes:
-            task.cancel()
+        self._writes.cancel()
 
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._writes, return_exceptions=True)
