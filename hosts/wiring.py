@@ -68,8 +68,8 @@ class RaftNet:
 class RequestSender:
     """Sends requests and responses between hosts, with lease renewals in the urgent lane.
 
-    Renewals are not relayed. A host that cannot reach the leader cannot commit, so its leases must
-    end.
+    Only the direct link confirms a renewal. A host that cannot reach the leader cannot commit, so
+    its leases must end.
     """
 
     def __init__(self, mesh: Links, relay: Relay) -> None:

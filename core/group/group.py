@@ -236,22 +236,26 @@ class Group:
             self, prefix, namespace=namespace, space=space, from_revision=first, large=self.large
         )
 
-    async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any:
+    async def renew(
+        self, leader: str, leases: list[int], timeout_s: float, *, may_hedge: bool = True
+    ) -> Any:
         """Ask the leader to renew these leases, and return those that are still valid."""
-        hedge = self.scheduler.call_later(HEDGE_AFTER_S, lambda: self._hedge(leader, leases))
+        timer = self.scheduler.call_later(
+            HEDGE_AFTER_S, lambda: self._on_late_renewal(leader, leases, may_hedge)
+        )
         try:
             return await self.requests.ask(leader, KEEPALIVE, [leases], timeout_s)
         finally:
-            hedge.cancel()
+            timer.cancel()
 
-    def _hedge(self, leader: str, leases: list[int]) -> None:
+    def _on_late_renewal(self, leader: str, leases: list[int], may_hedge: bool) -> None:
         """Repeat a renewal through another voter, because it may be stuck behind this host's data.
 
         The leader postpones the expiry when it arrives. Only the direct answer confirms the lease.
         """
         self.late_renewals += 1
         others = [voter for voter in self._voters() if voter not in (leader, self.host_id)]
-        if others and leader != self.host_id:
+        if may_hedge and others and leader != self.host_id:
             self.requests.notify(self.rng.choice(others), HEDGE, [leader, leases])
 
     async def wait_granted(self, place: lines.Place, lease: lines.Losable | None) -> int | None:

@@ -144,9 +144,15 @@ class DisruptionMonitor:
         except UsageError:  # an earlier release cannot show that the others are better
             return
         majority_s, is_still_slow = reply[:2]
-        if is_still_slow:  # unlike an outage that has ended, this weighs as much as it delays
+        if is_still_slow:
             delay_s = max(delay_s, self._now() - began - self._slow_link_s)
-            penalty_s = max(penalty_s, delay_s)
+        # Unlike an outage that has ended meanwhile, a slow link weighs as much as it delays.
+        if (
+            delay_s > penalty_s
+            and is_still_slow
+            and await ping(self._group, leader, self._slow_link_s) is None
+        ):
+            penalty_s = delay_s
         if delay_s > SLOWER_RATIO * majority_s:
             self._raft.lag.on_disrupted(why, penalty_s)
 

@@ -48,7 +48,7 @@ JOIN_TIMEOUT_S: Final = 15.0
 LATE_WAIT_S: Final = 30.0
 """How long a confirmation is awaited after it has become useless, to learn that it is late."""
 LATE_MAX_S: Final = 5.0
-"""A lease is given up when every confirmation has come too late for this long."""
+"""A lease is given up when confirmations have come too late, and none promptly, for this long."""
 
 Listener = Callable[[str], None]
 """Called with "held", "doubtful" or "lost"."""
@@ -74,7 +74,7 @@ class HostLease:
         self._candidate = 0
         """The lease with which the host is joining. It is renewed, but no agent relies on it."""
         self._freezes = FreezeDetector(world.group.clock.monotonic, self._ttl_s)
-        self._late_since = float("inf")
+        self._late_since = self._doubtful_since = float("inf")
         self._started = False
         self.on_survived: Callable[[int], None] = lambda lease: None
         """Called with a lease that ends although this process has not frozen."""
@@ -157,13 +157,13 @@ class HostLease:
                 with self._group.lasting.attempt("the registration of this host for agents"):
                     await self._try_to_join()
                     return
+                self._abandon()  # a renewal would otherwise confirm a lease without a row
                 await asyncio.sleep(JOIN_RETRY_S)
         finally:
             self._joining = False
 
     async def _try_to_join(self) -> None:
         group = self._group
-        self._abandon()  # the lease of an attempt that failed
         await self.released.wait()
         await group.read_point("linearizable", CALL_TIMEOUT_S)
         await group.refresh_time(CALL_TIMEOUT_S)  # agents store times as soon as they run
@@ -245,14 +245,14 @@ class HostLease:
     # --- renewal ----------------------------------------------------------------------------------
 
     @property
-    def _renewed(self) -> int:
+    def _lease_to_renew(self) -> int:
         return self._candidate or self.lease
 
     def _plan(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        if self._stopped or not self._renewed:
+        if self._stopped or not self._lease_to_renew:
             self._freezes.expect()
             return
         # The leader may keep a candidate's keepalives waiting for its disk, so they are not rushed.
@@ -268,7 +268,7 @@ class HostLease:
 
     def _on_timer(self) -> None:
         self._timer = None
-        if self._renewed and not self._stopped:
+        if self._lease_to_renew and not self._stopped:
             self.valid()
             now = self._clock()
             if self._confirmed_at + self._ttl_s / 3 <= now:
@@ -281,23 +281,25 @@ class HostLease:
         if leader is None:
             return
         self._counts["keepalives"] += 1
-        self._spawn(self._keep_alive(leader, self._renewed, now), "agents' lease keepalive")
+        self._spawn(self._keep_alive(leader, self._lease_to_renew, now), "agents' lease keepalive")
 
     async def _keep_alive(self, leader: str, lease: int, sent_at: float) -> None:
-        is_candidate = lease == self._candidate
-        timeout_s = self._ttl_s if is_candidate else self._ttl_s + LATE_WAIT_S
+        was_candidate = lease == self._candidate
+        timeout_s = self._ttl_s if was_candidate else self._ttl_s + LATE_WAIT_S
+        # A hedge confirms nothing here, so it must not keep paused agents from failing over.
+        may_hedge = self.state != "doubtful" or sent_at < self._doubtful_since + self._ttl_s
         try:
-            answer: Any = await self._group.renew(leader, [lease], timeout_s)
+            answer: Any = await self._group.renew(leader, [lease], timeout_s, may_hedge=may_hedge)
         except QuorateError:
             return
-        if lease != self._renewed or self._stopped:
+        if lease != self._lease_to_renew or self._stopped:
             return
         is_alive = isinstance(answer, list) and lease in answer
         if is_alive and self._candidate:
             self._confirmed_at = max(self._confirmed_at, sent_at)
         elif is_alive:
             self._confirm(sent_at)
-        elif not is_candidate:  # a candidate's keepalive may have overtaken its grant
+        elif not was_candidate:  # a candidate's keepalive may have overtaken its grant
             self.on_gone([lease])
 
     def _confirm(self, sent_at: float) -> None:
@@ -308,7 +310,8 @@ class HostLease:
         self._valid_until = self._expiry()
         now = self._clock()
         if now < self._valid_until:
-            self._late_since = float("inf")
+            if now - sent_at < self._ttl_s / 2:  # one that is barely in time is no recovery
+                self._late_since = float("inf")
             if self.state != "held":
                 self._become("held")
         elif now - self._late_since > LATE_MAX_S:
@@ -370,6 +373,7 @@ class HostLease:
 
     def _become_doubtful(self) -> None:
         self._counts["doubtful"] += 1
+        self._doubtful_since = self._clock()
         self._become("doubtful")
 
     def _become(self, state: str) -> None:

@@ -465,3 +465,64 @@ def test_injected_silence_about_survival_fails_the_run(monkeypatch):
     monkeypatch.setattr(Crashes, "_on_survived", lambda self, lease: None)
     with pytest.raises(quorate.QuorateError, match="crashed or froze"):
         run(interrupt_a_step("disk"))
+
+
+@pytest.mark.parametrize(
+    ("bytes_per_s", "queued_bytes", "limit_s"),
+    [(200, 0, 8), (200, 900_000, 14), (16_000, 900_000, 14)],
+)
+@pytest.mark.parametrize("size", [3, 5])
+def test_agents_answer_when_only_their_link_to_the_leader_is_slow(
+    size, bytes_per_s, queued_bytes, limit_s
+):
+    async def main():
+        async with busy_cluster(size) as (cluster, leader, follower):
+            caller = next(one for one in cluster.hosts.values() if one not in (leader, follower))
+            counter = await caller.agents.start(Counter, "counter", hints={"host": follower.id})
+            await wait(12)
+            cluster.world.network.links[follower.id, leader.id].fault.bytes_per_s = bytes_per_s
+            with suppress(quorate.Unavailable):
+                await follower.kv.put("large", bytes(queued_bytes), timeout=0.1)
+            await wait(limit_s)
+            for _ in range(10):
+                assert await counter.options(timeout=3).add()
+                await wait(1)
+
+    run(main())
+
+
+def test_a_lease_is_not_held_after_the_host_failed_to_publish_its_row():
+    async def main():
+        async with busy_cluster() as (_, _, follower):
+            lease, states = follower.runtime.agents.parts.lease, []
+
+            async def time_out_once(timeout_s):
+                del lease._tell
+                await wait(0.9)
+                raise quorate.Timeout("injected")
+
+            lease.when_changed(states.append)
+            lease._tell = time_out_once
+            lease._abandon()
+            await wait(4)
+            assert states == ["lost", "lost", "held"]
+
+    run(main())
+
+
+def test_one_outage_that_has_ended_does_not_stall_a_host():
+    async def main():
+        async with busy_cluster() as (cluster, _, follower):
+            await wait(11)
+            network = cluster.world.network
+            inbound = [link for link in network.of(follower.id) if link.target == follower.id]
+            for link in inbound:
+                network.block(link, float("inf"))
+            await wait(4.5)
+            for link in inbound:
+                network.unblock(link)
+            for _ in range(20):
+                await wait(0.2)
+                assert not follower.status()["stalled"]
+
+    run(main())
