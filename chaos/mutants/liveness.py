@@ -14,7 +14,7 @@ from quorate.core.raft import leader
 from quorate.core.raft.engine import HardenedRaft
 
 
-def _do_nothing(*_: object) -> None:
+def _do_nothing(*_: object, **_options: object) -> None:
     return None
 
 

@@ -66,7 +66,9 @@ class RaftConfig:
     apply_writes_max: int = 2048
     """The same as a number of written or deleted rows, because a small entry can change many."""
     disk_stall_max_s: float = 10.0
-    """A leader steps down if a disk write takes this long."""
+    """A disk write of this length hangs. A leader steps down if its write lasts this long after
+    another voter has finished a later one.
+    """
     transfer_timeout_s: float = 1.0
     """A leadership transfer is abandoned after this long, and the leader accepts commands again."""
     renew_after_s: float = 2.0

@@ -81,6 +81,10 @@ class RaftDriver:
         self._timer: Timer | None = None
         self._timer_at = 0.0
         self._flush_began: float | None = None
+        self._flush_last_index = 0
+        self._overtaken_at: float | None = None
+        self.disk_hangs = False
+        """Whether the current flush has lasted `disk_stall_max_s`."""
         self._retry_storage_at = self._housekeep_at = 0.0
         self._installing: tuple[Snapshot, str, int] | None = None
         self._read_points = ReadPoints()
@@ -280,12 +284,13 @@ class RaftDriver:
         if not self.journal.dirty or self.journal.flushing or now < self._retry_storage_at:
             return
         if self.journal.flush(self._persisted):
-            self._flush_began = now
+            self._flush_began, self._flush_last_index = now, self.journal.last_index
 
     def _persisted(self, error: Exception | None) -> None:
         if self._flush_began is not None:
             self.syncs.observe(self._clock.monotonic() - self._flush_began)
-        self._flush_began = None
+        self._flush_began = self._overtaken_at = None
+        self.disk_hangs = False
         self.lag.on_synced()
         if not self._running:
             return
@@ -364,13 +369,29 @@ class RaftDriver:
         self.forwarding.forget_submits(now)
         if self.forwarding.waiting:
             self.forwarding.give_up_reads(now)
-        began = self._flush_began
-        if began is not None and now - began > self.settings.disk_stall_max_s:
-            self._note_full(f"the disk has not finished a write for {now - began:.0f} s")
+        if self._flush_began is not None:
+            self._check_flush(now, now - self._flush_began)
         if now >= self._retry_storage_at:
             self.maintenance.tend(now)
         if now - self._lag_checked_at >= LAG_CHECK_S:
             self._check_lag(now)
+
+    def _check_flush(self, now: float, flush_s: float) -> None:
+        """Report a flush that hangs, and give up the leadership if another voter's disk works.
+
+        The lag does not show this if the leader needs its own disk for a majority. The others may
+        still have one among themselves, over links that the leader lacks.
+        """
+        engine, limit_s = self.engine, self.settings.disk_stall_max_s
+        if flush_s > limit_s and not self.disk_hangs:
+            self.disk_hangs = True
+            engine.on_notice(f"the disk has not finished a write for {flush_s:.0f} s")
+        if not engine.is_overtaken(self._flush_last_index):
+            self._overtaken_at = None
+        elif self._overtaken_at is None:
+            self._overtaken_at = now
+        elif now - self._overtaken_at > limit_s:
+            engine.resign("its disk hangs, and that of another voter works", needs_majority=False)
 
     def _check_lag(self, now: float) -> None:
         """Give up the leadership and notify the host if this member is slower than the others."""
@@ -448,6 +469,12 @@ class RaftDriver:
     def _on_timer(self) -> None:
         self._timer = None
         self.wake()
+
+    @property
+    def cannot_write(self) -> bool:
+        """Whether this member's disk is full, or hangs while another member leads and commits."""
+        follows = self.engine.leader not in (None, self.host_id)
+        return self.engine.storage_full or (self.disk_hangs and follows and self.lag.is_behind)
 
     def why_slow(self) -> str:
         """Return what is known to delay this member's calls, or ""."""

@@ -84,14 +84,21 @@ class HandoverRules(LeaderRules):
         self._transfer_waiters.append(done)
         self._hand_over(self._clock.monotonic())
 
-    def resign(self, why: str) -> None:
+    def is_overtaken(self, index: int) -> bool:
+        """Return whether this host leads, and another voter has an entry after `index` on disk."""
+        is_voter = self.configuration.is_voter
+        return any(known.held > index and is_voter(peer) for peer, known in self.progress.items())
+
+    def resign(self, why: str, *, needs_majority: bool = True) -> None:
         """Leave the leadership to the other voters for a while, because this host is slow.
 
-        A leader steps down only if the others can form a majority without it. It waits neither for
-        its disk nor for an answer: if its successor does not take over, a normal election follows.
+        A leader waits neither for its disk nor for an answer: if its successor does not take over,
+        a normal election follows.
 
         Args:
             why: The reason, for the log.
+            needs_majority: Whether a leader stays unless the other voters that it hears are a
+                majority.
         """
         now = self._clock.monotonic()
         self._defers_until = now + DEFER_S
@@ -104,7 +111,8 @@ class HandoverRules(LeaderRules):
             and progress.heard_at > heard_since
             and self.configuration.is_voter(peer)
         ]
-        if self.role == LEADER and self._is_majority(set(others)):
+        is_replaceable = self._is_majority(set(others)) if needs_majority else bool(others)
+        if self.role == LEADER and is_replaceable:
             self.on_notice(f"this host gives up the leadership, because {why}")
             successor = max(others, key=lambda peer: self.progress[peer].held)
             self._send(successor, {"type": "timeout_now", "term": self.term, "resigned": True})

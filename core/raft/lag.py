@@ -2,7 +2,8 @@
 
 The measure is the time from the commit of an entry until this member has written it. A commit
 proves that a majority has written the entry, so the time that it took shows how slow the others
-are. If all disks are equally slow, no member lags, and a majority never does.
+are. If all disks are equally slow, no member lags, and a majority never does. Their sync times may
+vary widely, so the comparison includes the slow commits of the recent past.
 
 Time counts only while the event loop runs, so a blocked loop is not mistaken for a slow disk.
 """
@@ -16,8 +17,10 @@ from typing import Final, NamedTuple
 TICK_MAX_S: Final = 0.3
 """A longer gap between two ticks is a stall of the event loop, and counts as this long."""
 SAMPLES_MAX: Final = 1024
-SLOWER_RATIO: Final = 2.0
-"""A lag counts only beyond this multiple of the time that the majority needed for the entry."""
+LAG_RATIO: Final = 2.0
+"""A lag counts only beyond this multiple of the time that the majority needs for an entry."""
+RECENT_COMMITS_MAX: Final = 16
+RECENT_S: Final = 20.0
 DISK_LAG_MAX_S: Final = 2.5
 """A member is behind when its disk has kept a committed entry waiting for this long."""
 LAG_MAX_S: Final = 5.0
@@ -34,6 +37,7 @@ RELAPSE_S: Final = 60.0
 SLOW_SYNC_S: Final = 1.0
 """A sync of this length is reported as a slow disk."""
 PROBE_INTERVAL_S: Final = 0.5
+SLOW_DISK: Final = "its disk is much slower than those of the other hosts"
 
 
 class _Sample(NamedTuple):
@@ -60,8 +64,9 @@ class LagMonitor:
         self._time = 0.0
         self._uncommitted: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
         self._unwritten: deque[_Sample] = deque()
+        self._commits: deque[_Sample] = deque(maxlen=RECENT_COMMITS_MAX)
         self._newest = 0
-        self._commit_s = self._penalty_s = 0.0
+        self._majority_s = self._penalty_s = 0.0
         self._writing_s = self._last_sync_s = self._synced_at = 0.0
         self._slow_at = self._recovered_at = float("-inf")
         self._recovery_s = RECOVERY_FIRST_S
@@ -137,9 +142,11 @@ class LagMonitor:
         self.lag_s = self.disk_lag_s = 0.0
         if self._unwritten:
             oldest = self._unwritten[0]
-            if self._time - oldest.since > SLOWER_RATIO * oldest.commit_s:
+            # The limit keeps one long outage from excusing this member after the others recover.
+            majority_s = max(self._majority_s, self.commit_wait_s, min(oldest.commit_s, LAG_MAX_S))
+            if self._time - oldest.since > LAG_RATIO * majority_s:
                 self.lag_s = self._time - oldest.since
-            if oldest.position <= received and self.sync_s * SLOWER_RATIO >= self.lag_s:
+            if oldest.position <= received and self.sync_s * LAG_RATIO >= self.lag_s:
                 self.disk_lag_s = self.lag_s
         self._update_state(elapsed_s)
 
@@ -147,22 +154,30 @@ class LagMonitor:
         if newest > self._newest:
             self._uncommitted.append(_Sample(newest, self._time))
         self._newest = newest
+        if self._uncommitted and self._uncommitted[0].position <= committed:
+            self._note_commit(_Sample(committed, self._time, self.commit_wait_s))
         while self._uncommitted and self._uncommitted[0].position <= committed:
-            sample = self._uncommitted.popleft()
-            self._commit_s = self._time - sample.since
-            if sample.position > durable and len(self._unwritten) < SAMPLES_MAX:
-                self._unwritten.append(_Sample(sample.position, self._time, self._commit_s))
+            position, since, _ = self._uncommitted.popleft()
+            if position > durable and len(self._unwritten) < SAMPLES_MAX:
+                self._unwritten.append(_Sample(position, self._time, self._time - since))
         while self._unwritten and self._unwritten[0].position <= durable:
             self._unwritten.popleft()
 
+    def _note_commit(self, commit: _Sample) -> None:
+        """Estimate how long the majority needs for an entry."""
+        self._commits.append(commit)
+        recent = sorted(one.commit_s for one in self._commits if one.since > self._time - RECENT_S)
+        # The worst is omitted, because a single slow commit may have waited for an election.
+        self._majority_s = max([commit.commit_s, *recent[:-1]])
+
     def _update_state(self, elapsed_s: float) -> None:
         if self.disk_lag_s > TOLERATED_LAG_S:
-            self.on_disrupted("its disk is much slower than those of the other hosts", elapsed_s)
+            self.on_disrupted(SLOW_DISK, elapsed_s)
         else:
             self._penalty_s = max(0.0, self._penalty_s - PENALTY_DECAY_RATIO * elapsed_s)
         if self.lag_s >= LAG_MAX_S:
             self._stall("it has fallen several seconds behind the other hosts")
-        is_slow_disk = self.sync_s > max(TOLERATED_LAG_S, SLOWER_RATIO * self._commit_s)
+        is_slow_disk = self.sync_s > max(TOLERATED_LAG_S, LAG_RATIO * self._majority_s)
         if self.lag_s > TOLERATED_LAG_S or is_slow_disk:
             self._slow_at = self._time
         elif self.stalled:

@@ -10,6 +10,7 @@ import shutil
 from contextlib import suppress
 from typing import Any, Final
 
+from quorate.core.raft.lag import SLOW_DISK
 from quorate.core.version import VERSION
 from quorate.hosts.runtime import Runtime
 
@@ -30,6 +31,8 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "away": list(runtime.partition.status().unreachable),
         "disk": _disk(runtime),
         "sync_s": round(runtime.raft.lag.sync_s, 3),
+        "disk_hangs": runtime.raft.disk_hangs,
+        "stalled_by_disk": runtime.raft.lag.stalled == SLOW_DISK,
         "stores_full": stores.is_open and stores.replica.log.full,
         "store_peers": peers,
         "store_owners": _store_owners(runtime),

@@ -52,7 +52,8 @@ KINDS: Final = (
     "queue_unserved",
 )
 NETWORK: Final = (
-    "Check firewalls, routes and addresses; `quorate reachability` says why a link fails."
+    "The network may be at fault, or a host may be too slow to keep its connections. Check the "
+    "load, firewalls, routes and addresses; `quorate reachability` says why a link fails."
 )
 
 
@@ -147,8 +148,9 @@ def _of_the_asked(found: Findings) -> Iterator[Found]:
 
 def _able(found: Findings) -> list[str]:
     """Return the voters that answered and can write to disk."""
-    full = [host for host, report in found.reports.items() if report["storage_full"]]
-    return sorted(set(found.voters) - {*found.absent, *full})
+    reports = found.reports.items()
+    unable = [host for host, one in reports if one["storage_full"] or one.get("disk_hangs")]
+    return sorted(set(found.voters) - {*found.absent, *unable})
 
 
 def _of_the_group(found: Findings) -> Iterator[Found]:
@@ -200,7 +202,7 @@ def _of_the_absent(found: Findings) -> Iterator[Found]:
             yield Found("silent", [host], what, remedy, risk)
         elif heard or reached:
             how = f"it reaches {_names(heard)}" if heard else f"it is reached by {_names(reached)}"
-            what = f"host {host} is cut off in one direction"
+            what = f"host {host} is connected in one direction only"
             yield Found("cut_off", [host], what, NETWORK, f"{how}, but not the other way round")
         else:
             remedy = f"Start host {host}, or repair the network connection to it."
@@ -225,8 +227,7 @@ def _of_links(found: Findings) -> Iterator[Found]:
 
 def _of_host(found: Findings, host: str, report: Report) -> Iterator[Found]:
     disk = report["disk"]
-    hangs = report.get("sync_s", 0) >= SLOW_SYNC_S
-    if (report["storage_full"] and not hangs) or report["stores_full"]:
+    if report["storage_full"] or report["stores_full"]:
         remedy = (
             "Free some space, or check whether the disk hangs. The host then resumes automatically."
         )
@@ -252,8 +253,10 @@ def _of_lag(found: Findings, host: str, report: Report) -> Iterator[Found]:
     updates = sum(peer["behind_updates"] or 0 for peer in peers if peer["connected"])
     stalled = report.get("stalled")
     effect = "it runs no agents and serves no clients until it has recovered" if stalled else ""
-    if (sync_s := report.get("sync_s", 0)) >= SLOW_SYNC_S:
+    if (sync_s := report.get("sync_s", 0)) >= SLOW_SYNC_S or report.get("stalled_by_disk"):
         what = f"the disk of host {host} needs {sync_s:.1f} s or more for a write"
+        if sync_s < SLOW_SYNC_S:
+            what = f"the disk of host {host} is much slower than those of the other hosts"
         remedy = "Check the disk's load and its I/O limits, or replace it."
         yield Found("disk_slow", [host], what, remedy, effect)
     elif stalled:

@@ -19,7 +19,7 @@ SEEDS = range(6 if os.environ.get("QUORATE_SOAK") else 1)
 FOLLOWER_FAULTS = ("broken_link", "one_way_cut", "hung_disk")
 FINDINGS = {
     "commit-waits-for-all": "did not answer within 3",
-    "slow-leader-stays": "after the fault",
+    "slow-leader-stays": "did not answer within 15",
     "renewal-waits-for-disk": "the agent call",
 }
 """A fragment of the violation that each injected bug must cause."""

@@ -50,6 +50,44 @@ def test_a_slow_disk_stalls_its_member_once(sync_s):
     assert member.states == [False, True]
 
 
+def seconds_until_lag(commits_s):
+    """Return how long a hung disk goes unnoticed, after commits that took `commits_s`."""
+    lag, ticks = LagMonitor(0.0), 0
+
+    def tick(received, committed, durable):
+        nonlocal ticks
+        ticks += 1
+        lag.tick(
+            ticks * TICK_S, received=received, committed=committed, durable=durable, syncing=True
+        )
+
+    for index, commit_s in enumerate(commits_s):
+        for _ in range(round(commit_s / TICK_S)):
+            tick(index + 1, index, index)
+        tick(index + 1, index + 1, index + 1)
+    began, written = ticks, len(commits_s)
+    while not lag.disk_lag_s:
+        tick(written + 1, written + 1, written)
+    return round((ticks - began) * TICK_S)
+
+
+def test_a_lag_is_compared_with_the_recent_slow_commits():
+    assert seconds_until_lag([2, 0.1, 2, 0.1]) == 4
+
+
+def test_a_single_slow_commit_or_old_ones_do_not_delay_the_detection():
+    assert seconds_until_lag([0, 5, 0]) == 0
+    assert seconds_until_lag([2, 2, *[0] * 16]) == 0
+
+
+def test_the_last_member_to_write_does_not_lag_when_all_disks_hang():
+    lag = LagMonitor(0.0)
+    lag.tick(0.0, received=1, committed=1, durable=0, syncing=True)
+    for ticks in range(1, 400):
+        lag.tick(ticks * TICK_S, received=2, committed=1, durable=0, syncing=True)
+    assert not lag.stalled and not lag.lag_s
+
+
 def test_recovery_takes_longer_after_each_relapse():
     member = Member()
     waits = []

@@ -107,12 +107,12 @@ def test_a_leader_whose_disk_hangs_is_replaced_and_costs_no_lease(size):
 
 
 def test_renewals_need_no_disk_even_if_the_slow_leader_stays(monkeypatch):
-    monkeypatch.setattr(HardenedRaft, "resign", lambda self, why: None)
+    monkeypatch.setattr(HardenedRaft, "resign", lambda self, why, **_: None)
     assert run(hang_leader(3)) == (False, True)
 
 
 def test_injected_renewals_that_wait_for_the_disk_lose_the_lock(monkeypatch):
-    monkeypatch.setattr(HardenedRaft, "resign", lambda self, why: None)
+    monkeypatch.setattr(HardenedRaft, "resign", lambda self, why, **_: None)
     monkeypatch.setattr(
         Group,
         "confirm_leadership",
@@ -149,6 +149,106 @@ def test_equally_slow_disks_move_nothing_and_are_reported(size):
             problems = (await leader.health()).problems
             slow = [problem.hosts[0] for problem in problems if problem.kind == "disk_slow"]
             assert slow == sorted(cluster.hosts)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("sync_s", [12.0, 30.0])
+def test_disks_that_all_hang_cost_no_leader_or_lock_and_are_not_called_full(sync_s, caplog):
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            lock, term = follower.lock("rebuild"), leader.status()["term"]
+            await lock.acquire()
+            caplog.set_level(logging.INFO, quorate.__name__)
+            for host in cluster.hosts.values():
+                set_sync_time(cluster, host, sync_s)
+            await wait(11.5)
+            kinds = {problem.kind for problem in (await leader.health()).problems}
+            assert kinds == {"no_quorum", "disk_slow"}
+            assert await follower.kv.get("missing", timeout=1) is None
+            with pytest.raises(quorate.OutcomeUnknown, match="or more for a write"):
+                await follower.kv.put("key", 1, timeout=1)
+            await wait(55)
+            assert (follower.leader, follower.status()["term"]) == (leader.id, term)
+            assert not lock.lost
+            assert "has not finished a write" in caplog.text
+            events = {getattr(one, "quorate_event", {}).get("kind") for one in caplog.records}
+            assert not events & {"disk.full", "host.stalled"}
+
+    run(scenario())
+
+
+def test_a_hung_leader_resigns_for_a_majority_that_it_does_not_reach():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            network = cluster.world.network
+            for pair in ((leader.id, follower.id), (follower.id, leader.id)):
+                network.block(network.links[pair], 2.0)
+            disk_of(cluster, leader).hung = True
+            await wait(14)
+            await follower.kv.put("key", 1, timeout=1)
+
+    run(scenario())
+
+
+def test_a_host_whose_disk_hangs_alone_writes_through_the_leader():
+    async def scenario():
+        async with busy_cluster() as (cluster, _, follower):
+            await follower.kv.put("key", 1)
+            disk_of(cluster, follower).hung = True
+            await wait(12)
+            await follower.kv.put("key", 2, timeout=1)
+            assert "slower" in not_ready_reason(follower.status())
+
+    run(scenario())
+
+
+def test_equally_erratic_disks_move_nothing():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, _):
+            term = leader.status()["term"]
+            for host in cluster.hosts.values():
+                disk = disk_of(cluster, host)
+                disk.latency_min_s, disk.latency_max_s = 0.05, 3.0
+            for _ in range(150):
+                await wait(1)
+                assert not any(host.status()["stalled"] for host in cluster.hosts.values())
+            assert leader.status()["term"] == term
+
+    run(scenario())
+
+
+def test_a_host_that_short_syncs_have_stalled_is_reported_as_a_slow_disk():
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            set_sync_time(cluster, follower, 0.7)
+            await wait(15)
+            [problem] = (await leader.health()).problems
+            assert (problem.kind, *problem.hosts) == ("disk_slow", follower.id)
+            assert "much slower" in problem.text
+
+    run(scenario())
+
+
+def test_health_does_not_blame_the_network_for_a_throttled_host():
+    async def throttle(machine):
+        while True:
+            machine.pause()
+            try:
+                await wait(0.45)
+            finally:
+                machine.resume()
+            await wait(0.02)
+
+    async def scenario():
+        async with busy_cluster() as (cluster, leader, follower):
+            fault = asyncio.create_task(throttle(cluster.world.machines[follower.id]))
+            await wait(20)
+            problems = [one for _ in range(8) for one in (await leader.health()).problems]
+            fault.cancel()
+            one_way = [problem for problem in problems if problem.kind == "cut_off"]
+            assert one_way
+            assert all("cut off" not in one.text and "too slow" in one.remedy for one in one_way)
 
     run(scenario())
 
