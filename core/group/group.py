@@ -373,7 +373,7 @@ class Group:
         self._folders = folders - {""}
 
     def on_quorum(self, reachable: bool) -> None:
-        """Record whether this host is connected to a majority of the voters, counting itself."""
+        """Record whether this host reaches a majority of the voters, or a leader that does."""
         self.quorum_reachable = reachable
         self.submitter.set_quorum_reachable(reachable)
         self.reads.quorum_reachable = reachable
