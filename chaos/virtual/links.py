@@ -207,6 +207,12 @@ class VirtualLinks:
         fault = self._network.links[self.host_id, peer].fault
         return self._network.queue.now - fault.blocked_at if fault.blocked else 0.0
 
+    def delay_s(self, peer: str) -> float:
+        """Return how long a ping would wait for its ack, behind the bytes that are in flight."""
+        links, now = self._network.links, self._network.queue.now
+        fault, busy_until = links[self.host_id, peer].fault, links[self.host_id, peer].busy_until
+        return max(0.0, busy_until - now) + fault.slow_s + links[peer, self.host_id].fault.slow_s
+
     def rtt(self, peer: str) -> float | None:
         return RTT_S if peer in self._up else None
 

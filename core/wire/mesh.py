@@ -324,6 +324,11 @@ class Mesh:
         link = self._links.get(peer)
         return link.silent_s(self._clock.monotonic()) if link is not None and link.up else 0.0
 
+    def delay_s(self, peer: str) -> float:
+        """The age of the oldest ping that `peer` has not acknowledged, or 0 if there is none."""
+        link = self._links.get(peer)
+        return link.reach.delay_s(self._clock.monotonic()) if link is not None else 0.0
+
     def rtt(self, peer: str) -> float | None:
         """The smoothed round-trip time in seconds; None when unknown."""
         link = self._links.get(peer)

@@ -26,7 +26,7 @@ class Reach:
         self.heard_at_s: float | None = None
         """When the last byte arrived on the inbound link."""
         self._pending: dict[int, float] = {}
-        self._number = 0
+        self._number = self._acknowledged = 0
 
     def ping(self, now_s: float) -> int:
         """Record a new ping and return its number."""
@@ -48,7 +48,12 @@ class Reach:
     def on_ack(self, number: int, now_s: float) -> None:
         """Record that the peer received a ping. This says nothing about the inbound link."""
         if 0 < number <= self._number:
-            self.acknowledged_at_s = now_s
+            self.acknowledged_at_s, self._acknowledged = now_s, number
+
+    def delay_s(self, now_s: float) -> float:
+        """Return the age of the oldest ping that has not been acknowledged, or 0."""
+        sent = (at_s for number, at_s in self._pending.items() if number > self._acknowledged)
+        return now_s - next(sent, now_s)
 
     def silent_s(self, since_s: float, now_s: float) -> float:
         """Return how long a link that has been up since `since_s` has gone unacknowledged."""

@@ -1,4 +1,4 @@
-"""Routes messages through a third host while the direct link to their target is broken.
+"""Routes messages through a third host while the direct link to their target is broken or slow.
 
 A route is checked from end to end by probes, so it leads only through and to hosts that support
 relaying. It has one intermediate host at most.
@@ -15,6 +15,7 @@ Invariants:
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -33,6 +34,13 @@ RELAY: Final = "relay"
 CHECK_INTERVAL_S: Final = 0.25
 SILENCE_MAX_S: Final = 1.5
 """A link or a route is avoided after this long without an acknowledgement."""
+SLOWER_RATIO: Final = 8
+"""A slow link is avoided once its delay is this many times that of a trial through another host."""
+RETURN_RATIO, RETURN_MARGIN_S = 2, 0.25
+"""Traffic returns to a link whose trial takes at most this multiple of the route's, plus this."""
+TRIAL_BYTES: Final = 32 * 1024
+"""The padding of a trial. Without it, any idle link would look faster than a busy one."""
+TRIAL_GAP_MIN_S, TRIAL_GAP_MAX_S = 1.0, 30.0
 PROBED_HOSTS_MAX: Final = 3
 """How many hosts are tried as the relay for one target in each check."""
 HELD_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -60,6 +68,18 @@ class _RelayedRoute:
     """Whether the route is being left. New messages are held until the others have arrived."""
     held: list[bytes] = field(default_factory=list[bytes])
     held_bytes: int = 0
+
+
+@dataclass(slots=True)
+class _Trials:
+    """The padded probes that compare the direct link to one target with a relayed route."""
+
+    count: int = 0
+    gap_s: float = TRIAL_GAP_MIN_S
+    due_at: float = -math.inf
+    via: str = ""
+    relayed_s: float = math.inf
+    """The best round trip, which was through `via`."""
 
 
 @dataclass(slots=True)
@@ -103,6 +123,7 @@ class Relay:
         """By target. A target without a relayed route is reached by its direct link."""
         self._offers: dict[str, str] = {}
         """By target, a host through which a probe has returned since the last check."""
+        self._trials: dict[str, _Trials] = {}
         self._route_numbers: dict[str, int] = {}
         self._newest_routes: dict[tuple[str, object], int] = {}
         """The highest route number received, by (sender, incarnation)."""
@@ -168,6 +189,13 @@ class Relay:
     def _works(self, peer: str) -> bool:
         return self._links.is_up(peer) and self._links.silent_s(peer) <= SILENCE_MAX_S
 
+    def _is_fast(self, peer: str) -> bool:
+        return self._works(peer) and self._links.delay_s(peer) <= SILENCE_MAX_S
+
+    def _relays(self, is_usable: Callable[[str], bool]) -> list[str]:
+        links = self._links
+        return [via for via in links.peers if RELAY in links.about(via) and is_usable(via)]
+
     def _check_routes(self) -> None:
         self._timer = self._scheduler.call_later(CHECK_INTERVAL_S, self._check_routes)
         self._checks += 1
@@ -182,23 +210,58 @@ class Relay:
                 self._reset_route(peer, None)
                 continue
             self._post(route.via, peer, {"probe": now})
-            route.is_draining = route.is_draining or self._works(peer)
+            if not route.is_draining and self._is_fast(peer):
+                self._send_trial(peer, [route.via, peer], now)
             if route.is_draining or route.sent_bytes != route.arrived_bytes:
                 probe = [route.opened_at, *route.sent_bytes]
                 self._post(route.via, peer, {"probe": probe}, Lane.NORMAL)
         for target in list(self._backlogs):
             self._send_backlog(target)
-        peers = self._links.peers
-        for peer in peers:
-            if peer in self._routes or self._works(peer):
+        for peer in self._links.peers:
+            if peer in self._routes:
+                continue
+            if self._works(peer):
+                self._avoid_if_slow(peer, now)
                 continue
             if peer in offers and self._works(offers[peer]):
                 self._reset_route(peer, _RelayedRoute(offers[peer], now, now))
                 continue
-            relays = [via for via in peers if RELAY in self._links.about(via) and self._works(via)]
+            relays = self._relays(self._works)
             for step in range(min(PROBED_HOSTS_MAX, len(relays))):
                 via = relays[(self._checks * PROBED_HOSTS_MAX + step) % len(relays)]
                 self._post(via, peer, {"probe": now})
+
+    def _avoid_if_slow(self, peer: str, now: float) -> None:
+        """Replace a working link by a relayed route that is much faster."""
+        trials = self._trials.get(peer)
+        if self._is_fast(peer):
+            if trials is not None:
+                trials.relayed_s = math.inf
+                if now >= trials.due_at:
+                    del self._trials[peer]
+        elif trials is not None and self._links.delay_s(peer) > SLOWER_RATIO * trials.relayed_s:
+            self._reset_route(peer, _RelayedRoute(trials.via, now, now))
+        elif relays := self._relays(self._is_fast):
+            self._send_trial(peer, [relays[(trials.count if trials else 0) % len(relays)]], now)
+
+    def _send_trial(self, peer: str, first_hops: list[str], now: float) -> None:
+        """Send a padded probe through each host, with backoff because it loads the links."""
+        trials = self._trials.setdefault(peer, _Trials())
+        if now >= trials.due_at:
+            trials.count += 1
+            trials.due_at, trials.gap_s = now + trials.gap_s, min(2 * trials.gap_s, TRIAL_GAP_MAX_S)
+            probe = {"probe": ["trial", now], "padding": bytes(TRIAL_BYTES)}
+            for via in first_hops:
+                self._post(via, peer, probe, Lane.NORMAL)
+
+    def _on_trial(self, via: str, peer: str, trip_s: float) -> None:
+        trials, route = self._trials.get(peer), self._routes.get(peer)
+        if trials is None:
+            return
+        if via != peer:
+            trials.relayed_s, trials.via = min((trials.relayed_s, trials.via), (trip_s, via))
+        elif route is not None and trip_s <= RETURN_RATIO * trials.relayed_s + RETURN_MARGIN_S:
+            route.is_draining = True
 
     def _reset_route(self, peer: str, route: _RelayedRoute | None) -> None:
         """Replace a route that may have lost messages. None selects the direct link."""
@@ -206,6 +269,7 @@ class Relay:
         self._route_numbers[peer] = self._route_numbers.get(peer, 0) + 1
         if route is None:
             del self._routes[peer]
+            self._trials.pop(peer, None)
         else:
             self._routes[peer] = route
         if was_up:
@@ -214,24 +278,26 @@ class Relay:
             self._on_route(peer, True)
 
     def _on_echo(self, via: str, peer: str, probe: object) -> None:
-        route = self._routes.get(peer)
-        if route is None:
-            self._offers.setdefault(peer, via)
-        elif route.via == via:
-            route.confirmed_at = self._clock.monotonic()
-            match probe:
-                case [route.opened_at, int(urgent), int(normal), int(bulk)]:
-                    route.arrived_bytes = [urgent, normal, bulk]
-                    if route.is_draining and route.arrived_bytes == route.sent_bytes:
-                        self._return_to_link(peer, route)
-                case _:
-                    pass
+        route, now = self._routes.get(peer), self._clock.monotonic()
+        if route is not None and route.via == via:
+            route.confirmed_at = now
+        match probe:
+            case ["trial", float(sent_at)]:
+                self._on_trial(via, peer, now - sent_at)
+            case _ if route is None:
+                self._offers.setdefault(peer, via)
+            case [route.opened_at, int(urgent), int(normal), int(bulk)] if route.via == via:
+                route.arrived_bytes = [urgent, normal, bulk]
+                if route.is_draining and route.arrived_bytes == route.sent_bytes:
+                    self._return_to_link(peer, route)
+            case _:
+                pass
 
     def _return_to_link(self, peer: str, route: _RelayedRoute) -> None:
         """Leave a route whose messages have all arrived, without failing the calls under way."""
         sent = all(self._links.send(peer, codec.loads(body)) for body in route.held)
         if sent and self._links.is_up(peer):
-            del self._routes[peer]
+            del self._routes[peer], self._trials[peer]
         else:
             self._reset_route(peer, None)
 

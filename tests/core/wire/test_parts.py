@@ -85,3 +85,13 @@ def test_who_may_replace_a_connection() -> None:
     assert _decide(b"new", 1, 0.1, twin=b"new") == Code.DUPLICATE  # the old one spoke since
     assert _decide(b"new", 1, 2.6) is None  # the old one is dead
     assert _decide(b"new", 1, 2.6, twin=b"new") is None
+
+
+def test_delay_is_the_age_of_the_oldest_unacknowledged_ping() -> None:
+    reach = Reach()
+    first, second = reach.ping(1.0), reach.ping(2.0)
+    assert reach.delay_s(4.0) == 3.0
+    reach.on_ack(first, 4.0)
+    assert reach.delay_s(4.0) == 2.0
+    reach.on_ack(second, 5.0)
+    assert reach.delay_s(9.0) == 0.0

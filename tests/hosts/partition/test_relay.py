@@ -253,3 +253,69 @@ def test_a_full_route_refuses_one_lane_and_loses_nothing(monkeypatch: pytest.Mon
             assert not caller.runtime.relay._routes
 
     run(scenario())
+
+
+def slow_down(network, pairs, slow_s: float, bytes_per_s: float | None) -> None:
+    for pair in pairs:
+        fault = network.links[pair].fault
+        fault.slow_s, fault.bytes_per_s = slow_s, bytes_per_s
+
+
+@pytest.mark.parametrize("both_ways", [True, False])
+@pytest.mark.parametrize(("slow_s", "bytes_per_s"), [(3.0, None), (0.0, 2000)])
+def test_a_slow_link_is_avoided_until_it_recovers(
+    slow_s: float, bytes_per_s: float | None, both_ways: bool
+) -> None:
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, recorder):
+            pairs = [(caller.id, owner.id), (owner.id, caller.id)][: 1 + both_ways]
+            slow_down(network, pairs, slow_s, bytes_per_s)
+            recorder.tell.size(random.randbytes(20_000))
+            await asyncio.sleep(3)  # tidy-ok: virtual time
+            for _ in range(25):  # the link looks fast whenever it is idle
+                async with asyncio.timeout(0.5):
+                    assert await recorder.size(random.randbytes(20_000)) == 20_000
+                await asyncio.sleep(3)  # tidy-ok: virtual time
+            assert caller.runtime.relay._route_numbers == {owner.id: 1}
+            network.heal()
+            for _ in range(16):
+                assert await recorder.recorded(2.0) == []
+            assert not caller.runtime.relay._routes and not owner.runtime.relay._routes
+
+    run(scenario())
+
+
+def test_messages_keep_their_order_when_a_slow_link_is_left_and_used_again() -> None:
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, _):
+            received: list[int] = []
+            owner.runtime.relay._deliver = lambda _, message: received.extend(message.get("n", ()))
+            slow_down(network, [(caller.id, owner.id)], 3.0, None)
+            for number in range(300):
+                if number == 100:
+                    network.heal()
+                assert caller.runtime.relay.send(owner.id, {"type": "res", "n": [number]})
+                await asyncio.sleep(0.05)  # tidy-ok: virtual time
+            assert received == list(range(received[0], 300))
+            assert received[0] < 60 and not caller.runtime.relay._routes
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("slow_s", "bytes_per_s", "size_bytes"), [(1.0, None, 1), (0.0, 8000, 8000), (0.0, 1e5, 90_000)]
+)
+def test_equally_slow_links_stay_in_use_when_one_is_busy(
+    slow_s: float, bytes_per_s: float | None, size_bytes: int
+) -> None:
+    async def scenario() -> None:
+        async with followers() as (network, caller, owner, _):
+            slow_down(network, network.links, slow_s, bytes_per_s)
+            for _ in range(40):
+                message = {"type": "res", "data": bytes(size_bytes)}
+                caller.runtime.relay.send(owner.id, message)
+                await asyncio.sleep(0.5)  # tidy-ok: virtual time
+            assert not caller.runtime.relay._route_numbers
+            assert not owner.runtime.relay._route_numbers
+
+    run(scenario())
