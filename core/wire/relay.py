@@ -38,8 +38,10 @@ SLOWER_RATIO: Final = 8
 """A slow link is avoided once its delay is this many times that of a trial through another host."""
 RETURN_RATIO, RETURN_MARGIN_S = 2, 0.25
 """Traffic returns to a link whose trial takes at most this multiple of the route's, plus this."""
-TRIAL_BYTES: Final = 32 * 1024
-"""The padding of a trial. Without it, any idle link would look faster than a busy one."""
+TRIAL_BYTES: Final = 48 * 1024
+"""The padding of a trial. `SLOWER_RATIO` times this exceeds the buffers in which a ping waits, so
+an idle link does not look much faster than a busy one of the same bandwidth.
+"""
 TRIAL_GAP_MIN_S, TRIAL_GAP_MAX_S = 1.0, 30.0
 PROBED_HOSTS_MAX: Final = 3
 """How many hosts are tried as the relay for one target in each check."""
@@ -258,10 +260,11 @@ class Relay:
         trials, route = self._trials.get(peer), self._routes.get(peer)
         if trials is None:
             return
-        if via != peer:
-            trials.relayed_s, trials.via = min((trials.relayed_s, trials.via), (trip_s, via))
-        elif route is not None and trip_s <= RETURN_RATIO * trials.relayed_s + RETURN_MARGIN_S:
-            route.is_draining = True
+        if via == peer:
+            if route is not None and trip_s <= RETURN_RATIO * trials.relayed_s + RETURN_MARGIN_S:
+                route.is_draining = True
+        elif trip_s < min(trials.relayed_s, SILENCE_MAX_S):  # a slower route would not last
+            trials.relayed_s, trials.via = trip_s, via
 
     def _reset_route(self, peer: str, route: _RelayedRoute | None) -> None:
         """Replace a route that may have lost messages. None selects the direct link."""

@@ -13,6 +13,7 @@ from quorate.chaos.virtual.liveness.configuration import Conditions, draw_option
 from quorate.chaos.virtual.seeds import Task
 from quorate.core.errors import UsageError
 from quorate.core.group.lease_keeper import LeaseKeeper
+from quorate.core.wire.relay import Relay
 
 TASK = Task(("liveness",))
 SEEDS = range(6 if os.environ.get("QUORATE_SOAK") else 1)
@@ -117,7 +118,8 @@ REGRESSIONS = {
     "outages of one second": 5133,
     "a stall during a call": 6221,
     "a split vote on slow links": 7083,
-    "renewals behind large writes": 5167,
+    "renewals behind large writes": 5400,
+    "a busy link among narrow ones": 5167,
     "a store's owner behind slow links": 6121,
     "a store's owner that flaps": 6248,
     "slow disks everywhere under large writes": 5274,
@@ -137,6 +139,15 @@ def test_renewals_without_hedging_cost_a_healthy_host_its_agent(
     monkeypatch.setattr(LeaseKeeper, "_on_hedge", lambda self, peer, args, reply: reply(None))
     report = TASK.run(TASK.options(REGRESSIONS["renewals behind large writes"]))
     assert "healthy host" in report.findings[0]
+
+
+def test_the_busy_link_of_a_host_with_narrow_links_is_not_relayed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    changes: list[object] = []
+    monkeypatch.setattr(Relay, "_reset_route", lambda self, peer, route: changes.append(route))
+    TASK.run(TASK.options(REGRESSIONS["a busy link among narrow ones"]))
+    assert not changes
 
 
 @pytest.mark.parametrize("case", REGRESSIONS)
