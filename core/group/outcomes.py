@@ -65,7 +65,7 @@ REFUSALS: Mapping[str, Row] = {
         StorageFull,
         True,
         Retry.NEVER,
-        "the leader's disk is full or hangs; writes resume when space returns or the disk recovers",
+        "the leader's disk is full; writes resume when space returns",
     ),
     "TRANSFERRING": Row(NotLeader, True, Retry.LATER, "the leadership is being handed over"),
     "REMOVED": Row(
