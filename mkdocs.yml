@@ -70,6 +70,7 @@ nav:
       - experiments.md
       - deploying.md
       - operate.md
+      - upgrades.md
       - backup.md
       - security.md
       - monitoring.md

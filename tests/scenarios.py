@@ -11,6 +11,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from quorate.chaos.virtual import cluster
+from quorate.core.group.versions import CommandVersions
 
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 """Settings of test clusters: elections in a fraction of a second."""
@@ -34,3 +35,14 @@ async def _bounded(scenario: Coroutine[Any, Any, Any]) -> Any:
     left = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
     assert not left, f"tasks left over: {left}"
     return result
+
+
+def add_old_member(monkeypatch, *, lacks):
+    """Make every host see a member "old" without a command version. Return what upgrades it."""
+    lacking = CommandVersions._lacking
+
+    def with_old_member(self, version):
+        return ["old"] if version >= lacks else lacking(self, version)
+
+    monkeypatch.setattr(CommandVersions, "_lacking", with_old_member)
+    return lambda: monkeypatch.setattr(CommandVersions, "_lacking", lacking)

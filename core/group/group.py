@@ -37,6 +37,7 @@ from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
 from quorate.core.group.suspects import Suspects
 from quorate.core.group.transport import KEEPALIVE, check_timeout
+from quorate.core.group.versions import CommandVersions
 from quorate.core.group.watch import Watch
 from quorate.core.lasting import LastingErrors
 from quorate.core.machine import commands, results
@@ -132,12 +133,13 @@ class Group:
             limits=limits,
             storage_full=storage_full,
         )
+        self.versions = CommandVersions(self)
         self.once = Once(
             self,
             clock=clock,
             new_id=self.new_id,
             chance=rng.random,
-            use_encoder=self.submitter.use_encoder,
+            versions=self.versions,
         )
         self.large = LargeOnMember(self)
         self.reads = Reads(
@@ -312,7 +314,7 @@ class Group:
         """Return `read_time_ms`, for a `commands.Ttl` that is about to be proposed."""
         now_ms = await self.read_time_ms(timeout)
         if now_ms is not None:
-            self.once.use_version(commands.TIME_VERSION)
+            self.versions.use(commands.TIME_VERSION)
         return now_ms
 
     # --- calls to the driver ----------------------------------------------------------------------

@@ -25,7 +25,8 @@ from quorate.core.errors import (
     Unreadable,
     UsageError,
 )
-from quorate.core.group.once import Named, Once, Proposing
+from quorate.core.group.once import Named, Proposing
+from quorate.core.group.versions import CommandVersions
 from quorate.core.lasting import LastingErrors
 from quorate.core.machine import commands, limits, ops, results
 from quorate.core.machine.commands import LARGE_VERSION, Command
@@ -73,7 +74,7 @@ class Member(Way, Protocol):
     """The part of `Group` that this module uses."""
 
     @property
-    def once(self) -> Once: ...
+    def versions(self) -> CommandVersions: ...
     async def read_point(self, level: str, timeout: float | None) -> Machine: ...
 
 
@@ -339,13 +340,13 @@ class LargeOnMember(Large):
         Raises:
             NotCommitted: A member has not reported that it supports them.
         """
-        once, left = self._group.once, self.countdown(left_s)
-        while not once.may_use(LARGE_VERSION):
+        versions, left = self._group.versions, self.countdown(left_s)
+        while not versions.may_use(LARGE_VERSION):
             await self._group.read_point("linearizable", left())
-            if once.may_use(LARGE_VERSION):
+            if versions.may_use(LARGE_VERSION):
                 return
-            if (behind := ", ".join(once.behind(LARGE_VERSION))) or left() <= 2 * AGAIN_S:
-                why = f"start or upgrade {behind}" if behind else "the upgrade is about to finish"
+            if (remedy := versions.why_not(LARGE_VERSION)) or left() <= 2 * AGAIN_S:
+                why = remedy or "the upgrade is about to finish"
                 raise NotCommitted(
                     "a value of more than 1 MiB needs a release that supports it on every member: "
                     f"{why}, and repeat the call. Nothing was changed"

@@ -1,14 +1,12 @@
 """Makes commands idempotent with request IDs. An ID applies to one scope (`thing`), such as a key.
 
 The ID is part of the command (`core/machine/request_ids.py`), so all attempts from all hosts are
-the same request. A host of an older release would stop at such a command, so none is sent until all
-members are known to support it. The log then records that permanently, and connections from older
-hosts are rejected.
+the same request. No such command is sent before all members support it (`versions.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable
 from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, Protocol, TypedDict, TypeVar
@@ -22,19 +20,16 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.fitting import check_text
-from quorate.core.group.submitter import Applied, EncodeBatch
+from quorate.core.group.submitter import Applied
+from quorate.core.group.versions import CommandVersions
 from quorate.core.machine import commands, ops, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import REQUEST_KEY_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import Retry, retry_of
-from quorate.core.wire.about import About
 
 REQUEST_ID_CHARS_MAX: Final = 256
 ONCE_OVERHEAD_BYTES: Final = 24
-COMMANDS: Final = "commands"
-KNOWN: Final = {COMMANDS: commands.COMMAND_VERSION}
-"""The newest command version that this release supports, as reported in the handshake."""
 
 NAMESPACE: Final = "quorate.once"
 VALUE: Final = "value"
@@ -85,17 +80,6 @@ def check_request_id(request_id: object) -> str:
             f"{request_id!r:.60}"
         )
     return check_text(request_id, "a request id")
-
-
-def knows_commands(about: About, version: int) -> bool:
-    """Return whether a host has reported that it supports commands of this version."""
-    told = about.get(COMMANDS)
-    return isinstance(told, int) and told >= version
-
-
-def behind(members: Iterable[str], about: Callable[[str], About], version: int) -> list[str]:
-    """Return the members that have not reported that they support commands of this version."""
-    return [host for host in members if not knows_commands(about(host), version)]
 
 
 def _first_value(answer: Any, request_id: str) -> Any:
@@ -216,7 +200,7 @@ class Named:
 
 
 class Once(Named):
-    """One per host. `behind(version)`: the members that are not known to support a version."""
+    """Proposes commands under request IDs on a member, and enables them in the group."""
 
     def __init__(
         self,
@@ -225,38 +209,12 @@ class Once(Named):
         clock: Clock,
         new_id: Callable[[], int],
         chance: Callable[[], float],
-        use_encoder: Callable[[EncodeBatch], object],
+        versions: CommandVersions,
     ) -> None:
         super().__init__(group, clock=clock, new_id=new_id, chance=chance)
         self._group = group
-        self._use_encoder = use_encoder
-        self.behind: Callable[[int], Sequence[str]] = lambda version: ()
+        self._versions = versions
         self._may = False
-        self._version = commands.RELEASED_VERSION
-        self.turned_away: dict[str, str] = {}
-        """The hosts whose release cannot apply this group's log, each with its rejection
-        message.
-        """
-        self.on_turned_away: Callable[[], object] = tuple[str, ...]
-
-    def why_not(self, peer: str, about: About) -> str:
-        """Return why a host's connection must be rejected, or "" to accept it.
-
-        A release that does not know the commands in the log would stop at them.
-        """
-        self.turned_away.pop(peer, None)
-        machine = self._group.machine
-        version = commands.TIME_VERSION if machine.time.era else commands.REQUESTS_VERSION
-        version = max(version, machine.log_version)
-        if not (machine.time.era or machine.request_generation) or knows_commands(about, version):
-            return ""
-        why_not = self.turned_away[peer] = (
-            f"the log of this group has commands of version {version}, but the release of host "
-            f"{peer} supports only {about.get(COMMANDS, commands.RELEASED_VERSION)}: install the "
-            "release of the other hosts there, and restart it"
-        )
-        self.on_turned_away()
-        return why_not
 
     def is_done(self, thing: str, request_id: str) -> bool:
         """Return whether this host has applied the request."""
@@ -273,42 +231,20 @@ class Once(Named):
         """
         if self._may:
             return
-        if not self._group.machine.request_generation and self.lacking_request_ids():
+        if self._versions.why_not(commands.REQUESTS_VERSION):
             await self._group.read_point("linearizable", left_s)
         if self._group.machine.request_generation:
             self.become_able()
             return
-        behind = self.lacking_request_ids()
-        if behind:
+        if remedy := self._versions.why_not(commands.REQUESTS_VERSION):
             raise NotCommitted(
                 "count(), request_id= and retry= need a release that supports them on every "
-                f"member, and {', '.join(behind)} did not report support: start or upgrade it, or "
-                "call without them. Nothing was changed"
+                f"member: {remedy}, or call without them. Nothing was changed"
             )
         self.become_able()
         await self._group.propose(commands.turn_requests(0), ONCE_OVERHEAD_BYTES, left_s)
 
     def become_able(self) -> None:
         """Allow request IDs in batches from now on. All members must support them."""
-        self.use_version(commands.REQUESTS_VERSION)
+        self._versions.use(commands.REQUESTS_VERSION)
         self._may = True
-
-    def lacking_request_ids(self) -> Sequence[str]:
-        """Return the members that are not known to support request IDs."""
-        return () if self._group.machine.time.era else self.behind(commands.REQUESTS_VERSION)
-
-    def may_use(self, version: int) -> bool:
-        """Return whether the log says that all members support this version, 6 or later.
-
-        If so, this host's batches have that version from now on.
-        """
-        if self._group.machine.log_version < version:
-            return False
-        self.use_version(version)
-        return True
-
-    def use_version(self, version: int) -> None:
-        """Mark batches with at least this version from now on. All members must support it."""
-        if version > self._version:
-            self._version = version
-            self._use_encoder(partial(commands.encode_batch, version=version))

@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
-from quorate.core.machine.commands import turn_requests
+from quorate.core.machine.commands import REQUESTS_VERSION, turn_requests
 
 KEPT_S: Final = 3600.0
 LOOK_S: Final = 60.0
@@ -49,7 +49,7 @@ class RequestKeeper:
         if not self._group.leads:
             return
         if not generation:
-            if not self._group.once.lacking_request_ids():
+            if not self._group.versions.why_not(REQUESTS_VERSION):
                 self._group.once.become_able()
                 self._turn(0)
         elif max(now - self._since, self._age_s()) >= KEPT_S and machine.requests_size_bytes:

@@ -24,7 +24,8 @@ from quorate.core.group.group import Group
 from quorate.core.group.requests import ANSWERING_REQUESTS_MAX, Reply
 from quorate.core.group.wall_clocks import Span
 from quorate.core.machine import commands, results
-from quorate.core.machine.commands import COMMAND_VERSION, TIME_VERSION
+from quorate.core.machine.commands import TIME_VERSION
+from quorate.core.version import COMMAND_VERSION
 
 REPORT: Final = "time.report"
 WORK: Final = "recording cluster time and expiring keys"
@@ -142,13 +143,13 @@ class TimeKeeper:
                 reply(answer)
 
     def _awaits_upgrade(self) -> bool:
-        return not self._group.time.has_begun and bool(self._group.once.behind(TIME_VERSION))
+        return bool(self._group.versions.why_not(TIME_VERSION))
 
     def _new_version(self) -> int:
-        """Return the newest command version that all members support and the log lacks, or 0."""
+        """Return the newest command version that the group can switch to, or 0."""
         group = self._group
         newer = range(COMMAND_VERSION, max(group.machine.log_version, TIME_VERSION), -1)
-        return next((version for version in newer if not group.once.behind(version)), 0)
+        return next((version for version in newer if not group.versions.why_not(version)), 0)
 
     # --- rounds ----------------------------------------------------------------------------------
 
@@ -259,7 +260,7 @@ class TimeKeeper:
     def _tick(self, era: int, ms: int, offset_ms: int | None) -> None:
         group = self._group
         version = self._new_version()
-        group.once.use_version(version or TIME_VERSION)
+        group.versions.use(version or TIME_VERSION)
         command = commands.tick(self._term, era, ms, offset_ms, version)
         try:
             pending = group.submitter.submit_nowait(command, 32, TICK_TIMEOUT_S)

@@ -17,14 +17,12 @@ from quorate.core import codec
 from quorate.core.errors import InvariantBroken, LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.checks import CHECKS
+from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 
-COMMAND_VERSION: Final = 7
-"""Incremented for every new operation, argument, limit or meaning.
-
-2 added put_stamped, 3 agents (`agent_commands.py`), 4 request IDs and the `count` comparison, 5
-cluster time and puts with a `Ttl`, 6 jobs (`job_commands.py`) and the version in a tick, and 7
-large values (`large_values.py`).
-"""
+# `COMMAND_VERSION` grows with every new operation, argument, limit or meaning. 2 added put_stamped,
+# 3 agents (`agent_commands.py`), 4 request IDs and the `count` comparison, 5 cluster time and puts
+# with a `Ttl`, 6 jobs (`job_commands.py`) and the version in a tick, 7 large values
+# (`large_values.py`), and 8 the version in the data folder and the repair of rollbacks.
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
@@ -349,6 +347,11 @@ def decode_batch(data: bytes) -> Batch | None:
     ):
         return None
     return session, ack_low, _picked(commands)  # pyright: ignore[reportUnknownArgumentType]
+
+
+def version_of(batch: bytes) -> int:
+    """Return the version of an encoded batch without decoding it, or 0 if it has another form."""
+    return batch[1] if batch[:1] == b"\x84" and b"\0" <= batch[1:2] < b"\x18" else 0
 
 
 def _picked(commands: list[Any]) -> list[list[Any]]:

@@ -55,9 +55,14 @@ class OldJobs:
         return self._emptied < len(NAMESPACES)
 
     def remain(self) -> bool:
-        if self.is_frozen:
-            return self.may_remain
+        return self.may_remain if self.is_frozen else self.exist()
+
+    def exist(self) -> bool:
         return any(self._kv.range(ns, "", None, 1) for ns in (QUEUES, JOBS))
+
+    def rewind(self) -> None:
+        """Make `drain` start again."""
+        self._emptied, self._start = 0, ""
 
     def freeze(self) -> None:
         if not self.remain():

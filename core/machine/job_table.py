@@ -120,6 +120,23 @@ class JobTable:
                 self.due.add(key, codec.dumps([name, ids[at : at + FINISHED_JOBS_MAX]]))
         self._finished.clear()
 
+    def adopt_old_jobs(self) -> None:
+        """Resume the migration if an older release has stored jobs after the freeze."""
+        old = self.old
+        if not old.is_frozen or not old.exist():
+            return
+        self.begin()
+        if not old.may_remain:  # otherwise the queues include the old counters already
+            for name in old.queues():
+                queue = self.open(name)
+                depth, failed, puts, failures = old.counters(name)
+                queue.depth += depth
+                queue.failed += failed
+                queue.put_total += puts
+                queue.failures_total += failures
+        old.rewind()
+        self.end()
+
     def bar(self, taker: int) -> None:
         self.barred[taker] = None
         if len(self.barred) > JOB_TAKERS_BARRED_MAX:

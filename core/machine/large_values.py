@@ -21,7 +21,7 @@ from quorate.core.machine import limits
 from quorate.core.machine.effects import Effects
 from quorate.core.machine.expiry import ExpiryIndex
 from quorate.core.machine.results import MALFORMED, UPLOAD_GONE, Result
-from quorate.core.machine.store import LARGE
+from quorate.core.machine.store import LARGE, prefix_stop
 
 MAGIC: Final = b"\xfelarge\x00\x01"
 """How a reference starts. No CBOR item starts with 0xfe, so no encoded value is a reference."""
@@ -169,6 +169,10 @@ class LargeValues:
             self.count, deleted = self.count - 1, deleted + found.chunks
             if deleted >= limits.COLLECTED_CHUNKS_MAX:
                 break
+
+    def recount(self) -> None:
+        """Set `count` from the stored uploads."""
+        self.count = len(self._fx.scan(LARGE, _HEAD, prefix_stop(_HEAD)))
 
     # --- reads ------------------------------------------------------------------------------------
 

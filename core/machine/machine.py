@@ -28,7 +28,7 @@ from quorate.core.machine.agent_rows import AgentRows
 from quorate.core.machine.agents import Agents
 from quorate.core.machine.attachments import Attachments
 from quorate.core.machine.checks import CHECKS, plain_puts
-from quorate.core.machine.commands import COMMAND_VERSION, decode_batch
+from quorate.core.machine.commands import decode_batch
 from quorate.core.machine.digest import NOTHING, RollingDigest
 from quorate.core.machine.effects import CLOSED, Effects, LeaseChange
 from quorate.core.machine.events import EventLog
@@ -55,10 +55,12 @@ from quorate.core.machine.stamped import Stamped
 from quorate.core.machine.store import ELECTIONS, LOCKS, META, Store
 from quorate.core.machine.timekeeping import Timekeeping
 from quorate.core.machine.txn import Transactions
+from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION, VERSION
 
 META_KEY: Final = b"machine"
 DIGESTS_KEY: Final = b"digests"
 STATE_FORMAT: Final = 1
+"""Until `GUARDED_VERSION`. From then on, the format of the state is its command version."""
 TOGETHER_COMMANDS_MIN: Final = 8
 """Fewer puts than this are applied one by one, because the fast path has a fixed cost."""
 
@@ -87,9 +89,11 @@ class Machine(MachineReads):
             self._store = store
         data = self._store.get(META, META_KEY)
         meta: dict[str, Any] = {} if data is None else codec.loads(data)
-        if meta.get("format", STATE_FORMAT) != STATE_FORMAT:
+        formats = (STATE_FORMAT, *range(GUARDED_VERSION, COMMAND_VERSION + 1))
+        if meta.get("format", STATE_FORMAT) not in formats:
             raise InvariantBroken(
-                f"the stored state has format {meta['format']}, not {STATE_FORMAT}"
+                f"the stored state has format {meta['format']}, which quorate {VERSION} does not "
+                "know: open it with the release that wrote it"
             )
         self.applied_index: int = meta.get("applied_index", 0)
         self.applied_term: int = meta.get("applied_term", 0)
@@ -186,7 +190,7 @@ class Machine(MachineReads):
             ops.AGENT_SWEEP: self._agent_deaths.sweep,
             ops.ONCE: self._request_ids.once,
             ops.TURN_REQUESTS: self._request_ids.turn,
-            ops.TICK: self._time.tick,
+            ops.TICK: self._tick,
             ops.PUT_CHUNK: self._kv.large.put_chunk,
             ops.WITH_UPLOADS: self._kv.large.with_uploads,
             ops.JOBS_PUT: self._jobs.put,
@@ -342,6 +346,21 @@ class Machine(MachineReads):
         self._fx.revision = revision
         self._events.skip(trusted, revision)
 
+    def _tick(self, command: list[Any]) -> Result:
+        """Apply a tick. The one that reaches `GUARDED_VERSION` also repairs an earlier rollback.
+
+        Release c28c9a2 opened states of later command versions. It dropped their version and their
+        count of large values, and stored jobs where they were no longer read.
+        """
+        before = self._time.log_version
+        result = self._time.tick(command)
+        if not before < GUARDED_VERSION <= self._time.log_version:
+            return result
+        self._kv.large.recount()
+        self._job_table.adopt_old_jobs()
+        # If only some hosts were rolled back, their version differs, and so will their digest.
+        return [*result, before]
+
     # --- sessions as commands ---------------------------------------------------------------------
 
     def _open_session(self, session_id: int, command: list[Any]) -> Session | None:
@@ -380,9 +399,10 @@ class Machine(MachineReads):
         self._sessions.save()
         self._events.save()
         self._job_table.save()
+        version = self.command_version
         meta = {
-            "format": STATE_FORMAT,
-            "command_version": COMMAND_VERSION,
+            "format": version if version >= GUARDED_VERSION else STATE_FORMAT,
+            "command_version": version,
             "applied_index": self.applied_index,
             "applied_term": self.applied_term,
             "revision": self._fx.revision,

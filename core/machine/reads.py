@@ -12,7 +12,12 @@ from quorate.core import codec
 from quorate.core.errors import LimitExceeded
 from quorate.core.machine.agent_reads import AgentReads
 from quorate.core.machine.attachments import Attachments
-from quorate.core.machine.commands import COMMAND_VERSION
+from quorate.core.machine.commands import (
+    COMMAND_VERSION,
+    RELEASED_VERSION,
+    REQUESTS_VERSION,
+    TIME_VERSION,
+)
 from quorate.core.machine.digest import RollingDigest
 from quorate.core.machine.events import EventLog
 from quorate.core.machine.job_reads import JobReads
@@ -79,6 +84,13 @@ class MachineReads(AgentReads):
     def log_version(self) -> int:
         """The newest command version, from 6, that every member was recorded to support, or 0."""
         return self._time.log_version
+
+    @property
+    def command_version(self) -> int:
+        """The newest command version that the group has switched to."""
+        if self._time.log_version or self._time.record.era:
+            return self._time.log_version or TIME_VERSION
+        return REQUESTS_VERSION if self.request_generation else RELEASED_VERSION
 
     # --- keys and values --------------------------------------------------------------------------
 

@@ -60,6 +60,8 @@ class Journal(PySyncObjJournal):
     ) -> None:
         self.folder_id = folder_id
         self.doubt = ""
+        self.on_add: Callable[[bytes], None] | None = None
+        """Called with each entry's command before the entry is staged."""
         self._engine = engine
         self._cache = EntryCache(cache_bytes_max)
         self._staging = Staging()
@@ -152,6 +154,8 @@ class Journal(PySyncObjJournal):
         previous = self.last_term
         if term < previous:
             raise InvariantBroken(f"entry {idx} of term {term} follows one of term {previous}")
+        if self.on_add is not None:
+            self.on_add(command)
         head = HEAD.pack(term, previous, self._stored_commit())
         self._staging.change("log", KEY.pack(idx), head + command)
         if term != previous or not self._terms:

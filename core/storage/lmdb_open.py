@@ -32,6 +32,7 @@ from quorate.core.storage.lmdb_writer import Table
 from quorate.core.storage.private import FILE_MODE
 from quorate.core.storage.records import seal, seed_of, unseal
 from quorate.core.storage.redo_records import Mark
+from quorate.core.version import COMMAND_VERSION, VERSION
 
 FORMAT_TABLE = "quorate.format"
 ENGINE_NAME = "lmdb-0.9"
@@ -41,6 +42,10 @@ LIB_VERSION = 0
 
 _FORMAT_KEY = b"format"
 _REDO = "redo 1"
+_COMMANDS, _RELEASE = "commands", "release"
+"""The command version that a log needs, and the release that recorded it. The releases that know
+neither field refuse the store, and show both in their error.
+"""
 _IDENTITY_KEY = b"identity"
 
 
@@ -53,7 +58,16 @@ class OpenStore:
     lock: FolderLock
     identity: dict[str, str]
     facts: dict[str, object]
-    """The store's format record at the time of opening."""
+    """The store's format record at the time of opening, with the changes of `require_commands`."""
+
+    @property
+    def command_version(self) -> int:
+        """The command version that a release needs to open this store, or 0 for any."""
+        return _command_version(self.facts)
+
+    def require_commands(self, version: int) -> None:
+        """Add the command version to the record that the next `put_redo_mark` stores."""
+        self.facts = {**self.facts, _COMMANDS: version, _RELEASE: VERSION}
 
     @property
     def redo_mark(self) -> Mark | None:
@@ -190,6 +204,10 @@ def _without_mark(facts: Mapping[str, object]) -> dict[str, object]:
     return {name: fact for name, fact in facts.items() if name != _REDO}
 
 
+def _command_version(facts: Mapping[str, object]) -> int:
+    return int(str(facts.get(_COMMANDS, 0)))
+
+
 def _check_format(
     folder: Path, found: dict[str, object] | None, wanted: Mapping[str, object]
 ) -> None:
@@ -198,7 +216,13 @@ def _check_format(
             f"{folder} holds an LMDB file that this program did not write (it has no "
             f"{FORMAT_TABLE!r} table): choose an empty folder"
         )
-    if found != wanted:
+    if _command_version(found) > COMMAND_VERSION:
+        raise WrongDataFolder(
+            f"{folder} was upgraded by quorate {found.get(_RELEASE)} to command version "
+            f"{found[_COMMANDS]}, and quorate {VERSION} supports only {COMMAND_VERSION}: install "
+            f"the newer release again. {KEEP_FOLDER}"
+        )
+    if {name: fact for name, fact in found.items() if name not in (_COMMANDS, _RELEASE)} != wanted:
         raise WrongDataFolder(
             f"{folder} has store format {found}, this program needs {dict(wanted)}: open it with "
             f"the release that wrote it. {KEEP_FOLDER}"

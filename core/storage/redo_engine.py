@@ -78,6 +78,7 @@ class RedoEngine:
         self._active = Layer(self._tables)
         self._frozen: Layer | None = None
         self._marked = lmdb.store.redo_mark is not None
+        self._stored_facts = lmdb.store.facts
         self._mark: Mark | None = None
         """The mark of the last record, or None if the next commit must go directly to LMDB."""
         self._file = self._at = 0
@@ -112,11 +113,23 @@ class RedoEngine:
         elif self._refusal is None:
             self._waiting.append(callback)
 
+    def require_commands(self, version: int) -> None:
+        """Make releases without this command version refuse the store, from the next commit on.
+
+        That commit goes directly to LMDB, because they check its format before the redo files.
+        """
+        if version > self._lmdb.store.command_version:
+            self._lmdb.store.require_commands(version)
+
+    @property
+    def _is_format_stored(self) -> bool:
+        return self._stored_facts is self._lmdb.store.facts
+
     def commit(self, done: Done) -> None:
         if self._refusal is not None or (self._writer is not None and not self._writer.writes):
             self._answers.soon(partial(done, self._refusal))
             return
-        writer, mark = self._begin(done), self._mark
+        writer, mark = self._begin(done), self._mark if self._is_format_stored else None
         if mark and self._files and not writer.has_ranges and writer.bytes <= FILE_BYTES_MAX // 4:
             mark = Mark(mark.salt, mark.number + 1)
             record = record_of(mark, writer.writes)
@@ -185,10 +198,13 @@ class RedoEngine:
             writer = self._flight[0]
             go_on = go_on and self._files is not None and self._has_room(writer.bytes)
             mark = Mark(os.urandom(SALT_BYTES), 0) if go_on else None
-            self._hand_over(writer, mark, partial(self._went_through, mark))
+            self._hand_over(writer, mark, partial(self._went_through, mark, self._lmdb.store.facts))
 
-    def _went_through(self, mark: Mark | None, error: Exception | None) -> None:
+    def _went_through(
+        self, mark: Mark | None, facts: dict[str, object], error: Exception | None
+    ) -> None:
         if error is None:
+            self._stored_facts = facts
             self._active, self._frozen = Layer(self._tables), None
             self._mark, self._marked, self._at, self._due = mark, mark is not None, 0, False
         self._refusal = self._refusal or self._lmdb.refusal
@@ -230,7 +246,7 @@ class RedoEngine:
                 for part in layer.slices(layer.records) if layer else ():
                     put_all(writer, part)
             more.repeat_on(writer)
-            if mark or self._marked:
+            if mark or self._marked or not self._is_format_stored:
                 self._lmdb.store.put_redo_mark(writer, mark)
         except Exception as error:  # this runs in a callback, where an exception would be lost
             self._refusal = StorageFailed(f"the store in {self.path} cannot be written: {error}")

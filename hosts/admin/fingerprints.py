@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 from quorate.core.errors import NotCommitted, OutcomeUnknown, Unavailable
 from quorate.core.group.once import check_request_id, key_of
 from quorate.core.group.request_keeper import KEPT_S
+from quorate.core.machine.commands import REQUESTS_VERSION
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -145,7 +146,7 @@ def _released(record: str) -> str:
 def _has_room(group: Group) -> bool:
     """Whether the group has room for a fingerprint, and all members support request IDs."""
     machine = group.machine
-    is_understood = bool(machine.request_generation) or not group.once.lacking_request_ids()
+    is_understood = not group.versions.why_not(REQUESTS_VERSION)
     return is_understood and machine.requests_size_bytes < GROUP_BYTES_MAX
 
 

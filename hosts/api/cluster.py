@@ -31,6 +31,8 @@ class Member(Struct):
     lag: int | None
     rtt_ms: float | None
     admin: str | None
+    version: Annotated[str | None, "The member's release, once it has connected to this host"]
+    command_version_supported: int | None
 
 
 class Cluster(Struct):
@@ -56,6 +58,9 @@ class Cluster(Struct):
     applied_index: int
     last_index: int
     revision: int
+    version: Annotated[str, "The release of this host"]
+    command_version: Annotated[int, "The command version that the cluster uses"]
+    upgrade_waits_for: Annotated[str | None, "What to do before the cluster uses a newer one"]
     certificates: Object | None
     members: list[Member]
 
@@ -106,6 +111,27 @@ def view_of(host: Host) -> dict[str, Any]:
 async def status(call: Call, request: Empty) -> dict[str, Any]:
     """Get the members, roles, leader, term, log indices and lag."""
     return view_of(call.host)
+
+
+class Finalized(Struct):
+    command_version: int
+
+
+@Operation(
+    "cluster.finalize_upgrade",
+    "POST /v1/upgrade:finalize",
+    python="Host.finalize_upgrade",
+    command=Command(
+        "upgrade finalize",
+        show=lambda body, _: f"the cluster uses command version {body['command_version']}",
+    ),
+)
+async def finalize_upgrade(call: Call, request: Empty) -> Finalized:
+    """Switch to this release's command version, after which no host can be rolled back.
+
+    See [upgrades](upgrades.md).
+    """
+    return Finalized(await call.host.finalize_upgrade(timeout=call.timeout))
 
 
 class Link(Struct):

@@ -70,6 +70,7 @@ class HostHealth(Struct):
     id: str
     states: list[str]
     lag: int | None
+    version: str | None
 
 
 class Health(Struct):
@@ -79,6 +80,7 @@ class Health(Struct):
     problems: list[Finding]
     host: str
     hosts: list[HostHealth]
+    command_version: int | None
 
 
 @Operation(

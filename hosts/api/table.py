@@ -33,6 +33,7 @@ COMMANDS: Final = {
     "lease": ("leases", "grant, renew and revoke leases"),
     "member": ("members", "add, remove, readdress and list members"),
     "transfer": ("members", ""),
+    "upgrade": ("cluster", "finalize an upgrade that was postponed"),
     "snapshot": ("snapshots", ""),
     "snapshots": ("snapshots", ""),
     "reachability": ("cluster", ""),

@@ -26,7 +26,6 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from quorate.consistency.ring.placement import PARTITIONS
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Timeout, Unavailable, UsageError
-from quorate.core.machine.commands import COMMAND_VERSION
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import META, TABLES
 from quorate.core.storage.pieces import PIECE_BYTES_MAX, piece
@@ -276,7 +275,7 @@ class Making:
                 "made_at": runtime.clock.wall(),
                 "index": meta["applied_index"],
                 "term": meta["applied_term"],
-                "command_version": COMMAND_VERSION,
+                "command_version": meta["command_version"],
                 "size_bytes": self.size_bytes,
             },
         ]

@@ -45,6 +45,8 @@ async def health(args: argparse.Namespace, client: AdminClient) -> int:
             raise
         body = _unknown(problem)
     say(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
+    if body.get("command_version") and not args.json:
+        say(tables.versions(body))
     return LEVELS.index(body["level"])
 
 

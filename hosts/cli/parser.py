@@ -179,6 +179,12 @@ def _host(commands: Subparsers) -> None:
         type=int,
         help="with dns:, the number of hosts that bootstrap the cluster (default: 3)",
     )
+    host.add_argument(
+        "--command-version-max",
+        type=int,
+        metavar="N",
+        help="postpone an upgrade: use no command version above N until it is finalized",
+    )
     host.add_argument("--join", action="store_true", help="wait to be added to a running cluster")
     host.add_argument(
         "--found",

@@ -13,7 +13,17 @@ from quorate.core.wire.auth import SharedSecret
 from quorate.hosts.settings.config import SECRETS, load_toml
 from quorate.hosts.settings.saved_text import read_bytes, text_of
 
-PLAIN = ("id", "data", "listen", "advertise", "cluster", "secret", "admin", "founders")
+PLAIN = (
+    "id",
+    "data",
+    "listen",
+    "advertise",
+    "cluster",
+    "secret",
+    "admin",
+    "founders",
+    "command_version_max",
+)
 TLS = {
     "tls": {"tls_cert": "certificate", "tls_key": "key", "tls_ca": "authority"},
     "admin_tls": {"admin_tls_cert": "certificate", "admin_tls_key": "key"},

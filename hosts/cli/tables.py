@@ -40,6 +40,10 @@ def status(body: Mapping[str, Any]) -> str:
         lines.append("the disk rejects writes: this host falls behind until space is freed")
     if body.get("waits_for"):
         lines.append(f"waits: {body['waits_for']}")
+    if "command_version" in body:
+        waits = body["upgrade_waits_for"]
+        todo = f"; to finish the upgrade, {line(waits)}" if waits else ""
+        lines.append(f"command version {body['command_version']}{todo}")
     lines.append(members(body.get("members", ()), body.get("leader")))
     if "health" in body:
         lines += ["", health(body["health"])]
@@ -50,6 +54,12 @@ def health(body: Mapping[str, Any]) -> str:
     """Format the health summary, and a line for each problem with its remedy."""
     problems = (f"  {one['level']}: {one['text']} {one['remedy']}" for one in body["problems"])
     return "\n".join(map(line, (body["text"], *problems)))
+
+
+def versions(body: Mapping[str, Any]) -> str:
+    """Format the hosts' releases and the cluster's command version, from the health result."""
+    hosts = ", ".join(f"{host['id']} {host['version'] or 'unknown'}" for host in body["hosts"])
+    return line(f"Versions: {hosts}; command version {body['command_version']}.")
 
 
 def _certificates(about: Mapping[str, Any]) -> Iterable[str]:
@@ -68,7 +78,7 @@ def _day(at_s: float) -> str:
 
 def members(rows: Iterable[Mapping[str, Any]], leader: str | None = None) -> str:
     """Format one line for each member, and mark the leader."""
-    header = ("MEMBER", "ROLE", "ADDRESS", "MATCH", "LAG", "ADMIN", "STATE")
+    header = ("MEMBER", "ROLE", "ADDRESS", "MATCH", "LAG", "ADMIN", "VERSION", "STATE")
     return table(
         header,
         (
@@ -79,6 +89,7 @@ def members(rows: Iterable[Mapping[str, Any]], leader: str | None = None) -> str
                 row.get("match_index"),
                 row.get("lag"),
                 row.get("admin"),
+                row.get("version"),
                 ", ".join(row.get("states", ())) or CONNECTED.get(row.get("connected")),
             )
             for row in rows

@@ -277,5 +277,6 @@ class Connected(Client):
     snapshot = refusing("snapshot")
     status = refusing("status")
     transfer_leadership = refusing("transfer_leadership")
+    finalize_upgrade = refusing("finalize_upgrade")
     members = property(refusing("members"))
     partition = property(refusing("partition"))

@@ -4,7 +4,8 @@ The folder contains `log/` (the Raft log), `state/<generation>/` and `snapshots/
 has stores, `stores/` holds the replica's log and state.
 
 The log records the host ID and the cluster name. A folder of another host or cluster is rejected
-with `WrongDataFolder` before anything is written.
+with `WrongDataFolder` before anything is written. So is a folder whose log records a command
+version that the release does not support.
 """
 
 from __future__ import annotations
@@ -28,7 +29,9 @@ from quorate.core.errors import (
     UsageError,
     WrongDataFolder,
 )
+from quorate.core.machine.commands import version_of
 from quorate.core.raft.config import LOG_MAP_BYTES_MIN
+from quorate.core.raft.entries import batches_of
 from quorate.core.raft.journal import TABLES, Journal
 from quorate.core.raft.replicated import MachineState, lmdb_state
 from quorate.core.raft.state import Done
@@ -38,6 +41,7 @@ from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.redo_engine import RedoEngine
 from quorate.core.storage.seal import Seal
 from quorate.core.storage.state_store import StateStore
+from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION
 from quorate.hosts.datadir.private import keep_private
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.settings.native import machine_maker
@@ -116,9 +120,29 @@ class DataFolder:
                 faults=faults,
                 machine=machine_maker(),
             )
+            self.journal.on_add = self._guard_entry
+            self.guard_state()
         except BaseException:
             self.log.close()
             raise
+
+    def guard_state(self) -> None:
+        """Close the folder to releases that cannot use its state, which a snapshot may replace."""
+        if self.journal.on_add is not None and self._guard(self.state.machine.command_version):
+            self.journal.touch()
+
+    def _guard_entry(self, command: bytes) -> None:
+        """Close the folder to releases that cannot apply an entry, in the commit that stores it."""
+        for version in map(version_of, batches_of(command)):
+            self._guard(version)
+
+    def _guard(self, version: int) -> bool:
+        if not GUARDED_VERSION <= version <= COMMAND_VERSION:
+            return False
+        self.log.require_commands(version)
+        if version == COMMAND_VERSION:  # no later entry can need more
+            self.journal.on_add = None
+        return True
 
     def distrust(self, why: str) -> None:
         """Withhold this folder's vote until it has caught up. A folder without a group has none."""

@@ -95,6 +95,11 @@ class Findings:
         ways += [one for one in self.talks_with(host) if one != self.host]
         return next((by for by in ways if (by, host) not in self.tried), None)
 
+    def version(self, host: str) -> str | None:
+        """Return a member's release: from its report, or as it last announced it."""
+        announced = {member["id"]: member["version"] for member in self.own["members"]}
+        return self.reports[host]["version"] if host in self.reports else announced[host]
+
     def lag(self, host: str) -> int | None:
         """Return the number of committed entries that `host` has not applied.
 

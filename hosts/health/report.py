@@ -11,7 +11,6 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.core.raft.lag import SLOW_DISK
-from quorate.core.version import VERSION
 from quorate.hosts.runtime import Runtime
 
 LASTING_ERRORS_MAX: Final = 20
@@ -25,7 +24,6 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
     lasting = sorted(runtime.group.lasting.current(), key=lambda one: -one["for_s"])
     return {
         **status,
-        "version": VERSION,
         "at": runtime.clock.wall(),
         "links": runtime.mesh.reachability(),
         "away": list(runtime.partition.status().unreachable),

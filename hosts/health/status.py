@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.raft.members import Member
+from quorate.core.version import COMMAND_VERSION, VERSION
 from quorate.hosts.runtime import Runtime
 
 
@@ -28,6 +29,9 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         "applied_index": machine.applied_index,
         "last_index": journal.last_index,
         "revision": machine.revision,
+        "version": VERSION,
+        "command_version": machine.command_version,
+        "upgrade_waits_for": group.versions.why_not(COMMAND_VERSION) or None,
         "waits_for": runtime.bootstrap.waits_for(group.leader),
         "group": runtime.configuration.group or None,
         "folder": journal.folder_id,
@@ -47,6 +51,8 @@ def _member(runtime: Runtime, member: Member) -> dict[str, Any]:
         "role": member.role,
         "leader": member.id == runtime.group.leader,
         "connected": own or runtime.mesh.is_up(member.id),
+        "version": runtime.group.versions.release_of(member.id),
+        "command_version_supported": runtime.group.versions.supported_by(member.id),
         "rtt_ms": None if rtt_s is None else round(rtt_s * 1000, 3),
         "match_index": raft.journal.last_index
         if own

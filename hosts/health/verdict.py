@@ -34,6 +34,7 @@ STATES: Final = {
     "silent": "no answer",
     "cut_off": "cut off",
     "cut": "link cut",
+    "damaged": "damaged",
     "disk_full": "disk full",
     "disk_slow": "disk slow",
     "behind": "behind",
@@ -81,7 +82,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
 
     Returns:
         {ok, level, text, problems: [{kind, level, hosts, text, remedy}], host, hosts: [{id, states,
-        lag}]}
+        lag, version}], command_version}
     """
     problems = list(_of_the_asked(found))
     blind = bool(problems)
@@ -90,6 +91,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
         for host, report in sorted(found.reports.items()):
             problems += [*_of_host(found, host, report), *_of_certificates(host, report)]
             problems += _of_lasting_errors(host, report)
+        problems += _of_rollbacks(found)
         problems += _of_stores(found)
         problems += _of_agents(found.agents or {}, (found.stalled or {}).get("without_class", 0))
         problems += _of_stalled_work(found.stalled or {})
@@ -100,7 +102,9 @@ def evaluate(found: Findings) -> dict[str, Any]:
     for host in found.members:
         states = {STATES[one.kind]: 0 for one in problems if host in one.hosts}
         shown = list(states) or ["unknown" if blind else "ok"]
-        hosts.append({"id": host, "states": shown, "lag": found.lag(host)})
+        hosts.append(
+            {"id": host, "states": shown, "lag": found.lag(host), "version": found.version(host)}
+        )
     return {
         "ok": not told,
         "level": told[0]["level"] if told else "ok",
@@ -108,6 +112,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
         "problems": told,
         "host": found.host,
         "hosts": hosts,
+        "command_version": found.own.get("command_version"),
     }
 
 
@@ -268,6 +273,20 @@ def _of_lag(found: Findings, host: str, report: Report) -> Iterator[Found]:
     elif updates >= BEHIND_UPDATES:
         what = f"the stores of host {host} are {updates:,} updates behind"
         yield Found("behind", [host], what, remedy)
+
+
+def _of_rollbacks(found: Findings) -> Iterator[Found]:
+    """Yield the hosts whose command version is below that of a host that has applied less."""
+    versions = {
+        host: (report["command_version"], report["applied_index"])
+        for host, report in found.reports.items()
+        if "command_version" in report
+    }
+    for host, (version, applied) in sorted(versions.items()):
+        if any(other > version and index <= applied for other, index in versions.values()):
+            what = f"the state of host {host} was damaged by an earlier release"
+            remedy = "Restart it with an empty data folder. It then copies the others' state."
+            yield Found("damaged", [host], what, remedy)
 
 
 def _of_stores(found: Findings) -> Iterator[Found]:

@@ -66,7 +66,7 @@ class Members:
         """New addresses that members reported to this host, to be forwarded to the leader."""
         self._hand_over = HandOver(runtime)
         self.departure = Departure(runtime)
-        runtime.group.once.on_turned_away = runtime.changes.notify
+        runtime.group.versions.on_rejected = runtime.changes.notify
         runtime.group.requests.handle(CHANGE, self._on_change)
         runtime.group.requests.handle(TRANSFER, self._on_transfer)
 
@@ -138,7 +138,7 @@ class Members:
             first = False
             if present is None or present.address != address:
                 joins = "learner" if role == "learner" else "staging"
-                once.turned_away.pop(host_id, None)
+                self._group.versions.rejected.pop(host_id, None)
                 await self._change(Change("add", host_id, address, joins), left_s)
             left_s = until - asyncio.get_running_loop().time()
             try:
@@ -391,8 +391,8 @@ class Members:
 
     async def _wait_role(self, host_id: str, role: str, timeout_s: float) -> Member:
         def found() -> Member | None:
-            if host_id in self._group.once.turned_away:
-                raise MembershipRefused(self._group.once.turned_away[host_id])
+            if host_id in self._group.versions.rejected:
+                raise MembershipRefused(self._group.versions.rejected[host_id])
             member = self.get(host_id)
             return member if member is not None and member.role == role else None
 

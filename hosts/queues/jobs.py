@@ -66,7 +66,7 @@ class Jobs:
     @property
     def writes(self) -> Writes:
         """The job commands once all members support them, and the old transactions until then."""
-        return self._new if self._group.once.may_use(JOBS_VERSION) else self._old
+        return self._new if self._group.versions.may_use(JOBS_VERSION) else self._old
 
     async def _write(self, left_s: float, write: Callable[[Writes, float], Awaitable[T]]) -> T:
         """Call `write` with the current `writes` and the seconds left. All changes pass here."""
@@ -79,7 +79,8 @@ class Jobs:
         group.check_running()
         if group.time.is_stale:
             await group.sync_time(left_s)
-        elif not group.time.has_begun and not group.once.behind(JOBS_VERSION):  # a new cluster
+        elif not group.time.has_begun and not group.versions.why_not(JOBS_VERSION):
+            # a new cluster
             await group.sync_time(left_s)
             await group.read_point("linearizable", left())
         if self.writes is self._old:
@@ -100,8 +101,7 @@ class Jobs:
         await group.sync_time(left_s)
         await group.read_point("linearizable", max(0.0, until - group.clock.monotonic()))
         if self.writes is self._old:
-            behind = ", ".join(group.once.behind(JOBS_VERSION))
-            why = f"start or upgrade {behind}" if behind else "the upgrade is about to finish"
+            why = group.versions.why_not(JOBS_VERSION) or "the upgrade is about to finish"
             raise NotCommitted(
                 f"{what} needs a release that supports it on every member: {why}, and repeat the "
                 "call. Nothing was changed"

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from quorate.core.errors import ConfigError
+from quorate.core.machine.commands import RELEASED_VERSION
 from quorate.core.wire import address as addresses
 from quorate.hosts.settings.saved_text import read_toml
 
@@ -133,6 +134,11 @@ class Settings:
     difference stop serving.
     """
 
+    command_version_max: int | None = None
+    """The newest command version to which the cluster switches by itself. Set it to the cluster's
+    version before an upgrade, so that you can roll back until you finalize the upgrade.
+    """
+
     clock_drift_max_ms: int = 1000
     """Updates from a host are rejected while its clock is ahead by more than this many
     milliseconds.
@@ -214,6 +220,11 @@ class Settings:
                 raise ConfigError(f"{name} must be above 0, not {getattr(self, name)!r}")
         if self.standstill_max_s < 0:
             raise ConfigError(f"standstill_max_s must not be below 0, not {self.standstill_max_s}")
+        if self.command_version_max is not None and self.command_version_max < RELEASED_VERSION:
+            raise ConfigError(
+                f"command_version_max = {self.command_version_max} is not a command version of any "
+                "release: docs/upgrades.md lists them"
+            )
         if self.session_lease_s < 1:
             raise ConfigError(
                 f"session_lease_s = {self.session_lease_s} is shorter than an election may take; "

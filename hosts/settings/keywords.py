@@ -43,6 +43,7 @@ class HostSettings(TypedDict, total=False):
     election_max_s: float
     digest_interval_s: float
     digest_grace_s: float
+    command_version_max: int | None
     clock_drift_max_ms: int
     store_dead_after_s: float
     agents: Sequence[str]

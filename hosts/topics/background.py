@@ -85,7 +85,7 @@ class BackgroundWork:
     @property
     def may_pack(self) -> bool:
         """Whether all members can read a `rows.Pack`."""
-        return self.group.once.may_use(rows.PACK_VERSION)
+        return self.group.versions.may_use(rows.PACK_VERSION)
 
     # --- running ----------------------------------------------------------------------------------
 

@@ -10,9 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import subprocess
 import sys
-from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -26,6 +24,7 @@ from quorate.chaos.process.errors import ChildFailed
 from quorate.core.wire.ports import free_addresses
 from tests.hosts.tracing.witness import HEADERS
 from tests.live.released_worker import RATE, WRITERS
+from tests.live.releases import run_python, source_tree
 from tests.released import contents
 from tests.released.test_opens import ARCHIVES, unpack
 from tests.tidy.source import ROOT
@@ -35,38 +34,13 @@ ROUNDS = 3
 LOAD_S = 2.0
 """With load and no change, before each round."""
 
-pytestmark = pytest.mark.skipif(
-    os.environ.get("QUORATE_SOAK") != "1", reason="a minute long: make soak runs it"
-)
-
-
-def git(*words: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["git", "-C", ROOT, *words], capture_output=True, text=True, check=False)
-
 
 @pytest.fixture
-def released(tmp_path: Path) -> Iterator[Path]:
-    """A checkout of the released commit."""
-    if git("cat-file", "-e", f"{RELEASED}^{{commit}}").returncode:
-        pytest.skip(f"commit {RELEASED} is not in this clone: git fetch --unshallow brings it")
-    checkout = tmp_path / "released"
-    made = git("worktree", "add", "--detach", str(checkout), RELEASED)
-    assert made.returncode == 0, made.stderr
-    try:
-        assert code_of_a_worker(checkout) == checkout / "hosts" / "host.py"
-        yield checkout
-    finally:
-        git("worktree", "remove", "--force", str(checkout))
-
-
-def code_of_a_worker(checkout: Path) -> Path:
-    """Where the code of a worker that runs another version comes from."""
-    words = [sys.executable, "-c", "import quorate.hosts.host as h; print(h.__file__)"]
-    return Path(
-        subprocess.check_output(
-            words, cwd=checkout, env=child_environment(checkout), text=True
-        ).strip()
-    ).resolve()
+def released(tmp_path: Path) -> Path:
+    tree = source_tree(RELEASED, tmp_path)
+    imported = run_python(tree, "-c", "import quorate.hosts.host as h; print(h.__file__)").stdout
+    assert Path(imported.strip()).resolve() == tree / "hosts" / "host.py"
+    return tree
 
 
 class Released(FailoverScenario):
@@ -91,6 +65,9 @@ async def round_of_restarts(arena: FailoverScenario) -> int:
     return ledger.refused_count + ledger.unknown_count - before
 
 
+@pytest.mark.skipif(
+    os.environ.get("QUORATE_SOAK") != "1", reason="a minute long: make soak runs it"
+)
 def test_an_upgrade_loses_nothing_and_fails_no_more_calls_than_a_restart(
     released: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -136,7 +113,7 @@ def test_hosts_of_both_versions_show_the_same(released: Path, tmp_path: Path) ->
             async with Host("a", **keywords["a"]) as host:
                 await host.ready(120)
                 host.agents.register(contents.Cart)
-                with pytest.raises(NotCommitted, match="b, c did not report support"):
+                with pytest.raises(NotCommitted, match="start or upgrade b, c"):
                     await host.kv.put("k", 1, request_id="an older host would stop at it")
                 news = host.topic("news").watch(group="readers")
                 await host.topic("news").publish("n", 1, consistency="strong", timeout=60)

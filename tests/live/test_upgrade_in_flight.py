@@ -1,4 +1,4 @@
-"""Three hosts of commit c28c9a2 are replaced one at a time while work of every kind is in flight.
+"""The hosts of an earlier release are upgraded, rolled back and upgraded again under load.
 
 Old hosts, new hosts and an old client all submit work (upgrade_load.py). Everything that was
 acknowledged must complete, and no delay or TTL may end early.
@@ -6,6 +6,7 @@ acknowledged must complete, and no delay or TTL may end early.
 
 import asyncio
 import json
+import os
 import subprocess
 import sys
 import time
@@ -16,32 +17,33 @@ import pytest
 
 import quorate
 from quorate.chaos.process.environment import child_environment
+from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire.ports import free_addresses
 from tests.live import upgrade_load
 from tests.live.processes import quorate as command
+from tests.live.releases import COMMAND_VERSIONS, source_tree
 from tests.live.upgrade_load import AGENTS, DELAY_S, KINDS
 from tests.tidy.source import ROOT
 
-RELEASED = "c28c9a2"
 WAIT_S = 120
 EARLY_MAX_S = 0.5
 """On a loaded machine, the leader's reports are late and a host's cluster time lags."""
-HOSTS = "abc"
 
 
 class Deployment:
     """The processes, and the ledger that they write."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, hosts):
         self.folder = folder
-        free = free_addresses(2 * len(HOSTS))
-        self.admins = dict(zip(HOSTS, free[::2], strict=True))
-        self.addresses = {"peers": dict(zip(HOSTS, free[1::2], strict=True)), "admins": self.admins}
+        free = free_addresses(2 * len(hosts))
+        self.admins = dict(zip(hosts, free[::2], strict=True))
+        self.addresses = {"peers": dict(zip(hosts, free[1::2], strict=True)), "admins": self.admins}
         self.processes = {}
         (folder / "ledger").touch()
 
-    def start(self, name, tree):
-        words = [upgrade_load.__file__, str(self.folder), name, json.dumps(self.addresses)]
+    def start(self, name, tree, **settings):
+        options = json.dumps({**self.addresses, "settings": settings})
+        words = [upgrade_load.__file__, str(self.folder), name, options]
         with (self.folder / f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen(
                 [sys.executable, *words],
@@ -108,27 +110,6 @@ class Deployment:
         await self.wait_until_none(missing)
 
 
-@pytest.fixture
-def released(tmp_path):
-    """The source tree of the released commit."""
-    archive = subprocess.run(
-        ["git", "-C", ROOT, "archive", RELEASED], capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip(f"commit {RELEASED} is not in this clone: git fetch --unshallow brings it")
-    tree = tmp_path / "released"
-    tree.mkdir()
-    subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
-    return tree
-
-
-@pytest.fixture
-def deployment(tmp_path):
-    made = Deployment(tmp_path)
-    yield made
-    made.kill_all()
-
-
 def of_kind(items, *kinds):
     return {item for item in items if item.partition(".")[0] in kinds}
 
@@ -171,12 +152,56 @@ async def unfinished(client, ledger, gone):
 
 async def indexed_runs(deployment):
     """Return the done runs in the indexes of the host that is upgraded first."""
-    async with quorate.connect(deployment.admins[HOSTS[0]], timeout=60) as client:
+    async with quorate.connect(deployment.admins["a"], timeout=60) as client:
         return {run.id async for run in client.runs.list(status="done", order="newest")}
 
 
-async def upgrade(deployment, released):
-    for name in HOSTS:
+async def replace_hosts(deployment, tree, **settings):
+    """Restart each host from `tree`. Hosts of both releases lead in turn."""
+    hosts = list(deployment.admins)
+    for name, leader in zip(hosts, (hosts[0], *hosts[2:], hosts[1]), strict=True):
+        await deployment.stop(name)
+        deployment.start(name, tree, **settings)
+        await deployment.wait_until_ready()
+        if name == hosts[0] and tree == ROOT:  # its indexes must follow what old hosts write
+            await indexed_runs(deployment)
+        await deployment.make_leader(leader)
+        await deployment.wait_for_load()
+
+
+async def command_version(deployment):
+    status = await asyncio.to_thread(command, "status", "--json", "--admin", deployment.admins["a"])
+    return json.loads(status.stdout)["command_version"]
+
+
+async def upgrade_at_once(deployment, released):
+    await replace_hosts(deployment, ROOT)
+
+
+async def roll_back_and_finalize(deployment, released):
+    limit = COMMAND_VERSIONS[released.name]
+    await replace_hosts(deployment, ROOT, command_version_max=limit)
+    await asyncio.sleep(DELAY_S)
+    assert await command_version(deployment) == limit
+    await replace_hosts(deployment, released)
+    await replace_hosts(deployment, ROOT, command_version_max=limit)
+    words = ("upgrade", "finalize", "--admin", deployment.admins["b"], "--timeout", "60")
+    finalized = await asyncio.to_thread(command, *words)
+    assert finalized.returncode == 0, finalized.stderr
+
+
+async def be_refused(deployment, released, name):
+    await deployment.stop(name)
+    deployment.start(name, released)
+    assert await asyncio.to_thread(deployment.processes[name].wait, WAIT_S) != 0
+    deployment.processes.pop(name).stdin.close()
+    assert "WrongDataFolder" in (deployment.folder / f"{name}.log").read_text()
+    deployment.start(name, ROOT)
+    await deployment.wait_until_ready()
+
+
+async def upgrade(deployment, released, procedure):
+    for name in deployment.admins:
         deployment.start(name, released)
     await deployment.wait_until_ready()
     deployment.start("client", released)
@@ -184,17 +209,11 @@ async def upgrade(deployment, released):
     async with quorate.connect(",".join(deployment.admins.values()), timeout=60) as client:
         watcher = asyncio.create_task(watch_expiry(client, deployment, gone))
         await deployment.wait_for_load()
-        # A new host leads two old ones, then an old host leads two new ones and is replaced.
-        for name, leader in zip(HOSTS, "acb", strict=True):
-            await deployment.stop(name)
-            deployment.start(name, ROOT)
-            await deployment.wait_until_ready()
-            if name == HOSTS[0]:  # from now on, its indexes must follow what old hosts write
-                await indexed_runs(deployment)
-            await deployment.make_leader(leader)
-            await deployment.wait_for_load()
-        await asyncio.sleep(DELAY_S)  # new formats come into use once every host is new
+        await procedure(deployment, released)
+        await asyncio.sleep(DELAY_S)  # new formats come into use after the switch
         await deployment.wait_for_load()
+        assert await command_version(deployment) == COMMAND_VERSION
+        await be_refused(deployment, released, "c")
         (deployment.folder / "quiet").touch()
         await deployment.wait_until_none(lambda: unfinished(client, deployment.ledger(), gone))
         assert not watcher.done(), watcher.exception()
@@ -211,5 +230,21 @@ async def upgrade(deployment, released):
     print(f"{len(ledger['acknowledged'])} of {len(ledger['submitted'])} were acknowledged")
 
 
-def test_a_rolling_upgrade_loses_no_work(deployment, released):
-    asyncio.run(upgrade(deployment, released))
+SOAK = pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="make soak runs it")
+
+
+@pytest.mark.parametrize(
+    ("commit", "hosts", "procedure"),
+    [
+        ("c28c9a2", "abc", upgrade_at_once),
+        ("faa06acc", "abc", roll_back_and_finalize),
+        pytest.param("c28c9a2", "abc", roll_back_and_finalize, marks=SOAK),
+        pytest.param("faa06acc", "abcde", roll_back_and_finalize, marks=SOAK),
+    ],
+)
+def test_a_rolling_upgrade_loses_no_work(tmp_path, commit, hosts, procedure):
+    released, deployment = source_tree(commit, tmp_path), Deployment(tmp_path, hosts)
+    try:
+        asyncio.run(upgrade(deployment, released, procedure))
+    finally:
+        deployment.kill_all()

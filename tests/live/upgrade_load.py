@@ -1,8 +1,9 @@
 """A host or a client that keeps work in flight. It runs on commit c28c9a2 and on this tree.
 
 Usage: `upgrade_load.py FOLDER ID ADDRESSES`, where ID is a host's ID or `client`, and ADDRESSES is
-JSON with `peers` and `admins`. All processes append to one ledger. They submit work until the file
-`FOLDER/quiet` exists, and stop in order at SIGTERM or when their standard input is closed.
+JSON with `peers`, `admins` and more `settings`. All processes append to one ledger. They submit
+work until the file `FOLDER/quiet` exists, and stop in order at SIGTERM or when their standard input
+is closed.
 """
 
 import asyncio
@@ -140,7 +141,7 @@ async def main(folder, name, addresses):
             await serve(client)
         return
     settings = {"listen": peers[name], "peers": peers, "admin": admins[name], "secret": SECRET}
-    async with quorate.Host(name, data=folder / name, **settings) as host:
+    async with quorate.Host(name, data=folder / name, **settings, **addresses["settings"]) as host:
         host.agents.register(Worker)
         await host.agents.ready(120)
         jobs = host.queue("jobs", retry=RETRY)

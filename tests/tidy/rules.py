@@ -152,6 +152,7 @@ SHELLS: dict[str, str] = {
     "core/platform.py": "what differs between operating systems",
     "core/shielding.py": "futures that outlive a cancelled caller",
     "core/group/task_set.py": "creates and cancels background tasks",
+    "core/group/versions.py": "waits for the switch that an operator has asked for",
     "core/endings.py": "tasks that ignore their end",
     "core/forks.py": "descriptors, and the epoll of the loop",
     "core/codec.py": "names uuid.UUID among the values it carries",

@@ -30,7 +30,7 @@ function hostCard(all, host) {
       Agents: host.agents != null && link(shown(host.agents), { view: "agents", host: id }),
       Certificate: ends.length > 0 && "until " + new Date(1000 * Math.min(...ends))
         .toLocaleDateString(undefined, { dateStyle: "medium" }),
-      Address: [host.address, report && remark("v" + report.version)],
+      Address: [host.address, host.version && remark("v" + host.version)],
       "Last heard": !report && !host.older && host.unheard_s != null
         && span(host.unheard_s) + " ago",
     }),
@@ -110,7 +110,7 @@ function groupCard(all) {
     figures({
       Leader: all.leader ?? h("span.wrong", "none"), Term: most("term"),
       "Voters reachable": `${voters.filter(one => one.report || one.older).length} of ${voters.length}`,
-      Committed: most("commit_index"),
+      Committed: most("commit_index"), "Command version": all.health.command_version,
     }),
     table(["Latency", "Now", "p50", "p99"], Object.entries(LATENCIES).map(
       ([name, label]) => [label, pace(all, name), within(of(name), 0.5), within(of(name), 0.99)])),

@@ -265,7 +265,7 @@ class Incoming:
 
     def _reads_large(self, host: str) -> bool:
         """Return whether a host accepts a large result. One without agents publishes no version."""
-        return self._directory.speaks(host) >= 3 or self._group.once.may_use(LARGE_VERSION)
+        return self._directory.speaks(host) >= 3 or self._group.versions.may_use(LARGE_VERSION)
 
     def answer(self, host: str, id_: int, ok: bool, value: object, degraded: bool) -> None:
         """Send the outcome of an ask to the host that asked."""

@@ -8,7 +8,7 @@ import pytest
 
 from quorate import MembershipRefused, NotFound
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group.once import COMMANDS, Once
+from quorate.core.group.versions import COMMANDS, CommandVersions
 from quorate.hosts.runtime import Runtime
 from tests.chaos.virtual.test_request_ids import FAST, run
 
@@ -57,7 +57,7 @@ def test_a_host_that_would_stop_at_the_log_is_refused(
 
     monkeypatch.setattr(Runtime, "tell", as_released)
     if injected:
-        monkeypatch.setattr(Once, "why_not", lambda *_: "")
+        monkeypatch.setattr(CommandVersions, "why_rejected", lambda *_: "")
 
     async def scenario() -> None:
         b = cluster.hosts["b"]
@@ -69,7 +69,7 @@ def test_a_host_that_would_stop_at_the_log_is_refused(
             assert joining.machine.request_generation, "an old release would have stopped here"
             return
         with pytest.raises(
-            MembershipRefused, match=r"version 7, .* host d supports only 3: install"
+            MembershipRefused, match=r"version \d+, .* host d supports only 3: install"
         ):
             await b.members.add("d", "d:1")
         assert b.members.get("d") is None and not joining.machine.applied_index

@@ -19,8 +19,9 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.store import request_ids
 from quorate.consistency.store.request_ids import RequestIds
 from quorate.core.group import request_keeper
-from quorate.core.group.once import COMMANDS, key_of
+from quorate.core.group.once import key_of
 from quorate.core.group.txn import Then, get, put
+from quorate.core.group.versions import COMMANDS
 from quorate.core.machine.commands import RELEASED_VERSION
 from quorate.hosts.runtime import Runtime
 
@@ -114,7 +115,7 @@ def test_no_host_that_would_stop_at_an_id_is_sent_one(monkeypatch: pytest.Monkey
 
     async def scenario() -> None:
         a = cluster.hosts["a"]
-        with pytest.raises(NotCommitted, match=r"\bc did not report support: start or upgrade it"):
+        with pytest.raises(NotCommitted, match="start or upgrade c,"):
             await a.kv.put("k", 1, request_id="r-1")
         await a.kv.put("k", 1)
         monkeypatch.undo()

@@ -34,6 +34,7 @@ NEED_OTHERS = {
     "PUT /v1/members/{member}/address",
     "DELETE /v1/members/{member}",
     "POST /v1/leader:transfer",
+    "POST /v1/upgrade:finalize",
 }
 """Operations that need a second host."""
 
@@ -176,6 +177,7 @@ def test_so_do_those_about_other_members() -> None:
             await ask("POST /v1/members/{member}/promote")
             await ask("PUT /v1/members/{member}/address", {"address": other.address})
             await ask("POST /v1/leader:transfer", {})
+            await ask("POST /v1/upgrade:finalize")
             await ask("DELETE /v1/members/{member}")
         assert (ask.asked, ask.wrong) == (NEED_OTHERS, [])
 

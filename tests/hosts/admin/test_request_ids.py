@@ -126,6 +126,7 @@ CHANGES: dict[str, tuple[str, object]] = {
     "put_v1_members_member_address": ("members/c/address", {"address": "127.0.0.1:2"}),
     "delete_v1_members_member": ("members/c", None),
     "post_v1_leader_transfer": ("leader:transfer", {}),
+    "post_v1_upgrade_finalize": ("upgrade:finalize", None),
     "post_v1_snapshots": ("snapshots", None),
     "post_v1_backup": ("backup", None),
 }

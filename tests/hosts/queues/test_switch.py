@@ -9,22 +9,15 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.commands import JOBS_VERSION
-from quorate.hosts import runtime
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues import test_attempts, test_queues, test_shutdown
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST, add_old_member, run_scenario
 
 
 @pytest.fixture
 def upgrade(monkeypatch):
     """A member lacks version 6 until the returned function is called."""
-    behind = runtime.behind
-
-    def with_an_old_host(members, about, version):
-        return ["old"] if version >= JOBS_VERSION else behind(members, about, version)
-
-    monkeypatch.setattr(runtime, "behind", with_an_old_host)
-    return lambda: monkeypatch.setattr(runtime, "behind", behind)
+    return add_old_member(monkeypatch, lacks=JOBS_VERSION)
 
 
 @pytest.mark.parametrize("at", range(7))

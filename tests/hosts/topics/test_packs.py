@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 
 import quorate
-from quorate.core.group.once import Once
+from quorate.core.group.versions import CommandVersions
 from quorate.hosts.topics import rows
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, read, scenario, values
@@ -39,7 +39,7 @@ async def test_concurrent_messages_share_rows_and_keep_their_order(cluster, a, b
 
 @scenario()
 async def test_no_pack_is_written_while_a_member_cannot_read_it(cluster, a, b, c):
-    with patch.object(Once, "may_use", return_value=False):
+    with patch.object(CommandVersions, "may_use", return_value=False):
         for level in LEVELS:
             await publish(b.topic("t"), range(10), consistency=level)
         await pause(1)

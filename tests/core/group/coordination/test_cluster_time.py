@@ -11,8 +11,9 @@ from quorate.chaos.virtual.time import EPOCH_S
 from quorate.core.clock import SystemClock
 from quorate.core.group import request_keeper, wall_clocks
 from quorate.core.group.cluster_time import ClusterTime
-from quorate.core.group.once import COMMANDS
+from quorate.core.group.versions import COMMANDS
 from quorate.core.machine.timekeeping import TimeRecord
+from quorate.core.version import COMMAND_VERSION
 from quorate.hosts import runtime
 from quorate.hosts.runtime import Runtime
 from tests.hosts.agents.runs.hosts import pause
@@ -288,7 +289,7 @@ def test_cluster_time_begins_when_the_last_member_is_upgraded(monkeypatch):
         old.add("c")
         await cluster.restart("c")
         await pause(2)
-        assert "commands of version 7" in a.group.once.turned_away["c"]
+        assert f"commands of version {COMMAND_VERSION}" in a.group.versions.rejected["c"]
 
     on(3, test)
 
@@ -307,15 +308,15 @@ def test_version_6_is_recorded_when_the_last_member_is_upgraded(monkeypatch):
             await leader.transfer_leadership("a")
         await pause(3)
         assert a.machine.time.era
-        assert not a.group.once.may_use(6)
+        assert not a.group.versions.may_use(6)
         old.clear()
         await cluster.restart("c")
         await pause(3)
-        assert all(host.group.once.may_use(6) for host in cluster.hosts.values())
+        assert all(host.group.versions.may_use(6) for host in cluster.hosts.values())
         old.add("c")
         await cluster.restart("c")
         await pause(2)
-        assert "commands of version 7" in a.group.once.turned_away["c"]
+        assert f"commands of version {COMMAND_VERSION}" in a.group.versions.rejected["c"]
 
     on(3, test)
 

@@ -16,9 +16,8 @@ from quorate.core.machine.commands import JOBS_VERSION, LARGE_VERSION
 from quorate.core.machine.large_values import LargeValues
 from quorate.core.machine.store import LARGE
 from quorate.core.raft.config import RaftConfig
-from quorate.hosts import runtime
 from tests.hosts.agents.runs.hosts import pause
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST, add_old_member, run_scenario
 
 AGAIN = quorate.Retry(100, delay=0.05, delay_max=0.2)
 
@@ -158,17 +157,14 @@ def test_a_slow_reader_reads_again_and_a_slow_watcher_is_told(small, monkeypatch
 
 
 def test_a_cluster_with_an_older_member_says_so(small, monkeypatch):
-    behind = runtime.behind
-    monkeypatch.setattr(
-        runtime, "behind", lambda *args: ["old"] if args[2] >= LARGE_VERSION else behind(*args)
-    )
+    upgrade = add_old_member(monkeypatch, lacks=LARGE_VERSION)
 
     async def story(_, host):
         await pause(2)
         with pytest.raises(quorate.NotCommitted, match="start or upgrade old"):
             await host.kv.put("k", big(1))
         assert host.machine.log_version == JOBS_VERSION
-        monkeypatch.setattr(runtime, "behind", behind)
+        upgrade()
         await host.kv.put("k", big(1))
 
     on_hosts(3, story)

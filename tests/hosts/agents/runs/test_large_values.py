@@ -9,7 +9,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.large import Large
-from quorate.core.group.once import Once
+from quorate.core.group.versions import CommandVersions
 from quorate.core.machine import limits
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.wire.limits import Lane
@@ -232,7 +232,7 @@ def test_a_large_call_is_not_sent_to_a_host_of_an_earlier_release(monkeypatch):
             assert await agent.echo(data) == data
             await agent.keep({"a": bytes(2000)})
             monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 2)
-            monkeypatch.setattr(Once, "may_use", lambda self, version: False)
+            monkeypatch.setattr(CommandVersions, "may_use", lambda self, version: False)
             monkeypatch.setattr(envelope, "ORDINARY_BODY_BYTES_MAX", 1000)
             with pytest.raises(quorate.NotCommitted, match="earlier release"):
                 await agent.echo(bytes(2000))

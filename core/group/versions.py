@@ -1,0 +1,174 @@
+"""Decides which command version the group uses, and when it switches to a newer one.
+
+A host of an older release would stop at a command that it does not know. So a version is used only
+once every member has announced that it supports it, and no member postpones it. The log then
+records the version permanently, and connections from older hosts are rejected.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, Protocol
+
+from quorate.core import codec
+from quorate.core.clock import Clock
+from quorate.core.errors import NotCommitted, OutcomeUnknown
+from quorate.core.group.submitter import Applied, Submitter
+from quorate.core.machine import commands, results
+from quorate.core.machine.machine import Machine
+from quorate.core.version import COMMAND_VERSION, VERSION
+from quorate.core.wire.about import About
+
+RELEASE: Final = "release"
+COMMANDS: Final = "commands"
+COMMANDS_MAX: Final = "commands_max"
+"""The handshake fields: a host's release, its newest command version and its `limit`."""
+UNANNOUNCED_RELEASE: Final = "0.1.0"
+
+NAMESPACE: Final = "quorate"
+FINALIZED_KEY: Final = "finalized"
+"""Holds the command version up to which an operator has overridden the members' limits."""
+POLL_S: Final = 0.05
+
+
+class VersionedGroup(Protocol):
+    """The part of `Group` that this module uses."""
+
+    host_id: str
+    clock: Clock
+    submitter: Submitter
+
+    @property
+    def machine(self) -> Machine: ...
+    def check_running(self) -> None: ...
+    async def read_point(self, level: str, timeout: float | None) -> Machine: ...
+    async def propose(
+        self, command: commands.Command, size_bytes: int, timeout: float | None
+    ) -> Applied: ...
+
+
+class CommandVersions:
+    """The command versions of the group and of its members, as one host knows them.
+
+    Attributes:
+        limit: The newest version that this host lets the group switch to by itself, or None.
+        peers: Returns the IDs of the other members.
+        about: Returns the latest handshake fields of a peer.
+        rejected: The hosts whose release cannot apply this group's log, each with the reason.
+        on_rejected: Called when a host is added to `rejected`.
+    """
+
+    def __init__(self, group: VersionedGroup) -> None:
+        self._group = group
+        self._batch_version = commands.RELEASED_VERSION
+        self.limit: int | None = None
+        self.peers: Callable[[], Sequence[str]] = tuple[str, ...]
+        self.about: Callable[[str], About] = lambda peer: {}
+        self.rejected: dict[str, str] = {}
+        self.on_rejected: Callable[[], object] = tuple[str, ...]
+
+    # --- what the members announce ----------------------------------------------------------------
+
+    def announcement(self) -> About:
+        """Return this host's handshake fields."""
+        limit = {} if self.limit is None else {COMMANDS_MAX: self.limit}
+        return {RELEASE: VERSION, COMMANDS: COMMAND_VERSION, **limit}
+
+    def release_of(self, host: str) -> str | None:
+        """Return a member's release, or None if it has announced nothing to this process."""
+        about = self._about(host)
+        return str(about.get(RELEASE, UNANNOUNCED_RELEASE)) if about else None
+
+    def supported_by(self, host: str) -> int | None:
+        """Return a member's newest command version, or None as `release_of` does."""
+        about = self._about(host)
+        return _supported(about) if about else None
+
+    def _about(self, host: str) -> About:
+        return self.announcement() if host == self._group.host_id else self.about(host)
+
+    def why_rejected(self, peer: str, about: About) -> str:
+        """Return why the connection of a host that announces `about` is rejected, or ""."""
+        self.rejected.pop(peer, None)
+        version = self._group.machine.command_version
+        if _supported(about) >= version:
+            return ""
+        reason = self.rejected[peer] = (
+            f"the log of this group has commands of version {version}, but the release of host "
+            f"{peer} supports only {_supported(about)}: install the release of the other hosts "
+            "there, and restart it"
+        )
+        self.on_rejected()
+        return reason
+
+    # --- switching --------------------------------------------------------------------------------
+
+    def why_not(self, version: int) -> str:
+        """Return what the operator must do before the group can use `version`, or "" if nothing."""
+        if self._group.machine.command_version >= version:
+            return ""
+        if lacking := self._lacking(version):
+            return f"start or upgrade {', '.join(lacking)}"
+        if postponing := self._postponing(version):
+            return (
+                f"run `quorate upgrade finalize` (command_version_max postpones the upgrade on "
+                f"{', '.join(postponing)})"
+            )
+        return ""
+
+    def _lacking(self, version: int) -> list[str]:
+        return [peer for peer in self.peers() if _supported(self.about(peer)) < version]
+
+    def _postponing(self, version: int) -> list[str]:
+        members = sorted((self._group.host_id, *self.peers()))
+        limits = {host: self._about(host).get(COMMANDS_MAX) for host in members}
+        hosts = [host for host, limit in limits.items() if type(limit) is int and limit < version]
+        row = self._group.machine.kv_get(FINALIZED_KEY, NAMESPACE) if hosts else None
+        return [] if row is not None and codec.decode_value(row.value) >= version else hosts
+
+    async def finalize(self, timeout_s: float) -> int:
+        """Switch to this release's command version despite all limits; see `finalize_upgrade`."""
+        group, version = self._group, COMMAND_VERSION
+        until = group.clock.monotonic() + timeout_s
+        machine = await group.read_point("linearizable", timeout_s)
+        if machine.command_version >= version:
+            return machine.command_version
+        if lacking := self._lacking(version):
+            raise NotCommitted(
+                f"the upgrade to command version {version} cannot be finalized yet: start or "
+                f"upgrade {', '.join(lacking)}, and repeat the call. Nothing was changed"
+            )
+        command = commands.put(FINALIZED_KEY, codec.encode_value(version), ns=NAMESPACE)
+        _, _, result = await group.propose(command, 32, max(0.0, until - group.clock.monotonic()))
+        results.raise_for(result, "finalizing the upgrade")
+        while machine.command_version < version:  # the leader's next tick switches
+            if group.clock.monotonic() >= until:
+                raise OutcomeUnknown(
+                    f"the decision is stored, but the switch to command version {version} was not "
+                    "confirmed in time. It follows once the leader has heard from every member"
+                )
+            await asyncio.sleep(POLL_S)
+            group.check_running()
+        return machine.command_version
+
+    # --- this host's batches ----------------------------------------------------------------------
+
+    def may_use(self, version: int) -> bool:
+        """Return whether the group has switched to `version`, and if so `use` it."""
+        if self._group.machine.command_version < version:
+            return False
+        self.use(version)
+        return True
+
+    def use(self, version: int) -> None:
+        """Mark batches with at least this version from now on. All members must support it."""
+        if version > self._batch_version:
+            self._batch_version = version
+            self._group.submitter.use_encoder(partial(commands.encode_batch, version=version))
+
+
+def _supported(about: About) -> int:
+    version = about.get(COMMANDS)
+    return version if type(version) is int else commands.RELEASED_VERSION

@@ -1,0 +1,134 @@
+"""Postponing and finalizing an upgrade, in virtual time. `tests/live/` has the real releases."""
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group.versions import CommandVersions
+from quorate.core.version import COMMAND_VERSION
+from quorate.core.wire.about import checked
+from quorate.hosts.cli import tables
+from tests.hosts.agents.runs.hosts import pause
+from tests.scenarios import FAST, add_old_member, run_scenario
+
+
+def on_cluster(count, test, **settings):
+    async def main():
+        async with VirtualCluster.local(count, **FAST, **settings) as cluster:
+            await test(cluster)
+
+    run_scenario(main())
+
+
+def versions(cluster):
+    return {host.status()["command_version"] for host in cluster.hosts.values()}
+
+
+@pytest.mark.parametrize("count", [1, 3, 5])
+def test_the_switch_is_automatic_by_default(count):
+    async def test(cluster):
+        await pause(3)
+        status = cluster.hosts["a"].status()
+        assert versions(cluster) == {COMMAND_VERSION}
+        assert status["upgrade_waits_for"] is None
+        assert {member["version"] for member in status["members"]} == {quorate.__version__}
+        assert await cluster.hosts["a"].finalize_upgrade() == COMMAND_VERSION
+
+    on_cluster(count, test)
+
+
+@pytest.mark.parametrize("limit", [4, 7])
+@pytest.mark.parametrize("count", [1, 3, 5])
+def test_a_postponed_cluster_works_until_it_is_finalized(count, limit):
+    async def test(cluster):
+        host = list(cluster.hosts.values())[-1]
+        await host.kv.put("short", 1, ttl=5, request_id="r")
+        await pause(70)
+        job = await host.queue("q").put(21)
+        assert versions(cluster) == {limit}
+        assert await host.kv.get("short") is None
+        assert await host.health(), "a postponed upgrade is not a problem"
+        assert "run `quorate upgrade finalize`" in tables.status(host.status())
+
+        assert await host.finalize_upgrade() == COMMAND_VERSION
+        await pause(1)
+        assert versions(cluster) == {COMMAND_VERSION}
+        async for taken in host.queue("q").take(wait=False):
+            await taken.done(42)
+        assert await job == 42
+        restarted = await cluster.restart("a")
+        await restarted.ready(30)
+        await restarted.kv.put("large", bytes(2 << 20))
+
+    on_cluster(count, test, command_version_max=limit)
+
+
+def test_a_postponed_feature_names_the_command_that_enables_it():
+    async def test(cluster):
+        with pytest.raises(quorate.NotCommitted, match=r"quorate upgrade finalize.* a, b, c"):
+            await cluster.hosts["b"].kv.put("large", bytes(2 << 20))
+
+    on_cluster(3, test, command_version_max=4)
+
+
+@pytest.mark.parametrize("leader", "ac")
+def test_one_member_postpones_for_all_until_it_restarts_without_the_limit(leader, monkeypatch):
+    announcement, limited = CommandVersions.announcement, {"c"}
+
+    def limit_of_one_host(self):
+        self.limit = 7 if self._group.host_id in limited else None
+        return announcement(self)
+
+    monkeypatch.setattr(CommandVersions, "announcement", limit_of_one_host)
+
+    async def test(cluster):
+        await cluster.hosts["b"].transfer_leadership(leader)
+        await pause(10)
+        await cluster.stop_host("c")
+        await pause(10)
+        assert versions(cluster) == {7}
+        limited.clear()
+        await cluster.restart("c")
+        await pause(5)
+        assert versions(cluster) == {COMMAND_VERSION}
+
+    on_cluster(3, test)
+
+
+def test_finalizing_is_refused_while_a_member_is_old_and_leaves_no_decision(monkeypatch):
+    upgrade = add_old_member(monkeypatch, lacks=COMMAND_VERSION)
+
+    async def test(cluster):
+        with pytest.raises(quorate.NotCommitted, match="start or upgrade old"):
+            await cluster.hosts["a"].finalize_upgrade()
+        upgrade()
+        await pause(10)
+        assert versions(cluster) == {7}
+
+    on_cluster(3, test, command_version_max=7)
+
+
+def test_health_reports_a_state_that_has_lost_its_version():
+    async def test(cluster):
+        await pause(3)
+        leader = await cluster.leader()
+        damaged = next(host for host in cluster.hosts.values() if host is not leader)
+        damaged.machine._time.log_version = 0
+        problems = (await leader.health()).problems
+        assert [(one.kind, one.hosts) for one in problems] == [("damaged", (damaged.id,))]
+
+    on_cluster(3, test, command_version_max=7)
+
+
+def test_the_longest_handshake_fits_the_limits_of_earlier_releases():
+    async def test(cluster):
+        about = dict(cluster.hosts["a"].runtime.tell())
+        assert "address" in about
+        checked(about | {"address": "x" * 255})
+
+    on_cluster(3, test, command_version_max=7)
+
+
+def test_a_limit_below_every_release_is_refused():
+    with pytest.raises(quorate.ConfigError, match="command_version_max = 2"):
+        quorate.Host("a", data="unused", command_version_max=2)

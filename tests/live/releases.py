@@ -1,0 +1,37 @@
+"""The source trees of the earlier releases, taken from the Git history."""
+
+import subprocess
+import sys
+
+import pytest
+
+from quorate.chaos.process.environment import child_environment
+from tests.tidy.source import ROOT
+
+COMMAND_VERSIONS = {"78b4aa7": 3, "c28c9a2": 4, "faa06acc": 7}
+
+
+def source_tree(commit, folder):
+    """Unpack a release below `folder` and return its root. Skip the test in a shallow clone."""
+    tree = folder / commit
+    if not tree.exists():
+        words = ["git", "-C", ROOT, "archive", commit]
+        archive = subprocess.run(words, capture_output=True, check=False)
+        if archive.returncode:
+            pytest.skip(f"commit {commit} is not in this clone: git fetch --unshallow brings it")
+        tree.mkdir()
+        subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+    return tree
+
+
+def run_python(tree, *words):
+    """Run Python with the quorate of `tree`, and return the finished process."""
+    return subprocess.run(
+        [sys.executable, *map(str, words)],
+        cwd=tree,
+        env=child_environment(tree),
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
