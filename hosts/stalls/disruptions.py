@@ -47,7 +47,7 @@ class DisruptionMonitor:
         self._slow_link_s = max(SLOW_LINK_MIN_S, lease_s / 2)
         self._now = group.clock.monotonic
         self._disrupted_at = self._links_checked_at = -math.inf
-        self._is_cut_off = self._is_checking_links = False
+        self._is_cut_off = self._is_checking_links = self._found_links_slow = False
         self._tasks = TaskSet(group.own_loop, "disruption")
         self._leader: str | None = None
         """The last known leader. A host with slow links often knows of none."""
@@ -86,8 +86,9 @@ class DisruptionMonitor:
             self._is_cut_off = self._is_cut_off or self._group.leader is not None
         elif self._is_cut_off:
             self._is_cut_off = False
-            if not self._comparisons:  # otherwise `check_links` has seen the same outage
+            if not (self._comparisons and self._found_links_slow):  # that was the same outage
                 self._on_disrupted("its links fail again and again", LINK_PENALTY_S)
+            self._found_links_slow = False
 
     def check_links(self, is_leader_silent: bool) -> None:
         """Count a disruption if a majority of the voters answers this host late."""
@@ -112,6 +113,7 @@ class DisruptionMonitor:
             if not done:
                 polls_left -= 1
                 if polls_left == 0:
+                    self._found_links_slow = True
                     self._on_disrupted("its links are much slower than the others'", LINK_PENALTY_S)
         for task in pings:
             task.cancel()

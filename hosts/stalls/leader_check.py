@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -73,6 +73,9 @@ class LeaderCheck:
         self._busy_at = self._overloaded_at = -math.inf
         self._log_bytes = raft.engine.journal.bytes_since_base
         self._found_slow_at: dict[str, float] = {}
+        self._reached_at: dict[str, float] = {}
+        """When this host last answered that it reaches a voter that its leader does not."""
+        self._faulty_until: dict[str, float] = {}
         self._requests.handle(PING, lambda peer, args, reply: reply(None))
         self._requests.handle(SURVEY, self._on_survey)
         self._requests.handle(REPLACE, self._on_replace)
@@ -151,13 +154,18 @@ class LeaderCheck:
         """Transfer the leadership to a voter that reaches more voters than this leader does."""
         engine, began = self._engine, self._now()
         silent = engine.silent_voters()
+        for voter in silent:  # one that loses touch with each leader in turn is at fault itself
+            if began - self._reached_at.get(voter, -math.inf) < SUCCESSION_S:
+                self._faulty_until[voter] = began + OVERLOADED_S
+        silent -= {voter for voter, until in self._faulty_until.items() if began < until}
         while silent := silent & engine.silent_voters():
             heard = set(self._voters_except(self._engine.host_id)) - engine.silent_voters()
             # A voter that is still writing the new term is silent, but answers a ping.
             silent -= (await round_trips(self._group, sorted(silent), PING_TIMEOUT_S)).keys()
+            reports = await self._survey(sorted(heard), sorted(silent))
             successors = {
                 voter: {peer for peer in silent if trips.get(peer, math.inf) < SLOW_ROUND_TRIP_S}
-                for voter, (trips, _, _, is_slow) in (await self._survey(sorted(heard))).items()
+                for voter, (trips, _, _, is_slow) in reports.items()
                 if not is_slow and heard - {voter} <= trips.keys()
             }
             successor = max(successors, key=lambda voter: len(successors[voter]), default="")
@@ -174,24 +182,28 @@ class LeaderCheck:
     def _voters_except(self, excluded: str) -> list[str]:
         return [voter for voter in self._engine.configuration.voters if voter != excluded]
 
-    async def _survey(self, voters: list[str]) -> dict[str, SurveyAnswer]:
+    async def _survey(
+        self, voters: list[str], silent: Sequence[str] = ()
+    ) -> dict[str, SurveyAnswer]:
         reports: dict[str, SurveyAnswer] = {}
 
         async def ask(voter: str) -> None:
             with suppress(QuorateError):
-                fields = await self._requests.ask(voter, SURVEY, [], SURVEY_TIMEOUT_S)
+                fields = await self._requests.ask(voter, SURVEY, [*silent], SURVEY_TIMEOUT_S)
                 reports[voter] = SurveyAnswer(*fields[:4])  # a later release may add fields
 
         await asyncio.gather(*map(ask, voters))
         return reports
 
     def _on_survey(self, peer: str, args: list[Any], reply: Reply) -> None:
-        self._tasks.spawn(answer(self._report(), reply))
+        self._tasks.spawn(answer(self._report(args), reply))
 
-    async def _report(self) -> list[object]:
+    async def _report(self, silent: Sequence[str]) -> list[object]:
+        """Measure the voters. `silent` are those that the leader who asks does not reach."""
         engine, quorum = self._engine, self._engine.configuration.quorum
         leader = engine.leader or self._engine.host_id
         trips = await round_trips(self._group, engine.configuration.voters, PING_TIMEOUT_S)
+        self._reached_at.update((voter, self._now()) for voter in silent if voter in trips)
         limit_s = max(SLOW_ROUND_TRIP_S, SLOWER_RATIO * majority_round_trip(trips, quorum, leader))
         has_recovered = any(
             voter != leader and trips.get(voter, math.inf) < SLOW_ROUND_TRIP_S
