@@ -155,8 +155,14 @@ class StoresSubject(Subject):
         if found or not self.load.audit:
             return found
         for machine in self.world.running():
-            if machine.host is not None and machine.host.stores.cut_off():
+            if machine.host is None:
+                continue
+            if machine.host.stores.cut_off():
                 return f"{machine.id} has not heard from the leader"
+            members = {member.id for member in machine.host.configuration.members}
+            for peer in self.world.running() if machine.id in members else ():
+                if peer.id in members - {machine.id} and not machine.host.mesh.is_up(peer.id):
+                    return f"{machine.id} has not reconnected to {peer.id}"
         for host in endings.owners_of_data(self.watch):
             if host.data.writer.clock_error is not None:
                 return f"{host.id} has not noticed that its clock is accepted again"
