@@ -1,6 +1,6 @@
 """Durable chats, and Pydantic AI agents whose model requests and tool calls are durable steps.
 
-Install `quorate-cluster[ai]` to use this module. See `docs/chat.md`.
+Install the extra `ai` to use this module. See `docs/chat.md`.
 """
 
 try:
@@ -28,7 +28,8 @@ except ModuleNotFoundError as error:
     if not (error.name or "").startswith(("pydantic", "starlette")):
         raise
     raise ModuleNotFoundError(
-        'quorate.ai requires Pydantic AI: pip install "quorate-cluster[ai]"', name=error.name
+        'quorate.ai requires Pydantic AI: in a checkout of quorate, run pip install ".[ai]"',
+        name=error.name,
     ) from error
 
 __all__ = [

@@ -1,6 +1,6 @@
 """A Celery broker and result backend, with URLs such as `quorate://a:7501,b:7501`.
 
-Importing this module registers the URL scheme. Install `quorate-cluster[celery]` to use it. See
+Importing this module registers the URL scheme. Install the extra `celery` to use it. See
 `docs/celery.md`.
 """
 

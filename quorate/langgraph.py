@@ -1,6 +1,6 @@
 """A checkpointer and a store for LangGraph.
 
-Install `quorate-cluster[langgraph]` to use this module. See `docs/langgraph.md`.
+Install the extra `langgraph` to use this module. See `docs/langgraph.md`.
 """
 
 from quorate.hosts.adapters import requires_extra

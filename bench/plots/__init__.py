@@ -2,7 +2,7 @@
 
 from importlib.util import find_spec
 
-HOW_TO_INSTALL = 'pictures need matplotlib: pip install "quorate-cluster[plots]"'
+HOW_TO_INSTALL = 'pictures need matplotlib: in a checkout of quorate, run pip install ".[plots]"'
 
 
 def available() -> bool:

@@ -91,7 +91,9 @@ class CeleryOnQuorate(_Application, RaftGroup):
     @classmethod
     def check(cls) -> None:
         if find_spec("celery") is None:
-            raise Missing('Celery is not installed: pip install "quorate-cluster[celery]"')
+            raise Missing(
+                'Celery is missing: in a checkout of quorate, run pip install ".[celery]"'
+            )
 
     @classmethod
     def configuration(cls) -> dict[str, Any]:

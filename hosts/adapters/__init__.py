@@ -24,6 +24,6 @@ def requires_extra(module: str, *, extra: str, packages: Collection[str]) -> Gen
         if (error.name or "").partition(".")[0] not in packages:
             raise
         raise ModuleNotFoundError(
-            f'{module} requires {error.name}: pip install "quorate-cluster[{extra}]"',
+            f'{module} requires {error.name}: in quorate\'s checkout, run pip install ".[{extra}]"',
             name=error.name,
         ) from error

@@ -30,7 +30,7 @@ try:
     from quorate.core.wire.authority import Authority, Key, Life, pem_of
 except ImportError as missing:
     raise UsageError(
-        'quorate certs needs an extra: pip install "quorate-cluster[tls]"'
+        'quorate certs needs an extra: in a checkout of quorate, run pip install ".[tls]"'
     ) from missing
 
 CA: Final = "ca"

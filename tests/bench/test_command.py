@@ -127,7 +127,7 @@ def test_a_report_without_matplotlib_says_what_to_install(
     results_file.write(tmp_path / "result.json", result())
     assert main(["report", str(tmp_path / "result.json"), "--out", str(tmp_path / "out")]) == 1
     (line,) = capsys.readouterr().err.splitlines()
-    assert 'pip install "quorate-cluster[plots]"' in line
+    assert 'pip install ".[plots]"' in line
 
 
 @pytest.mark.parametrize(

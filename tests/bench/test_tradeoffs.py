@@ -70,7 +70,7 @@ def test_a_run_without_matplotlib_shows_what_each_level_gives_up(
         timeout=900,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert 'pip install "quorate-cluster[plots]"' in done.stderr.splitlines()[0]
+    assert 'pip install ".[plots]"' in done.stderr.splitlines()[0]
     assert [path.name for path in (tmp_path / "out").iterdir()] == ["tradeoffs.json"]
     assert_nothing_is_left(tmp_path)
 

@@ -217,5 +217,5 @@ def test_a_missing_package_names_the_extra(monkeypatch, name: str, needs: str) -
     monkeypatch.delitem(sys.modules, f"quorate.{name}")
     monkeypatch.delitem(sys.modules, f"quorate.hosts.adapters.{name}")
     monkeypatch.setitem(sys.modules, needs, None)
-    with pytest.raises(ModuleNotFoundError, match=rf"quorate-cluster\[{name.replace('_', '-')}\]"):
+    with pytest.raises(ModuleNotFoundError, match=rf"\.\[{name.replace('_', '-')}\]"):
         importlib.import_module(f"quorate.{name}")
