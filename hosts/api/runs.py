@@ -430,7 +430,7 @@ async def retry(call: Call, request: RetryRun) -> Id:
 
 # --- Schedules ------------------------------------------------------------------------------------
 
-_EVERY = "An interval in seconds, or a cron expression"
+_EVERY = "An interval in seconds, or a cron expression (with six fields, the first is the second)"
 Every = Annotated[Seconds | Word, Meta(description=_EVERY), _EVERY]
 ScheduleName = Annotated[str, "The schedule's name"]
 

@@ -66,7 +66,7 @@ def _by_cron(line: str, zone: ZoneInfo, now_s: int) -> int:
     except (CronSimError, ValueError) as error:
         raise UsageError(
             f"every={line!r:.60}: {str(error).lower()}; a cron expression has minute, hour, day, "
-            "month and weekday, as in '0 7 * * mon-fri'"
+            "month and weekday, as in '0 7 * * mon-fri'; with six fields, the first is the second"
         ) from error
     raise UsageError(f"every={line!r:.60} is never due")
 

@@ -211,7 +211,8 @@ class Runs:
             name: The name of the schedule.
             call: A call on a proxy that has not been awaited, such as `writer.report("tea")`.
             *misplaced: Not accepted. The arguments of the method belong inside `call`.
-            every: An interval in seconds, or a cron expression.
+            every: An interval in seconds, or a cron expression. If the expression has six fields,
+                the first is the second.
             tz: The time zone of the cron expression.
             overlap: If False, a scheduled time is skipped while the previous run is still open.
             **change: `timeout` in seconds, `request_id` and `retry`.

@@ -74,6 +74,7 @@ def test_steps_follow_the_manual_at_a_daylight_saving_change(change, minutes, ho
         ("30 2 * * *", "2027-10-31T02:30+02:00", "2027-11-01T02:30+01:00"),
         ("30 2 * * *", "2027-10-31T02:10+01:00", "2027-11-01T02:30+01:00"),
         ("0 * * * *", "2027-10-31T02:00+02:00", "2027-10-31T02:00+01:00"),
+        ("30 0 7 * * *", "2027-03-27T07:00:30+01:00", "2027-03-28T07:00:30+02:00"),
         ("0 0 29 2 *", "2027-01-01T00:00+01:00", "2028-02-29T00:00+01:00"),
     ],
 )
@@ -86,6 +87,7 @@ def test_cron_lines_follow_the_clocks_of_their_zone(line, now, due):
     ("every", "tz", "text"),
     [
         ("daily", "UTC", "a cron expression has minute"),
+        ("0 7 * * * 2030", "UTC", "with six fields, the first is the second"),
         ("0 0 30 2 *", "UTC", "bad day"),
         (0.01, "UTC", "from one second"),
         (float("nan"), "UTC", "from one second"),
