@@ -21,15 +21,14 @@ from quorate.bench.report.compare import compare
 from quorate.bench.report.document import report
 from quorate.bench.runner import INTERRUPTED, exit_code, run, until_interrupted
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS, peer_list
+from quorate.hosts.cli.parser import Parser
 
 COMMANDS = ("run", "tradeoffs", "compare", "report", "peers")
 
 
 def parser() -> argparse.ArgumentParser:
     """Build the argument parser."""
-    top = argparse.ArgumentParser(
-        "quorate bench", description="Benchmark quorate against its peers."
-    )
+    top = Parser(prog="quorate bench", description="Benchmark quorate against its peers.")
     commands = top.add_subparsers(dest="do")
     one = commands.add_parser("run", help="run benchmarks and print a report")
     one.add_argument("--json", type=Path, metavar="FILE", help="also write the result to FILE")

@@ -52,7 +52,7 @@ def put_in_place(path: Path, text: str) -> None:
 def read(path: Path) -> dict[str, Any]:
     """Read a result file. Raises `WrongResult`."""
     try:
-        result: Any = json.loads(path.read_text(encoding="utf-8"))
+        result: Any = json.loads(path.read_bytes())
     except OSError as error:
         raise WrongResult(f"{path}: {error.strerror}") from error
     except (ValueError, RecursionError) as error:

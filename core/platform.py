@@ -18,11 +18,12 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TextIO
 
 if TYPE_CHECKING or sys.platform != "win32":
     import fcntl
     import resource
+    import termios
 
 CAN_HOST: Final[bool] = sys.platform != "win32"
 """Whether a host can run here. Its storage needs POSIX file locks and directory syncs."""
@@ -130,6 +131,14 @@ def lock_file(descriptor: int) -> None:
         OSError: The file is locked already. This call never waits.
     """
     fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def has_data(file: TextIO, wait_s: float) -> bool:
+    """Return whether a pipe or file has unread data within `wait_s`. Always False on Windows."""
+    with suppress(OSError):  # Devices such as /dev/null do not support the request.
+        if sys.platform != "win32" and select.select([file], [], [], wait_s)[0]:
+            return any(fcntl.ioctl(file, termios.FIONREAD, bytes(4)))
+    return False
 
 
 def birth_time_ns(path: Path) -> int:

@@ -19,6 +19,7 @@ from quorate.core.wire.ports import free_addresses
 from quorate.hosts.host import Host, drain_workers
 from quorate.hosts.host_programs import HostPrograms
 from quorate.hosts.settings.keywords import HostSettings
+from quorate.hosts.settings.value_checks import checked_path
 
 HOSTS_MAX = 9
 LEADER_POLL_S = 0.01
@@ -63,7 +64,8 @@ class Cluster:
         if not 1 <= count <= HOSTS_MAX:
             raise ConfigError(f"a local cluster has 1 to {HOSTS_MAX} hosts, not {count!r}")
         self._own_folder = folder is None
-        self.folder = Path(folder) if folder is not None else Path(tempfile.mkdtemp("quorate"))
+        path = tempfile.mkdtemp("quorate") if folder is None else checked_path(folder, "folder")
+        self.folder = Path(path)
         self._settings = settings
         self.peers = dict(zip(string.ascii_lowercase, free_addresses(count), strict=False))
         self.hosts: dict[str, Host] = {}

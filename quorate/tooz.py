@@ -8,6 +8,7 @@ definite answer across a leader change. Members and leaders are keys on the clie
 
 from __future__ import annotations
 
+import re
 import secrets
 import time
 from collections.abc import Callable, Generator
@@ -76,6 +77,8 @@ class QuorateDriver(coordination.CoordinationDriverCachedRunWatchers):
         self._executor = ThreadPoolExecutor(1, "tooz")
         """A single thread, so that calls run in the order in which they were made."""
         user, _, self._hosts = parsed_url.netloc.rpartition("@")
+        if "@" in parsed_url.geturl() and not user and not re.search(r".:\d+$", self._hosts):
+            raise tooz.ToozError("percent-encode any '/', '?' or '#' in the URL's token")
         self._token = self._options.get("token") or unquote(user.rpartition(":")[2]) or None
         self._namespace = unquote(parsed_url.path.strip("/")) or "tooz"
         try:

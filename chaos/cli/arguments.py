@@ -9,6 +9,7 @@ from typing import Any
 
 from quorate.chaos.live.running.options import EXIT_CODES, RunOptions
 from quorate.core.errors import UsageError
+from quorate.hosts.cli.parser import Parser
 
 EPILOG = """\
 exit codes: {codes}, wrong usage 2, interrupted 130
@@ -32,7 +33,7 @@ class _Given(argparse.Action):
 
 def build() -> argparse.ArgumentParser:
     """Build the parser of `quorate chaos`."""
-    parser = argparse.ArgumentParser(
+    parser = Parser(
         prog="quorate chaos",
         description="Inject faults into a cluster, and check that its guarantees hold.",
         epilog=EPILOG,
@@ -68,12 +69,14 @@ def _add(commands: Subparsers, name: str, about: str) -> argparse.ArgumentParser
 
 
 def _folder(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--folder", default="runs", help="folder for the results (runs)")
+    parser.add_argument("--folder", default="runs", metavar="FOLDER", help="the results (runs)")
 
 
 def _run(commands: Subparsers) -> None:
     run = _add(commands, "run", "run an experiment file, or one workload under faults")
-    run.add_argument("file", nargs="?", help="an experiment; see `quorate chaos example`")
+    run.add_argument(
+        "file", nargs="?", metavar="FILE", help="an experiment; see `quorate chaos example`"
+    )
     run.add_argument("--virtual", action="store_true", help="run the file in virtual time")
     add = partial(run.add_argument, action=_Given)
     add("--workload", default="register", help="a name, or module:Class (register)")
@@ -90,7 +93,9 @@ def _suite(commands: Subparsers) -> None:
         "--nemeses",
         help="fault plans separated by spaces, or single faults by commas (all, and three mixes)",
     )
-    suite.add_argument("--page", default="RESULTS.md", help="file for the table (RESULTS.md)")
+    suite.add_argument(
+        "--page", default="RESULTS.md", metavar="FILE", help="the table (RESULTS.md)"
+    )
     suite.add_argument(
         "--jobs", type=int, default=1, help="parallel tests; each needs about half a core (1)"
     )

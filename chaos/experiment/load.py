@@ -19,6 +19,7 @@ from quorate.chaos.experiment.statements import read_expectations
 from quorate.chaos.live.running.options import HOSTS_MAX
 from quorate.core.errors import UsageError
 from quorate.hosts.settings.config import Settings, check_host_id, make_settings
+from quorate.hosts.settings.value_checks import checked_path
 from quorate.hosts.wiring import raft_config_of
 
 KEYS: Final = (
@@ -46,6 +47,7 @@ def load(path: str | Path) -> Experiment:
     Raises:
         ExperimentError: The file cannot be read, or has mistakes. The message lists all of them.
     """
+    path = checked_path(path, "the experiment file")
     source = Source(path)
     values, file = source.values, Path(path).absolute()
     _lift_misplaced(source)

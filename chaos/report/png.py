@@ -18,6 +18,7 @@ from pathlib import Path
 from quorate.chaos.report.page import Scheme, page
 from quorate.chaos.report.recorded import read_folder
 from quorate.core.errors import ConfigError, Unavailable
+from quorate.hosts.settings.value_checks import checked_path
 
 PNG = "report.png"
 BROWSERS = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "chrome")
@@ -34,7 +35,7 @@ def find_browser() -> str | None:
     """Return the browser named by `$QUORATE_CHROMIUM`, or the first of `BROWSERS` on the path."""
     named = os.environ.get(VARIABLE)
     if named:
-        return shutil.which(named)
+        return shutil.which(checked_path(named, VARIABLE))
     return next((found for name in BROWSERS if (found := shutil.which(name))), None)
 
 

@@ -421,7 +421,7 @@ class Ids(Struct):
         "--key",
         Argument("--expires", metavar="SECONDS"),
         "--request-id",
-        about="enqueue a job for each value and print the IDs",
+        about="enqueue a job for each value, or each line of input, and print the IDs",
         show=lambda body, _: "\n".join(body["ids"]),
     ),
     statuses=(202,),

@@ -204,7 +204,7 @@ class Published(Struct):
     command=Command(
         "topic publish",
         "name subject",
-        Argument("value?", default="null"),
+        "value?",
         "--consistency --wait-for --request-id",
         show=lambda body, _: f"{body['achieved']}, at {', '.join(body['replicas'])}",
     ),

@@ -18,6 +18,7 @@ from quorate.core.machine.commands import COMMAND_VERSION
 from quorate.core.machine.store import TABLES
 from quorate.hosts.backup.format import Part, damaged, parts_of
 from quorate.hosts.backup.info import BackupInfo, made_at
+from quorate.hosts.settings.value_checks import checked_path
 
 COUNTED: Final = {"table": "records", "states": "keys", "conflicts": "conflicts"}
 
@@ -32,7 +33,7 @@ class BackupFile:
         self, path: str | Path, progress: Progress | None = None, *, name: str = ""
     ) -> None:
         """Create a reader. `name` is used in messages, and defaults to the path."""
-        self.path = Path(path)
+        self.path = Path(checked_path(path, "the backup file"))
         self.name = name or str(path)
         self._progress = progress
         self.facts: dict[str, Any] = {}

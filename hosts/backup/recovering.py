@@ -38,6 +38,7 @@ from quorate.hosts.backup.new_stores import NO_LOOP
 from quorate.hosts.backup.restoring import write_log
 from quorate.hosts.datadir.diverged import overrule, verdict_on
 from quorate.hosts.datadir.folder import KEPT, LOG, LOG_FORMAT
+from quorate.hosts.settings.value_checks import checked_path
 
 REPLAY_BYTES: Final = 4 << 20
 
@@ -54,7 +55,7 @@ class Survivor(NamedTuple):
 
 def survey(data: str | Path, *, keep_host: str | None = None) -> Recovery:
     """Return what `recover` would do, without changing anything. Raises the same errors."""
-    with _opened(Path(data), keep_host) as survivor:
+    with _opened(Path(checked_path(data, "data")), keep_host) as survivor:
         return plan_for(survivor)
 
 
@@ -83,7 +84,7 @@ def recover(data: str | Path, *, keep_host: str | None = None, revision_above: i
         StorageFailed: The folder could not be written. The recovery did not take effect.
     """
     revisions.check_above(revision_above)
-    with _opened(Path(data), keep_host) as survivor:
+    with _opened(Path(checked_path(data, "data")), keep_host) as survivor:
         plan = plan_for(survivor)
         survivor.log.commit_blocking()  # so that the saved copy has the complete log
         way_back = _keep_log(survivor.folder)

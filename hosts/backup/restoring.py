@@ -29,6 +29,7 @@ from quorate.hosts.backup.new_stores import NO_LOOP, NewStores
 from quorate.hosts.backup.reading import BackupFile, Progress
 from quorate.hosts.datadir.folder import LOG, LOG_FORMAT, UNFINISHED
 from quorate.hosts.settings.config import check_host_id
+from quorate.hosts.settings.value_checks import checked_path
 
 FIRST_PORT: Final = 7401
 COMMIT_BYTES_MAX: Final = 16 << 20
@@ -60,7 +61,7 @@ def hosts_of(
         raise ConfigError("give the folders of the new hosts as a list, at least one")
     known = dict(peers or {})
     found: dict[str, Restored] = {}
-    for number, folder in enumerate(map(Path, data)):
+    for number, folder in enumerate(Path(checked_path(one, "data")) for one in data):
         host_id = check_host_id(folder.absolute().name.lower())
         if host_id in found:
             raise ConfigError(
@@ -139,7 +140,7 @@ def restore(
         if isinstance(error, OSError):
             error = file_error(error, hosts[0].folder)
         if isinstance(error, StorageFull):
-            raise _no_room(path, hosts) from error
+            raise _no_room(file.path, hosts) from error
         raise error
     assert file.info is not None
     return file.info

@@ -18,6 +18,7 @@ from quorate.core.storage.folder import sync_folder
 from quorate.core.storage.generations import file_error
 from quorate.hosts.backup.info import BackupInfo
 from quorate.hosts.backup.reading import BackupFile
+from quorate.hosts.settings.value_checks import checked_path
 
 
 async def save(
@@ -35,7 +36,7 @@ async def save(
         StorageFull, StorageFailed: A write failed.
         Unavailable: The backup arrived damaged or unfinished.
     """
-    unfinished, target, handle = _open(Path(path))
+    unfinished, target, handle = _open(Path(checked_path(path, "the backup file")))
     try:
         size_bytes = 0
         async for data in frames:

@@ -12,6 +12,7 @@ import json
 import secrets
 import sys
 import threading
+from collections.abc import Iterator
 from concurrent.futures import Future
 from importlib import import_module
 from typing import Any, Final
@@ -19,6 +20,7 @@ from typing import Any, Final
 from quorate.core.errors import UsageError
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import path
+from quorate.hosts.cli.standard_input import open_input, read_lines
 from quorate.hosts.cli.terminal import line, say
 
 KIND: Final = "quorate.ai:Chat"
@@ -44,12 +46,14 @@ async def alone(args: argparse.Namespace) -> int:
 
 async def talk(args: argparse.Namespace, client: AdminClient) -> int:
     """Chat until the input ends, and return 1 if a reply failed. Raises `Problem`, `UsageError`."""
+    if args.instructions == "-":
+        raise UsageError("--instructions cannot be -, because standard input has the messages")
     await _start(args, client)
-    failed = False
-    while text := await _typed("> "):
+    failed, lines = False, read_lines(open_input())
+    while text := await _typed("> ", lines):
         try:
             if text.strip():
-                await _answer(args, client, text.strip())
+                await _answer(args, client, text.strip(), lines)
         except Problem as problem:
             failed = True
             say(f"\nno answer: {line(str(problem))}", error=True)
@@ -76,7 +80,9 @@ async def _start(args: argparse.Namespace, client: AdminClient) -> None:
             say(f"{args.name} already exists, and keeps its model and instructions", error=True)
 
 
-async def _answer(args: argparse.Namespace, client: AdminClient, text: str) -> None:
+async def _answer(
+    args: argparse.Namespace, client: AdminClient, text: str, lines: Iterator[str]
+) -> None:
     order = {"agent": args.name, "method": "say", "args": [text]}
     run, spoke = (await client.ask("POST", "/v1/runs", body=order))["id"], False
     async for kind, data in client.follow(path("runs", run, "pieces")):
@@ -87,20 +93,20 @@ async def _answer(args: argparse.Namespace, client: AdminClient, text: str) -> N
         elif kind == "taken-back":
             say("\n(interrupted: the model restarts its reply)", error=True)
         elif not data:
-            await _approve(args.name, client)
+            await _approve(args.name, client, lines)
         elif not args.json:
             spoke = True
             say(data.replace("\t", "    "), end="")
 
 
-async def _approve(name: str, client: AdminClient) -> None:
+async def _approve(name: str, client: AdminClient, lines: Iterator[str]) -> None:
     async def call(method: str, *given: Any) -> Any:
         order = {"method": method, "args": given}
         return (await client.ask("POST", path("agents", name, "call"), body=order))["answer"]
 
     for call_id, tool, given, _ in await call("approvals"):
         say("\n" + line(f"call {tool} with {json.dumps(given, ensure_ascii=False)}?"), error=True)
-        typed = (await _typed("[y/N/reason to deny] ")).strip()
+        typed = (await _typed("[y/N/reason to deny] ", lines)).strip()
         reason = () if typed.lower() in ("y", "yes", "n", "no", "") else (typed,)
         try:
             await call("approve", call_id, typed.lower() in ("y", "yes"), *reason)
@@ -110,22 +116,23 @@ async def _approve(name: str, client: AdminClient) -> None:
             say("(that call was decided elsewhere, or has expired)", error=True)
 
 
-async def _typed(prompt: str) -> str:
+async def _typed(prompt: str, lines: Iterator[str]) -> str:
     """Read a line, or return "" at the end of input.
 
-    The reader thread holds no lock, so Ctrl-C can end the program.
+    The reader is a daemon thread, so Ctrl-C can end the program.
     """
     if sys.stdin.isatty():
         say(prompt, error=True, end="")
-    typed: Future[bytes] = Future()
+    typed: Future[str] = Future()
     typed.set_running_or_notify_cancel()
 
     def read() -> None:
         try:
-            with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as raw:
-                typed.set_result(raw.readline())
+            typed.set_result(next(lines, ""))
         except OSError:
-            typed.set_result(b"")
+            typed.set_result("")
+        except UsageError as error:
+            typed.set_exception(error)
 
     threading.Thread(target=read, daemon=True).start()
-    return (await asyncio.wrap_future(typed)).decode(sys.stdin.encoding, "replace")
+    return await asyncio.wrap_future(typed)

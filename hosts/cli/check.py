@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import argparse
 import json
-import sys
 
 from quorate.consistency.check import models
 from quorate.consistency.check.history import History
 from quorate.consistency.check.lines import load
 from quorate.consistency.check.wgl import STEPS_MAX
 from quorate.core.errors import UsageError
+from quorate.hosts.cli.standard_input import open_input, read_lines
 from quorate.hosts.cli.terminal import say
+from quorate.hosts.settings.saved_text import encoding_of
+from quorate.hosts.settings.value_checks import checked_path
 
 
 def run(args: argparse.Namespace) -> int:
@@ -46,10 +48,10 @@ def _options(args: argparse.Namespace) -> models.Options:
 
 
 def _read(path: str) -> History:
-    if path == "-":
-        return load(sys.stdin)
     try:
-        with open(path, "rb") as file:
-            return load(file)
+        with open_input() if path == "-" else open(checked_path(path, "the history"), "rb") as file:
+            # UTF-8 is decoded by line, because a crash may have cut the last character in two.
+            is_utf8 = encoding_of(file.peek(4)) == "utf-8"
+            return load(file if is_utf8 else read_lines(file, "the history"))
     except OSError as error:
         raise UsageError(f"the history {path} cannot be read: {error.strerror}") from error

@@ -19,6 +19,7 @@ from quorate.hosts.cli.exchange import Problem as Problem
 from quorate.hosts.cli.paths import base
 from quorate.hosts.cli.paths import query as query_text
 from quorate.hosts.cli.waits import pause
+from quorate.hosts.settings.value_checks import refuse_credentials
 
 SLACK_S = 1.0
 """How long the command waits for a response beyond the host's own deadline."""
@@ -44,6 +45,7 @@ class AdminClient:
         """The host that answered most recently comes first."""
         self._names: list[Place] = []
         """The `dns:` names. Each address of such a name is a separate host."""
+        refuse_credentials(addresses, "invalid admin address")
         for text in addresses.replace(",", " ").split() or [""]:
             rest = text.rpartition("://")[2]
             many = rest.startswith("dns:") and rest.count(":") > 1

@@ -8,11 +8,13 @@ import re
 import sys
 from collections.abc import Callable, Iterator
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final, get_origin
+from typing import TYPE_CHECKING, Any, Final, cast, get_origin
 
 from quorate.core.errors import UsageError
 from quorate.hosts.api import table
 from quorate.hosts.cli.paths import segment
+from quorate.hosts.cli.standard_input import has_piped_input, open_input, read_lines
+from quorate.hosts.cli.terminal import say
 
 if TYPE_CHECKING:
     from quorate.hosts.api.fields import Field
@@ -26,6 +28,8 @@ Ask = Callable[[Any, str, str], argparse.ArgumentParser]
 
 COMMON: Final = frozenset(("command", "verb", "version", "json", "admin", "ca", "token", "timeout"))
 """Every command has these attributes. A field of such a name is stored with a trailing `_`."""
+PIPE_WAIT_S: Final = 1.0
+"""How long a command without a value waits for an open pipe, to see whether it has one."""
 NO_ROUTE: Final = "404: Not Found"
 """The detail of a host's response to an unknown path."""
 
@@ -163,9 +167,10 @@ async def run(args: argparse.Namespace, client: AdminClient) -> Answer | int:
         return await getattr(import_module(f"{__package__}.{module}"), function)(args, client)
     prepared: dict[str, Any] = {**command.prepare(args)} if command.prepare else {}
     values = dict(prepared)
-    for field in operation.fields:
-        given = vars(args).get(_dest(field.attribute))
-        if given is not None and field.attribute not in prepared:
+    fields = [one for one in operation.fields if one.attribute not in prepared]
+    _read_input([one for one in fields if _is_json(one)], args)
+    for field in fields:
+        if (given := vars(args).get(_dest(field.attribute))) is not None:
             values[field.attribute] = _from_json(field, given, args) if _is_json(field) else given
     try:
         body = await _send(client, operation, values, vars(args).get("request_id"))
@@ -184,14 +189,38 @@ def _has_path(operation: Operation, args: argparse.Namespace) -> bool:
     return all(vars(args).get(_dest(one.attribute)) is not None for one in path)
 
 
+def _read_input(fields: list[Field], args: argparse.Namespace) -> None:
+    """Replace a value of `-` in `args` with standard input. Raises `UsageError`."""
+    is_read = False
+    for name in (_dest(field.attribute) for field in fields):
+        given = vars(args).get(name)
+        words = cast("list[Any]", given if isinstance(given, list) else [given])
+        if name == "values" and not words:
+            if not sys.stdin or sys.stdin.isatty():
+                raise UsageError("give the values as arguments, or pipe in one on each line")
+            words = ["-"]
+        elif name == "value" and given is None:
+            if has_piped_input(PIPE_WAIT_S):
+                raise UsageError("there is piped input but no value: pass - to read it, or null")
+            words = ["null"]
+        elif not words and has_piped_input(0):
+            # The input may belong to a shell loop around this command, so it is left alone.
+            say("quorate: piped input is not read unless an argument is -", error=True)
+        if words.count("-") + is_read > 1:
+            raise UsageError("only one value can be -, because standard input is read once")
+        if "-" in words:
+            is_read, at, lines = True, words.index("-"), read_lines(open_input())
+            words[at : at + 1] = filter(str.strip, lines) if name == "values" else ["".join(lines)]
+        setattr(args, name, words if isinstance(given, list) else words[0])
+
+
 def _from_json(field: Field, given: str | list[str], args: argparse.Namespace) -> Any:
     from quorate.hosts.admin.values import parse_field
 
     if isinstance(given, list):
         return [_from_json(field, one, args) for one in given]
-    text = sys.stdin.read() if given == "-" and field.where == "whole body" else given
     try:
-        return text if vars(args).get("as_text") else parse_field(field.name, text)
+        return given if vars(args).get("as_text") else parse_field(field.name, given)
     except UsageError as error:
         if "as_text" not in args:
             raise

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 from collections.abc import Sequence
 from functools import cache, partial
-from typing import Any
+from typing import Any, NoReturn
 
 from quorate.consistency.check.names import MODELS
+from quorate.core.errors import ConfigError
 from quorate.hosts.api import table
 from quorate.hosts.cli import (
     backup_arguments,
@@ -20,6 +22,7 @@ from quorate.hosts.cli import (
 )
 from quorate.hosts.cli import commands as declared
 from quorate.hosts.cli.only import Only
+from quorate.hosts.settings.value_checks import checked_path
 
 ADMIN_DEFAULT = "127.0.0.1:7501"
 
@@ -48,11 +51,25 @@ ALSO_SPELT: dict[tuple[str, ...], tuple[str, ...]] = {
 """Aliases that match the names of the Python methods."""
 
 
-class _Parser(argparse.ArgumentParser):
-    """A parser that finds the terminal's width itself, since argparse would import shutil."""
+class Parser(argparse.ArgumentParser):
+    """The parser of all commands. It checks each path: a FILE, a FOLDER or a `Path`."""
 
     def __init__(self, formatter_class: Any = argparse.HelpFormatter, **options: Any) -> None:
+        # argparse would import shutil to find the terminal's width.
         super().__init__(formatter_class=partial(formatter_class, width=_columns() - 2), **options)
+
+    def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
+        if action.metavar in ("FILE", "FOLDER") or hasattr(action.type, "__fspath__"):
+            try:
+                arg_string = checked_path(arg_string, "the path")
+            except ConfigError as error:
+                raise argparse.ArgumentError(action, str(error)) from None
+        return super()._get_value(action, arg_string)
+
+    def error(self, message: str) -> NoReturn:
+        """Exit with a usage error, hiding any word that is long enough to be a misplaced token."""
+        given, *choices = message.partition("(choose from")
+        super().error(re.sub(r"(?<=[ '=])(?!--)[^\s']{16,}", "***", given) + "".join(choices))
 
 
 def _columns() -> int:
@@ -75,7 +92,7 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
 
 def build(only: str | None = None, verb: str | None = None) -> argparse.ArgumentParser:
     """Build the parser. If `only` names a command, omit all other commands and verbs."""
-    parser = _Parser(
+    parser = Parser(
         prog="quorate",
         description="Run and manage a quorate cluster.",
         epilog=EPILOG,
@@ -98,7 +115,7 @@ def build(only: str | None = None, verb: str | None = None) -> argparse.Argument
 
 @cache
 def _common() -> argparse.ArgumentParser:
-    common = _Parser(add_help=False)
+    common = Parser(add_help=False)
     common.add_argument("--json", action="store_true", help="print JSON")
     return common
 

@@ -6,12 +6,16 @@
 from __future__ import annotations
 
 import argparse
+import os
+import re
 from typing import Any, cast
 
 from quorate.core.errors import ConfigError
 from quorate.core.wire.auth import SharedSecret
 from quorate.hosts.settings.config import SECRETS, load_toml
+from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
 from quorate.hosts.settings.saved_text import read_bytes, text_of
+from quorate.hosts.settings.value_checks import refuse_credentials
 
 PLAIN = (
     "id",
@@ -32,11 +36,8 @@ TLS = {
 
 def gather(args: argparse.Namespace) -> dict[str, Any]:
     """Return `id`, `data` and the host's keyword arguments. Raises `ConfigError`."""
-    values = load_toml(args.config) if args.config else {}
-    for name in PLAIN:
-        given = getattr(args, name)
-        if given is not None:
-            values[name] = given
+    given = {name: value for name in PLAIN if (value := getattr(args, name)) is not None}
+    values = (load_toml(args.config, given) if args.config else {}) | given
     for name in ("join", "found", "restored"):
         if getattr(args, name):
             values[name] = True
@@ -81,7 +82,7 @@ def _gather_tokens(args: argparse.Namespace, values: dict[str, Any]) -> None:
 def secret_files(args: argparse.Namespace) -> list[str]:
     """Return the files named by these options that contain a secret."""
     files = [args.secret_file, args.admin_token_file, args.read_token_file, args.operate_token_file]
-    if args.config and any(name in load_toml(args.config) for name in SECRETS):
+    if args.config and any(name in load_toml(args.config, PLAIN) for name in SECRETS):
         files.append(args.config)
     return [path for path in files if path]
 
@@ -107,15 +108,27 @@ def label(text: str) -> tuple[str, str]:
 
 def peer(text: str) -> tuple[str, str]:
     """Parse `b=127.0.0.1:7402` into a pair."""
+    refuse_credentials(text, "--peer")
     name, equals, address = text.partition("=")
     if not (name and equals and address):
         raise ConfigError(f"--peer {text!r}: expected id=host:port, for example b=127.0.0.1:7402")
     return name, address
 
 
+def _read_secret_file(path: str, kind: str) -> bytes:
+    # `--admin-token TOKEN` is an abbreviation of `--admin-token-file`, so the path may be a secret.
+    if (
+        len(path) >= TOKEN_CHARS_MIN
+        and not re.match(r"[/.]|\w:", path)
+        and not os.path.exists(path)
+    ):
+        raise ConfigError(f"the {kind} file cannot be read: expected a path that exists")
+    return read_bytes(path, f"the {kind} file {path}")
+
+
 def read_secret(path: str) -> str:
     """Return a secret file's stripped text, or its hex if it is binary. Raises `ConfigError`."""
-    data = read_bytes(path, f"the secret file {path}")
+    data = _read_secret_file(path, "secret")
     try:  # Keep a UTF-8 BOM, because hosts of the last release authenticate with it.
         text = data.decode().replace("\r\n", "\n").replace("\r", "\n").strip()
     except UnicodeDecodeError:
@@ -130,7 +143,7 @@ def read_secret(path: str) -> str:
 
 def read_token(path: str) -> str:
     """Return the single line of a token file. Raises `ConfigError`."""
-    text = text_of(read_bytes(path, f"the token file {path}")).strip()
+    text = text_of(_read_secret_file(path, "token")).strip()
     if not text or not text.isprintable():
         raise ConfigError(
             f"the token file {path} must hold one line of text: secrets.token_urlsafe(32) makes one"

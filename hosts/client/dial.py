@@ -33,6 +33,7 @@ from quorate.core.wire.address import join
 from quorate.hosts.client import frames
 from quorate.hosts.client.refusals import Refusals
 from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.settings.value_checks import checked_path, refuse_credentials
 
 CLOSE_S = 0.2
 LEARNED_ADDRESSES_MAX = 64
@@ -60,6 +61,7 @@ class Address(NamedTuple):
 
 def addresses_of(hosts: object, *, tls: bool) -> list[Address]:
     """Parse a comma-separated list of admin addresses. Raises `ConfigError`."""
+    refuse_credentials(str(hosts), "invalid hosts")
     found: list[Address] = []
     for text in hosts.split(",") if isinstance(hosts, str) else [""]:
         scheme, _, rest = text.strip().removesuffix("/").rpartition("://")
@@ -224,6 +226,7 @@ class Dialler:
         self._headers[frames.NOTICES_HEADER] = self._headers[frames.HEARTBEATS_HEADER] = "1"
         name = quote(process_name(), errors="replace")
         self._headers[frames.CLIENT_HEADER] = f"{VERSION} {name}"
+        ca = None if ca is None else checked_path(ca, "ca=")
         try:
             self._tls = True if ca is None else ssl.create_default_context(cafile=ca)
         except OSError as error:

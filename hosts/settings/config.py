@@ -8,6 +8,7 @@ from __future__ import annotations
 import dataclasses
 import difflib
 import math
+import os
 import re
 import types
 import typing
@@ -19,11 +20,14 @@ from typing import Any, cast
 from quorate.core.errors import ConfigError
 from quorate.core.machine.commands import RELEASED_VERSION
 from quorate.core.wire import address as addresses
+from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
 from quorate.hosts.settings.saved_text import read_toml
+from quorate.hosts.settings.value_checks import checked_path, refuse_credentials, refuse_variable
 
 LEASE_S_MIN = 0.5
 SECRETS = ("secret", "admin_token", "admin_tokens")
 """Settings whose values must never appear in a log or an error message."""
+SECRET_WORDS = ("secret", "token", "password", "passphrase", "apikey", "secretkey", "privatekey")
 HOST_ID = re.compile(r"^[a-z0-9][a-z0-9._-]{0,62}$")
 
 
@@ -191,14 +195,24 @@ class Settings:
         return self.peers.removeprefix("dns:") if isinstance(self.peers, str) else None
 
     def __post_init__(self) -> None:
+        for name in ("listen", "advertise", "admin", "peers_name"):
+            refuse_credentials(getattr(self, name) or "", name.removesuffix("_name"))
         if (name := self.peers_name) is not None and (
             name == self.peers or not addresses.parse(name)[1]
         ):
             raise ConfigError(
                 f'peers must map host ids to addresses, or be "dns:name:port", not {self.peers!r}'
             )
-        for host_id in (*self.listed_peers, *self.dial):
+        for host_id, address in (*self.listed_peers.items(), *self.dial.items()):
             check_host_id(host_id)
+            if not _is_address(address):  # The value is not shown, because it may be a secret.
+                raise ConfigError(
+                    f'the value for peer {host_id!r} is not an address: write "host:port", as '
+                    '"127.0.0.1:7401" or "[::1]:7401"'
+                )
+        for name, text in self.labels.items():
+            if _is_secret(name, text):
+                raise ConfigError(f"the label {name!r} looks like a secret, but labels are public")
         if self.advertise is not None:
             host, _port = addresses.parse(self.advertise)
             if addresses.is_wildcard(host):
@@ -273,12 +287,32 @@ def make_settings(values: Mapping[str, Any], *, where: str = "settings") -> Sett
     for key, value in values.items():
         if key not in hints:
             raise ConfigError(f"{where}: unknown setting {key!r}{suggestion(key, hints)}")
-        if key == "admin_tokens":
-            _check_tokens(where, value)
-        elif key in SECRETS and not isinstance(value, str | None):
-            raise ConfigError(f"{where}: {key} must be a quoted string, not {_kind(value)}")
         known[key] = _checked(f"{where}: {key}", value, hints[key])
+        if key != "cluster":  # `Host` checks it, because an existing cluster cannot be renamed.
+            texts = known[key].values() if isinstance(known[key], dict) else [known[key]]
+            for text in (one for one in texts if isinstance(one, str)):
+                refuse_variable(text, f"{where}: {key}")
     return Settings(**known)
+
+
+def _is_address(value: object) -> bool:
+    try:
+        addresses.parse(str(value))
+    except ConfigError:
+        return False
+    return not re.search("[@?#]", str(value))
+
+
+def _is_secret(name: str, value: object) -> bool:
+    """Return whether an entry of a table looks like a secret, even under a misspelled name."""
+    name = name.lower().replace("-", "_")
+    if difflib.get_close_matches(name, ["admin_token"], cutoff=0.8):
+        return True
+    if not isinstance(value, str) or len(value) < TOKEN_CHARS_MIN or _is_address(value):
+        return False
+    last_word = name.replace("_key", "key").rpartition("_")[2]
+    is_named_so = difflib.get_close_matches(last_word, SECRET_WORDS, cutoff=0.8)
+    return bool(is_named_so or re.search(r"://[^/]*:[^/]+@", value))
 
 
 def suggestion(key: str, known: Iterable[str]) -> str:
@@ -290,7 +324,7 @@ def suggestion(key: str, known: Iterable[str]) -> str:
 
 def _checked(where: str, value: Any, hint: Any) -> Any:
     if typing.get_origin(hint) in (types.UnionType, typing.Union):
-        if type(value) in typing.get_args(hint):
+        if type(value) in typing.get_args(hint) and type(value) is not TlsFiles:
             return value
         hint = next(option for option in typing.get_args(hint) if option is not type(None))
     if hint is TlsFiles:
@@ -306,48 +340,43 @@ def _checked(where: str, value: Any, hint: Any) -> Any:
     if hint is float and isinstance(value, int) and not isinstance(value, bool):
         return float(value)
     if not isinstance(value, hint) or (hint is int and isinstance(value, bool)):
-        raise ConfigError(f"{where} must be {hint.__name__}, not {type(value).__name__} {value!r}")
+        kind = "a quoted string" if hint is str else hint.__name__
+        raise ConfigError(f"{where} must be {kind}, not {_kind(value)}")
     return value
 
 
 def _strings(where: str, value: Any) -> dict[str, str]:
     if not isinstance(value, Mapping):
-        raise ConfigError(f"{where} must map names to strings, not {value!r}")
+        raise ConfigError(f"{where} must map names to quoted strings, not {_kind(value)}")
     pairs = cast(Mapping[Any, Any], value)
     if not all(isinstance(key, str) and isinstance(text, str) for key, text in pairs.items()):
-        raise ConfigError(f"{where} must map names to quoted strings, not {pairs!r}")
+        raise ConfigError(f"{where} must map names to quoted strings")
     return dict(pairs)
-
-
-def _check_tokens(where: str, value: Any) -> None:
-    pairs = cast(Mapping[Any, Any], value).items() if isinstance(value, Mapping) else None
-    if pairs is None or not all(isinstance(text, str) for pair in pairs for text in pair):
-        raise ConfigError(f"{where}: admin_tokens must map roles to tokens, both as strings")
 
 
 def _names(where: str, value: Any) -> tuple[str, ...]:
     if isinstance(value, str) or not isinstance(value, Sequence):
-        raise ConfigError(f"{where} must be a list of strings, not {value!r}")
+        raise ConfigError(f"{where} must be a list of strings, not {_kind(value)}")
     names = tuple(cast(Sequence[Any], value))
     if not all(isinstance(name, str) for name in names):
-        raise ConfigError(f"{where} must be a list of strings, not {value!r}")
+        raise ConfigError(f"{where} must be a list of strings only")
     return names
 
 
 def _amounts(where: str, value: Any) -> dict[str, float]:
     if not isinstance(value, Mapping):
-        raise ConfigError(f"{where} must map names to amounts, not {value!r}")
+        raise ConfigError(f"{where} must map names to amounts, not {_kind(value)}")
     found: dict[str, float] = {}
     for name, amount in cast(Mapping[Any, Any], value).items():
         if not isinstance(name, str) or not isinstance(amount, int | float) or amount is True:
-            raise ConfigError(f"{where} must map names to numbers, not {name!r} to {amount!r}")
+            raise ConfigError(f"{where} must map names to numbers, not {name!r} to {_kind(amount)}")
         found[name] = float(amount)
     return found
 
 
 def _tls(where: str, value: Any) -> TlsFiles:
     if isinstance(value, TlsFiles):
-        return value
+        value = dataclasses.asdict(value)
     names = [field.name for field in dataclasses.fields(TlsFiles)]
     if not isinstance(value, Mapping):
         raise ConfigError(f"{where} must have {', '.join(names)}, not {_kind(value)}")
@@ -357,10 +386,10 @@ def _tls(where: str, value: Any) -> TlsFiles:
             raise ConfigError(f"{where}: unknown key {key!r}{suggestion(str(key), names)}")
     files = {name: parts.get(name, "" if name == "authority" else None) for name in names}
     for name, path in files.items():
-        if not isinstance(path, str):
+        if not isinstance(path, str | os.PathLike):
             raise ConfigError(f"{where} needs the file name {name!r}")
-        if "-----BEGIN" in path:
-            raise ConfigError(f"{where} takes the paths of PEM files, not their contents")
+        if path or name != "authority":
+            files[name] = checked_path(cast(str, path), f"{where}.{name}")
     return TlsFiles(**files)
 
 
@@ -368,23 +397,55 @@ def _kind(value: object) -> str:
     return f"a value of type {type(value).__name__}"
 
 
-def load_toml(path: str | Path) -> dict[str, Any]:
+def load_toml(path: str | Path, overridden: Iterable[str] = ()) -> dict[str, Any]:
     """Read a TOML settings file.
 
     Args:
         path: The file. It may set `id`, `data` and any field of `Settings`.
+        overridden: The settings that the command line gives.
 
     Returns:
         The values by name.
 
     Raises:
-        ConfigError: The file cannot be read, is not valid TOML, or has an unknown key.
+        ConfigError: The file cannot be read, is not valid TOML, or has an unknown or
+            misplaced key.
     """
-    values = read_toml(path)
-    known = {"id", "data", *typing.get_type_hints(Settings)}
+    values, headers = read_toml(path)
+    known = {"id": str, "data": str, **typing.get_type_hints(Settings)}
+    for table in (name for name in headers if isinstance(values.get(name), dict)):
+        for key, value in values[table].items():
+            if key in SECRETS or _is_secret(key, value):
+                advice = "a secret does not belong in a table; check its spelling too"
+            elif _is_misplaced(table, key, value, known, {*values, *overridden}):
+                advice = f"if it does belong there, write {table} = {{ {key} = ... }}"
+            else:
+                continue
+            raise ConfigError(
+                f"{path}: {key!r} is below [{table}], which makes it part of that table: move "
+                f"{key} above the first table ({advice})"
+            )
     for key in values:
         if key not in known:
             raise ConfigError(f"{path}: unknown setting {key!r}{suggestion(key, known)}")
     for key in values.keys() & {"id", "data", "listen"}:
         _checked(f"{path}: {key}", values[key], str)
     return values
+
+
+def _is_misplaced(table: str, key: str, value: Any, hints: dict[str, Any], given: set[str]) -> bool:
+    """Tell a setting below a table header from a label, resource or peer of the same name."""
+    if (key := key.lower().replace("-", "_")) not in hints:
+        return False
+    if key in ("id", "data", "cluster") and isinstance(value, str):
+        is_label = table == "labels" and key in given and "/" not in value
+        return not (is_label or _is_address(value))
+    if key in ("listen", "advertise", "admin"):
+        return _is_address(value)
+    if key == "peers" and isinstance(value, str):
+        return value.startswith("dns:")
+    try:
+        _checked(key, value, hints[key])
+    except ConfigError:
+        return "_" in key  # No label has such a name by chance.
+    return True

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import json
 import re
-import tomllib
-from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import ConfigError
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 FILE_BYTES_MAX: Final = 1 << 20
 ENCODINGS: Final = (
@@ -52,18 +53,24 @@ def read_bytes(path: str | Path, what: str) -> bytes:
     return data
 
 
+def encoding_of(data: bytes) -> str:
+    """Return the encoding of text that starts with these bytes."""
+    return next((name for start, name in ENCODINGS if re.match(start, data)), "utf-8")
+
+
 def text_of(data: bytes) -> str:
     """Decode text, drop its byte order mark and normalize line ends. Bad bytes match `NO_TEXT`."""
-    encoding = next((name for start, name in ENCODINGS if re.match(start, data)), "utf-8")
     try:
-        text = data.decode(encoding)
+        text = data.decode(encoding_of(data))
     except UnicodeDecodeError:
         text = data.decode("utf-8", "surrogateescape")
     return re.sub("\r\n?", "\n", text.lstrip("\ufeff").removesuffix("\x1a"))
 
 
-def read_toml(path: str | Path) -> dict[str, Any]:
-    """Parse a TOML settings file. Raises `ConfigError`."""
+def read_toml(path: str | Path) -> tuple[dict[str, Any], list[str]]:
+    """Return a TOML file's values, and the names in its table headers. Raises `ConfigError`."""
+    import tomllib  # Commands that only decode their input start faster without it.
+
     what = f"the settings file {path}"
     text = text_of(read_bytes(path, what))
     try:
@@ -76,7 +83,7 @@ def read_toml(path: str | Path) -> dict[str, Any]:
                 f"{what} is not UTF-8, and {name!r} has a character that depends on its code "
                 "page: save the file as UTF-8"
             )
-    return values
+    return values, re.findall(r"""(?m)^\s*\[\s*["']?([\w-]+)""", text)
 
 
 def likely_cause(text: str, error: Exception) -> str:

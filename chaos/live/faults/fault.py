@@ -243,6 +243,3 @@ class ActiveFault(Fault):
 
     async def end(self, scene: Scene) -> None:
         await self.stop_acting()
-
-
-FaultFactory = Callable[[], Fault]

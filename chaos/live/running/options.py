@@ -14,6 +14,7 @@ from quorate.chaos.report.outages import Service, headline
 from quorate.chaos.report.units import many
 from quorate.consistency.check.verdict import Verdict
 from quorate.core.errors import UsageError
+from quorate.hosts.settings.value_checks import checked_path
 
 Word = Literal["held", "broken", "unknown", "invalid"]
 EXIT_CODES: dict[Word, int] = {"held": 0, "broken": 1, "unknown": 3, "invalid": 4}
@@ -49,6 +50,7 @@ class RunOptions:
     report: bool = True
 
     def __post_init__(self) -> None:
+        object.__setattr__(self, "folder", checked_path(self.folder, "folder"))
         if not 1 <= self.hosts <= HOSTS_MAX:
             raise UsageError(f"hosts must be 1 to {HOSTS_MAX}, not {self.hosts}")
         if not 0 < self.seconds <= SECONDS_MAX:

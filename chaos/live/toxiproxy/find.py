@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 
 from quorate.chaos.process.errors import LabError
+from quorate.hosts.settings.value_checks import checked_path
 
 VERSION = "2.12.0"
 OLDEST = (2, 6)
@@ -25,7 +26,7 @@ def cache_folder() -> Path:
     """Return the folder for built tools: `$QUORATE_CACHE`, or `quorate/bin` in the user's cache."""
     named = os.environ.get(CACHE)
     if named:
-        return Path(named)
+        return Path(checked_path(named, CACHE))
     base = os.environ.get("XDG_CACHE_HOME")
     return (Path(base) if base else Path.home() / ".cache") / "quorate" / "bin"
 
@@ -37,7 +38,7 @@ def find_server() -> Path | None:
     """
     named = os.environ.get(NAMED)
     if named:
-        path = shutil.which(named)
+        path = shutil.which(checked_path(named, NAMED))
         if path is None:
             raise ToxiproxyMissing(f"{NAMED} is set to {named!r}, which is not an executable")
         return Path(path)

@@ -50,6 +50,9 @@ class Address(NamedTuple):
     silence: float
     tries: float
 
+    def __repr__(self) -> str:
+        return f"Address(hosts={self.hosts!r}, namespace={self.namespace!r})"  # without the token
+
 
 def parse(url: str, token: str | None = None) -> Address:
     """Parse a URL. `token` applies if the URL has none. Raises `ConfigError`."""
@@ -62,6 +65,8 @@ def parse(url: str, token: str | None = None) -> Address:
         return each[0]._replace(hosts=",".join(one.hosts for one in each))
     parts = urlsplit(url if "://" in url else f"{SCHEME}://{url}")
     user, _, hosts = parts.netloc.rpartition("@")
+    if "@" in url and not user and not re.search(r".:\d+$", hosts):
+        raise quorate.ConfigError("percent-encode any '/', '?' or '#' in the URL's token")
     options = dict(parse_qsl(parts.query))
     if unknown := options.keys() - {"ca", *NUMBERS}:
         raise quorate.ConfigError(

@@ -89,8 +89,8 @@ async def test_a_client_that_reads_changes_nothing() -> None:
         ({"read": "long-token"}, "at least 16"),
         ({"read": TOKENS["admin"]}, "the same token"),
         ({"admin": TOKENS["read"]}, "keep one"),
-        ({**TOKENS, "read": 7}, "both as strings"),
-        (TOKENS["read"], "both as strings"),
+        ({**TOKENS, "read": 7}, "to quoted strings"),
+        (TOKENS["read"], "to quoted strings"),
     ],
 )
 def test_wrong_tokens_are_refused_and_not_shown(tokens: Any, why: str) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import json
 from pathlib import Path
 
@@ -81,10 +80,17 @@ def test_an_empty_history_is_unknown(tmp_path: Path, capsys: Capture) -> None:
     assert "has no operations that this model checks" in capsys.readouterr().out
 
 
-def test_standard_input_is_read(monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
-    monkeypatch.setattr("sys.stdin", io.StringIO("".join(dump(event) for event in STALE)))
-    assert main(["check", "-", "--model", "register"]) == 1
-    assert capsys.readouterr().out.startswith("broken")
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_standard_input_is_read_like_a_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture, encoding: str
+) -> None:
+    file = tmp_path / "history"
+    file.write_text("".join(dump(event) for event in STALE), encoding, newline="\r\n")
+    with file.open() as piped:
+        monkeypatch.setattr("sys.stdin", piped)
+        for name in ("-", str(file)):
+            assert main(["check", name, "--model", "register"]) == 1
+            assert capsys.readouterr().out.startswith("broken")
 
 
 @pytest.mark.parametrize(
@@ -130,6 +136,7 @@ def test_a_missing_file_and_a_folder_are_named(tmp_path: Path, capsys: Capture) 
 
 def test_bytes_that_are_no_text_are_malformed(tmp_path: Path, capsys: Capture) -> None:
     file = tmp_path / "history.jsonl"
-    file.write_bytes(b"\xff\xfe\x00{}\n")
-    assert main(["check", str(file), "--model", "register"]) == 2
-    assert "line 1: not JSON" in capsys.readouterr().err
+    for data, why in ((b"\xff{}\n", "line 1: not JSON"), (b"\xff\xfe{}\n", "not valid UTF-16")):
+        file.write_bytes(data)
+        assert main(["check", str(file), "--model", "register"]) == 2
+        assert why in capsys.readouterr().err

@@ -123,7 +123,7 @@ def test_a_code_page_does_not_matter_in_a_comment(tmp_path: Path) -> None:
         (rb'data = "C:\data"', "backslash"),
         (b"secret: hush", "name = value"),
         (b"secret = hush", "in quotes"),
-        (b"data = 7", "data must be str"),
+        (b"data = 7", "data must be a quoted string"),
         pytest.param(b"data = " + b"[" * 5000, "not TOML", id="deep"),
     ],
 )

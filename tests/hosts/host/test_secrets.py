@@ -40,7 +40,7 @@ def test_nothing_of_a_running_host_shows_a_secret_in_its_repr(tmp_path: Path) ->
 @pytest.mark.parametrize("name", SECRETS)
 @pytest.mark.parametrize("value", [9182736450192837, ["9182736450192837"], b"9182736450192837"])
 def test_a_secret_of_a_wrong_type_is_not_repeated(name: str, value: Any) -> None:
-    with pytest.raises(ConfigError, match=f"{name} must (be a quoted string|map roles)") as refused:
+    with pytest.raises(ConfigError, match=f"{name} must (be a quoted string|map names)") as refused:
         make_settings({name: value})
     assert "9182736450192837" not in str(refused.value)
 

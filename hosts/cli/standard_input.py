@@ -1,0 +1,38 @@
+"""Reads standard input for all commands, in the same encodings as settings files."""
+
+from __future__ import annotations
+
+import io
+import sys
+from collections.abc import Iterator
+
+from quorate.core.errors import UsageError
+from quorate.hosts.settings.saved_text import encoding_of
+
+
+def open_input() -> io.BufferedReader:
+    """Open standard input as bytes. Raises `UsageError`.
+
+    The reader does not share the lock of `sys.stdin`, so a blocked thread cannot delay the exit.
+    """
+    if not sys.stdin:
+        raise UsageError("standard input is closed")
+    return open(sys.stdin.fileno(), "rb", closefd=False)
+
+
+def read_lines(file: io.BufferedReader, what: str = "standard input") -> Iterator[str]:
+    """Yield lines with their endings as they arrive, then close the file. Raises `UsageError`."""
+    encoding = sys.stdin.encoding if file.isatty() else encoding_of(file.peek(4))
+    try:
+        with io.TextIOWrapper(file, encoding, newline="") as text:
+            for number, line in enumerate(text):
+                yield line if number else line.removeprefix("\ufeff")
+    except UnicodeDecodeError:
+        raise UsageError(f"{what} is not valid {encoding.upper()}: convert it to UTF-8") from None
+
+
+def has_piped_input(wait_s: float) -> bool:
+    """Return whether a pipe or file has data within `wait_s`, without consuming any."""
+    from quorate.core import platform  # Most commands start faster without it.
+
+    return bool(sys.stdin) and not sys.stdin.isatty() and platform.has_data(sys.stdin, wait_s)

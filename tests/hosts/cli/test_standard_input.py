@@ -1,0 +1,80 @@
+"""Every command reads `-` and piped input in the same way, and never drops it silently."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from quorate import Host
+from tests.hosts.cli.test_ask import Capture, Shell, in_shell
+
+Pipe = Callable[[bytes], None]
+
+
+@pytest.fixture
+def pipe(monkeypatch: pytest.MonkeyPatch) -> Iterator[Pipe]:
+    """Return a function that makes standard input a pipe with the given bytes."""
+    with ExitStack() as files:
+
+        def fill(data: bytes) -> None:
+            reader, writer = os.pipe()
+            os.write(writer, data)
+            os.close(writer)
+            monkeypatch.setattr("sys.stdin", files.enter_context(os.fdopen(reader)))
+
+        yield fill
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+def test_values_are_read_in_any_unicode_encoding(
+    capsys: Capture, pipe: Pipe, encoding: str
+) -> None:
+    async def scenario(shell: Shell, host: Host) -> None:
+        pipe("Köln\r\n".encode(encoding))
+        assert await shell.run("kv", "put", "k", "-", "--text") == 0
+        assert await host.kv.get("k") == "Köln\r\n"
+        for words, text, values in (
+            (["put", "q", "-"], '[\r\n"ö"]\r\n', [["ö"]]),
+            (["put-many", "q"], '1\r\n\r\n"ö"\r\n', [1, "ö"]),
+            (["put-many", "q", "0", "-"], "10\n20", [0, 10, 20]),
+        ):
+            pipe(text.encode(encoding))
+            assert await shell.run("queue", *words) == 0, shell.err
+            for id_, value in zip(shell.out.split(), values, strict=True):
+                assert await shell.run("queue", "get", "q", id_, "--json") == 0
+                assert json.loads(shell.out)["value"] == value
+
+    in_shell(capsys, scenario)
+
+
+def test_input_that_cannot_be_used_is_refused(capsys: Capture, pipe: Pipe) -> None:
+    async def scenario(shell: Shell, host: Host) -> None:
+        for words, data, why in (
+            ("kv put k - --text", "Köln".encode("cp1252"), "not valid UTF-8"),
+            ("kv put k -", "12".encode("utf-16")[:-1], "not valid UTF-16"),
+            ("agent call a add - -", b"1", "only one value"),
+            ("topic publish t s", b"1", "pass - to read it"),
+            ("run send r name", b"1", "pass - to read it"),
+        ):
+            pipe(data)
+            assert await shell.run(*words.split()) == 2
+            assert why in shell.err
+        pipe(b"")
+        assert await shell.run("topic", "publish", "t", "s") == 0
+
+    in_shell(capsys, scenario)
+
+
+def test_a_call_without_arguments_leaves_the_input_of_a_loop(capsys: Capture, pipe: Pipe) -> None:
+    async def scenario(shell: Shell, host: Host) -> None:
+        pipe(b"next\n")
+        await shell.run("agent", "call", "a", "ping")
+        assert "piped input is not read" in shell.err
+        assert await shell.run("kv", "put", "k", "-", "--text") == 0
+        assert await host.kv.get("k") == "next\n"
+
+    in_shell(capsys, scenario)
