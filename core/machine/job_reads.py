@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorate.core.machine import job_records as records
 from quorate.core.machine.job_commands import Cursor
-from quorate.core.machine.job_rows import JobRow, Rules, unset_options
+from quorate.core.machine.job_index import HEAD_READ_ROWS
+from quorate.core.machine.job_rows import PRIORITIES, JobRow, Rules, unset_options
 from quorate.core.machine.job_table import JobTable
 from quorate.core.machine.store import JOBS, Store, prefix_stop
 
@@ -85,6 +86,24 @@ class JobReads:
         """Return the number of jobs that can be taken now, for each stage that has any."""
         stages = self._table.queue(queue).stages
         return {number: stage.available for number, stage in stages.items() if stage.available}
+
+    def takeable(self, queue: str, stage: int) -> Iterator[str]:
+        """Iterate over the IDs of the jobs that can be taken now: by priority, key and age.
+
+        No command may be applied between the steps.
+        """
+        name = f"{queue}*".encode() + bytes((stage,))
+        for priority in (bytes((at,)) for at in range(len(PRIORITIES))):
+            for digest in self._suffixes(records.RING + name + priority):
+                line = records.READY + name + digest + priority
+                yield from map(bytes.decode, self._suffixes(line))
+
+    def _suffixes(self, prefix: bytes) -> Iterator[bytes]:
+        """Iterate over the rows of a ring or a line, without the prefix and the position."""
+        start = b""
+        while keys := self._table.index.keys(prefix, start, HEAD_READ_ROWS):
+            yield from (key[len(prefix) + 8 :] for key in keys)
+            start = keys[-1] + b"\0"
 
     def done_total(self, queue: str) -> int:
         """Return a count of finished jobs, for rates. It differs between hosts, and can restart."""

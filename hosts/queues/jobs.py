@@ -22,6 +22,7 @@ from quorate.core.pages import Budget
 from quorate.hosts.model.stored import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.batches import Batches
+from quorate.hosts.queues.old_workers import OldWorkers
 from quorate.hosts.queues.old_writes import JobsMoved, OldWrites
 from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, size_of
 from quorate.hosts.queues.retries import with_retries
@@ -60,6 +61,7 @@ class Jobs:
         self._gathered: dict[str, Any] | None = None
         self.turn = self._waits.turn
         self.workers = Workers(group, self, group.suspects)
+        self.old_workers = OldWorkers(group, self.workers)
 
     # --- the two ways to write --------------------------------------------------------------------
 

@@ -159,7 +159,7 @@ class Workers:
                 await isolation.wait_open()
             if wait:
                 job = await self.feed(queue, terms).next()
-            elif (job := await self._take_now(queue, terms)) is None:
+            elif (job := await self.take_now(queue, terms)) is None:
                 return None
             if job is None:
                 continue
@@ -192,7 +192,7 @@ class Workers:
         if is_alone and suspects.try_enter(place, "job", job["deaths"]):
             isolation.start(place, alone_s)
             try:
-                return await self._take_now(queue, named._replace(revision=job["token"]))
+                return await self.take_now(queue, named._replace(revision=job["token"]))
             except asyncio.CancelledError:
                 self.hand_back(queue, [job])
                 raise
@@ -205,7 +205,7 @@ class Workers:
         if not self._is_taking() or (now := await self._still_waiting(queue, job)) is None:
             return None
         isolation.start(place, alone_s)
-        return await self._take_now(queue, named._replace(revision=now["revision"]))
+        return await self.take_now(queue, named._replace(revision=now["revision"]))
 
     async def _still_waiting(self, queue: str, job: Shown) -> Shown | None:
         with suppress(NotFound, Unavailable):
@@ -214,7 +214,7 @@ class Workers:
                 return now
         return None
 
-    async def _take_now(self, queue: str, terms: Take) -> Shown | None:
+    async def take_now(self, queue: str, terms: Take) -> Shown | None:
         """Take one job without waiting for a turn, or return None if none is ready."""
         take = terms._replace(taker=self.new_id(), waiter=0)
         taking = self.spawn(self.exchange(queue, [], take, insists=True))
@@ -242,10 +242,10 @@ class Workers:
     async def take_for_other(
         self, queue: str, stage: int, ttl_s: float, *, confirm: bool = False, wait: bool = True
     ) -> Shown | None:
-        """Take a job for a process that cannot take it itself: over HTTP, or an old client."""
+        """Take a job for a process that asks over HTTP."""
         how = job_commands.CONFIRM_ALL if confirm else job_commands.CONFIRM_NONE
         queue, terms = checks.name(queue), self.terms(checks.stage(stage), ttl_s, how)
-        return await (self.feed(queue, terms).next() if wait else self._take_now(queue, terms))
+        return await (self.feed(queue, terms).next() if wait else self.take_now(queue, terms))
 
     async def exchange(
         self, queue: str, reports: Sequence[Report], take: Take, *, insists: bool = False

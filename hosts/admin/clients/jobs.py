@@ -54,7 +54,7 @@ async def put_many(
 async def take(call: Call, queue: str, stage: int, ttl_s: float) -> Any:
     """Serve clients of earlier releases. Others use `turn` and `exchange`."""
     with call.client.observed.taking(checks.name(queue), checks.stage(stage)):
-        return await _jobs(call).workers.take_for_other(queue, stage, ttl_s)
+        return await _jobs(call).old_workers.take(queue, stage, ttl_s)
 
 
 async def announce(

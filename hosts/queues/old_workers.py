@@ -1,0 +1,61 @@
+"""Takes jobs for the workers on clients of c28c9a2, which cannot read large values.
+
+An ordinary take gets the job at the front. While that job is large, the host finds a small one in
+its local state and takes it by ID. The large job stays ready for other workers, and no command is
+proposed while only large jobs wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+from weakref import WeakValueDictionary
+
+from quorate.core.group.group import Group
+from quorate.core.machine.job_commands import CONFIRM_NONE, Take
+from quorate.core.machine.large_values import is_reference
+from quorate.core.shielding import shield
+from quorate.hosts.queues.reports import Shown
+from quorate.hosts.queues.workers import Workers
+
+POLL_S: Final = 0.25
+"""How often the local state is searched while only large jobs are ready."""
+
+
+class OldWorkers:
+    """Serves the takes of the old workers that are connected to one host."""
+
+    def __init__(self, group: Group, workers: Workers) -> None:
+        self._group, self._workers = group, workers
+        self._searches = WeakValueDictionary[tuple[str, int], asyncio.Lock]()
+        """One search at a time for each queue and stage, because all would find the same job."""
+
+    async def take(self, queue: str, stage: int, ttl_s: float) -> Shown:
+        """Wait for a job whose value is not large, and take it. The queue's name must be valid."""
+        workers = self._workers
+        terms = workers.terms(stage, ttl_s, CONFIRM_NONE)
+        search = self._searches.setdefault((queue, stage), asyncio.Lock())
+        while True:
+            async with search:
+                job = await self._take_after_large(queue, terms)
+            if job := job or await workers.feed(queue, terms).next():
+                if not is_reference(job["data"]):
+                    return job
+                await shield(workers.hand_back(queue, [job]))  # it has just reached the front
+
+    async def _take_after_large(self, queue: str, terms: Take) -> Shown | None:
+        """Take the first small job. Return None as soon as no large job is at the front."""
+        group = self._group
+        while True:
+            group.check_running()
+            jobs, named, is_blocked = group.machine.jobs, None, False
+            for id_ in jobs.takeable(queue, terms.stage):
+                if (stored := jobs.get(queue, id_)) and not is_reference(stored[1]):
+                    named = terms._replace(id=id_, revision=stored[0].revision)
+                    break
+                is_blocked = True
+            if not is_blocked:
+                return None
+            if named and not group.stalled and (job := await self._workers.take_now(queue, named)):
+                return job
+            await asyncio.sleep(POLL_S)
