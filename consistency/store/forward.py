@@ -36,6 +36,7 @@ from quorate.core.errors import (
 from quorate.core.fitting import VALUE_DEPTH_MAX, fits
 from quorate.core.group.once import check_request_id
 from quorate.core.group.requests import Reply
+from quorate.core.old_releases import MALFORMED, Unsupported, refuses_request_id
 
 READ, WRITE, FETCH, KEYS = "store.read", "store.write", "store.fetch", "store.keys"
 VERSION = "store.version"
@@ -90,7 +91,7 @@ class Forward:
         except QuorateError as error:
             reply([False, type(error).__name__, str(error)[:500], error.outcome])
         except (TypeError, ValueError, KeyError, IndexError) as error:
-            reply(UsageError(f"{method}: malformed arguments ({type(error).__name__})"))
+            reply(UsageError(f"{method}: {MALFORMED} ({type(error).__name__})"))
 
     def _on_long(self, peer: str, args: list[Any], reply: Reply) -> None:
         async def serve() -> None:
@@ -103,7 +104,7 @@ class Forward:
             except QuorateError as error:
                 reply([False, type(error).__name__, str(error)[:500], "not_applied"])
             except (TypeError, ValueError) as error:
-                reply(UsageError(f"{LONG}: malformed arguments ({type(error).__name__})"))
+                reply(UsageError(f"{LONG}: {MALFORMED} ({type(error).__name__})"))
             else:
                 await self._serve(method, whole, reply)
 
@@ -119,9 +120,7 @@ class Forward:
             answer = await self._plane.group.requests.ask(peer, method, args, timeout_s)
         except LimitExceeded:  # the request was not sent
             answer = await self._ask_long(peer, method, args, timeout_s)
-        except UsageError as error:
-            if f"has no method {method!r}" not in str(error):
-                raise
+        except Unsupported as error:
             raise NotCommitted(
                 f"host {peer!r} has not opened its stores yet; its disk may be full"
             ) from error
@@ -198,7 +197,8 @@ class Forward:
             try:
                 answer = await self.ask(peer, WRITE, args, left_s)
             except UsageError as error:
-                if wanted.request_id and "malformed arguments" in str(error):
+                is_old = plane.group.requests.is_old(peer)
+                if wanted.request_id and is_old and refuses_request_id(error):
                     continue  # a host of the first release does not support request IDs
                 raise
             except NotCommitted as error:

@@ -45,6 +45,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
+from quorate.core.old_releases import OLD_RELEASE
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -158,6 +159,7 @@ class Group:
             make_future=own_loop.create_future,
             run_id=rng.getrandbits(ID_BITS),
         )
+        self.requests.is_old = lambda peer: self.versions.release_of(peer) in (None, OLD_RELEASE)
         self.elsewhere = Elsewhere(
             self.requests,
             self._submit,

@@ -33,6 +33,7 @@ from quorate.core.machine.commands import LARGE_VERSION, Command
 from quorate.core.machine.large_values import chunk_keys, is_reference, reference_to, size_of
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
+from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry
 
 INLINE_BYTES_MAX = limits.VALUE_BYTES_MAX
@@ -219,9 +220,7 @@ class Large:
             except (OutcomeUnknown, SessionExpired) as error:
                 if left() <= AGAIN_S:
                     raise NotCommitted(TOO_LATE) from error
-            except UsageError as error:
-                if "is not a command of version" not in str(error):
-                    raise
+            except Unsupported as error:
                 raise LimitExceeded(
                     "a value of more than 1 MiB cannot be written through a host of an earlier "
                     "release: upgrade the hosts"

@@ -30,6 +30,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.transport import KEEPALIVE
+from quorate.core.old_releases import MALFORMED, NO_METHOD, UNSUPPORTED, Unsupported, from_old_host
 
 URGENT = "urgent"
 """The field that marks a message which must not wait behind data."""
@@ -155,6 +156,8 @@ class Requests:
         self._clock = clock
         self._deadlines = deadlines
         self._make_future = make_future
+        self.is_old: Callable[[str], bool] = lambda peer: False
+        """Returns whether a peer announces no release."""
         self._handlers: dict[str, Handler] = {}
         self._asked: dict[int, _PendingRequest] = {}
         self._answering: dict[str, int] = {}
@@ -181,7 +184,7 @@ class Requests:
 
         Raises `Unavailable` if the request was not sent, and `OutcomeUnknown` after a timeout or a
         disconnection. Also raises `Overloaded`, `Stopped`, or the peer's `NotCommitted`, `Refused`
-        or `UsageError`.
+        or `UsageError`, which is `Unsupported` if the peer lacks the method.
         """
         asked = self._begin(peer, method, args, timeout_s)
         try:
@@ -271,7 +274,7 @@ class Requests:
         reply.bucket = self._deadlines.add(self._clock.monotonic() + seconds, reply)
         handler = self._handlers.get(method)
         if handler is None:
-            reply(UsageError(f"host {self._host_id!r} has no method {method!r}"))
+            reply(Unsupported(f"host {self._host_id!r} {NO_METHOD} {method!r}"))
         elif waiting >= ANSWERING_REQUESTS_MAX:
             self._counts["refused"] += 1
             reply(
@@ -287,7 +290,7 @@ class Requests:
                 reply(error)
             except (TypeError, ValueError, IndexError, KeyError) as error:
                 self._counts["malformed"] += 1
-                reply(UsageError(f"{method}: malformed arguments ({type(error).__name__})"))
+                reply(UsageError(f"{method}: {MALFORMED} ({type(error).__name__})"))
 
     def _is_new(self, peer: str, run: Any, id_: int, *, urgent: bool) -> bool:
         """Return False for a late duplicate or an abandoned request (hazard S2 of `docs/raft.md`).
@@ -322,6 +325,8 @@ class Requests:
             if isinstance(answer, UsageError | Refused):
                 kind = "usage" if isinstance(answer, UsageError) else "refused"
             message["error"] = [kind, str(answer)[:ERROR_TEXT_CHARS_MAX]]
+            if isinstance(answer, Unsupported):
+                message[UNSUPPORTED] = True
         else:
             message["ok"] = answer
         if peer == self._host_id:
@@ -356,9 +361,9 @@ class Requests:
             self._counts["malformed"] += asked is not None
             return
         self._counts["answered"] += 1
-        error = message.get("error")
-        if error is not None:
-            self.end(asked, _error_of(error))
+        if message.get("error") is not None:
+            error = _error_of(message["error"], is_unsupported=UNSUPPORTED in message)
+            self.end(asked, from_old_host(error) if self.is_old(peer) else error)
             return
         self._drop(asked)
         if not asked.waiter.done():
@@ -393,11 +398,11 @@ class Requests:
         }
 
 
-def _error_of(error: object) -> QuorateError:
+def _error_of(error: object, *, is_unsupported: bool) -> QuorateError:
     parts = cast(list[object], error) if isinstance(error, list) else []
     kind, text = (str(parts[0]), str(parts[1])) if len(parts) == 2 else ("unknown", "no text")
     if kind == "usage":
-        return UsageError(text)
+        return Unsupported(text) if is_unsupported else UsageError(text)
     if kind == "refused":
         return Refused(text)
     return NotCommitted(text) if kind == "not_applied" else OutcomeUnknown(text)

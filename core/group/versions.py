@@ -18,6 +18,7 @@ from quorate.core.errors import NotCommitted, OutcomeUnknown
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
+from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.version import COMMAND_VERSION, VERSION
 from quorate.core.wire.about import About
 
@@ -25,7 +26,6 @@ RELEASE: Final = "release"
 COMMANDS: Final = "commands"
 COMMANDS_MAX: Final = "commands_max"
 """The handshake fields: a host's release, its newest command version and its `limit`."""
-UNANNOUNCED_RELEASE: Final = "0.1.0"
 
 NAMESPACE: Final = "quorate"
 FINALIZED_KEY: Final = "finalized"
@@ -79,7 +79,7 @@ class CommandVersions:
     def release_of(self, host: str) -> str | None:
         """Return a member's release, or None if it has announced nothing to this process."""
         about = self._about(host)
-        return str(about.get(RELEASE, UNANNOUNCED_RELEASE)) if about else None
+        return str(about.get(RELEASE, OLD_RELEASE)) if about else None
 
     def supported_by(self, host: str) -> int | None:
         """Return a member's newest command version, or None as `release_of` does."""

@@ -17,6 +17,7 @@ from quorate.core import codec
 from quorate.core.errors import InvariantBroken, LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.checks import CHECKS
+from quorate.core.old_releases import NO_COMMAND, Unsupported
 from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 
 # `COMMAND_VERSION` grows with every new operation, argument, limit or meaning. 2 added put_stamped,
@@ -293,7 +294,7 @@ def validate(command: Command) -> None:
     """Raise `UsageError` or `LimitExceeded` if the state machine would reject the command."""
     check = CHECKS.get(command[0]) if command else None
     if check is None:
-        raise UsageError(f"{command[:1]!r} is not a command of version {COMMAND_VERSION}")
+        raise Unsupported(f"{command[:1]!r} {NO_COMMAND} {COMMAND_VERSION}")
     try:
         check((0, *command))
     except UsageError:

@@ -12,6 +12,7 @@ from quorate.core.machine import limits, ops
 from quorate.core.machine.check_parts import integer, octets, text
 from quorate.core.machine.job_commands import CONFIRM_ALL, REPEATED
 from quorate.core.machine.job_rows import PRIORITIES, RESULTS, STATUSES
+from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
 
 _ID_BYTES_MAX: Final = limits.JOB_ID_BYTES_MAX
 _VALUE_BYTES_MAX: Final = limits.VALUE_BYTES_MAX
@@ -54,7 +55,7 @@ def check_rules(given: Any) -> None:
                     tries, delay_s, delay_max_s = _list("retry options", own)
                     check_rules({"tries": tries, "delay_s": delay_s, "delay_max_s": delay_max_s})
         else:
-            raise UsageError(f"a queue has no option {name!r:.60}")
+            raise Unsupported(f"{NO_QUEUE_OPTION} {name!r:.60}")
 
 
 def _list(what: str, value: Any, most: int = limits.JOBS_PER_COMMAND_MAX) -> Sequence[Any]:

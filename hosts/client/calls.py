@@ -13,8 +13,9 @@ from itertools import count
 from typing import Any, NamedTuple, cast
 
 from quorate.core import tracing
-from quorate.core.errors import Overloaded, QuorateError, Unavailable, UsageError
+from quorate.core.errors import Overloaded, QuorateError, Unavailable
 from quorate.core.fitting import writable
+from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry, backoff_s
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
 from quorate.hosts.agents.messaging.acknowledging import (
@@ -25,7 +26,7 @@ from quorate.hosts.agents.messaging.acknowledging import (
 from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
 from quorate.hosts.agents.messaging.guaranteed import SENT
 from quorate.hosts.agents.messaging.known import KNOWN, Known, StartedRuns, taken_out
-from quorate.hosts.agents.messaging.options import KEPT_HERE, UNKNOWN_OPTIONS
+from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.repeats import Repeats, Requested, is_repeated
 from quorate.hosts.client import frames
 from quorate.hosts.client.exchange import Exchange
@@ -232,7 +233,7 @@ class RemoteCalls:
         while line:
             held = line[0]
             error = await self._until_acknowledged(target, held)
-            if isinstance(error, UsageError) and str(error).startswith(UNKNOWN_OPTIONS):
+            if type(error) is Unsupported:
                 error = await self._until_acknowledged(target, held, is_old=True)
             if error is not None:
                 log.warning("a tell to agent %r could not be delivered: %s", target, error)

@@ -26,8 +26,9 @@ from urllib.parse import quote
 import aiohttp
 
 from quorate.core import platform, typed
-from quorate.core.errors import ConfigError, NotCommitted, QuorateError, UsageError
+from quorate.core.errors import ConfigError, LimitExceeded, NotCommitted, QuorateError, UsageError
 from quorate.core.forks import keep_from_children
+from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.hosts.client import frames
@@ -127,6 +128,9 @@ class Connection:
         self.address = address
         self._ws = ws
         self.host_id = self.cluster = ""
+        self.release = OLD_RELEASE
+        self.calls: frozenset[str] | None = None
+        """The calls that the host has announced. None for an old release."""
         self.serves = False
         """Whether the host knew a leader and reached a majority at the last pulse."""
         self.revision = self.applied_index = self.frames_heard = self.frames_sent = 0
@@ -147,6 +151,16 @@ class Connection:
     def accepts(self, body: bytes) -> bool:
         """Return whether the host reads a body of this size. An earlier release would hang up."""
         return len(body) <= frames.OLD_BODY_BYTES_MAX or self._ws.protocol == frames.LARGE_PROTOCOL
+
+    def explain(self, error: QuorateError) -> QuorateError:
+        """Return the host's error, with the advice to upgrade if its release is the cause."""
+        error = from_old_host(error) if self.calls is None else error
+        host = f"host {self.host_id!r} runs an earlier release ({self.release})"
+        if isinstance(error, Unsupported):
+            return Unsupported(f"{host} that does not support this: upgrade the hosts ({error})")
+        if type(error) is LimitExceeded and self._ws.protocol != frames.LARGE_PROTOCOL:
+            return LimitExceeded(f"{error}; {host}, whose limits can be lower: upgrade the hosts")
+        return error
 
     async def ask(self, name: str, timeout_s: float, revision: int) -> object:
         """Make a call during the handshake, and return its answer or error."""
@@ -179,6 +193,10 @@ class Connection:
                 self._on_hosts(
                     *typed.read(unpack(reply.body), tuple[list[Any], list[str]], "hosts")
                 )
+            elif reply.kind == frames.ABOUT:
+                about = typed.read(unpack(reply.body), dict[str, Any], "an announcement")
+                self.release = typed.read(about.get("release"), str, "a release")
+                self.calls = frozenset(typed.read(about.get("calls"), list[str], "the calls"))
             elif reply.kind == frames.LEAVING:
                 self.grace_s = typed.read(unpack(reply.body), float, "a grace period")
                 self.leaving.set()

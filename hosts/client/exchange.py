@@ -22,6 +22,8 @@ GRACE_S: Final = 1.0
 """How long a client waits beyond the deadline, so that the host's more precise error arrives
 first.
 """
+Explain = Callable[[QuorateError], QuorateError]
+"""See `Connection.explain`."""
 
 
 class Carrier(Protocol):
@@ -114,7 +116,7 @@ class Exchange:
 
     # --- events -----------------------------------------------------------------------------------
 
-    def on_reply(self, reply: frames.Reply) -> None:
+    def on_reply(self, reply: frames.Reply, explain: Explain) -> None:
         """Handle a reply frame. Raises `Malformed`."""
         if reply.kind == frames.PIECE:
             if self._window_bytes >= frames.WINDOW_BYTES:
@@ -128,7 +130,7 @@ class Exchange:
             error = unpack(reply.body)
             if not isinstance(error, QuorateError):
                 raise Malformed("the host sent an error frame without an error")
-            self.fail(error)
+            self.fail(explain(error))
         elif self._cancelled:
             self._end()
         else:

@@ -51,7 +51,10 @@ HEARTBEATS_HEADER: Final = "Quorate-Heartbeats"
 CLIENT_HEADER: Final = "Quorate-Client"
 """The client's release, a space, and its percent-encoded name. Such a client announces its
 workers."""
-REPLIES: Final = (PIECE, ANSWER, ERROR, DROPPED, HOSTS, LEAVING, HEARTBEAT)
+ABOUT = 11
+"""The first frame to a client that announces 0.2.0 or later: a map with the host's `release` and
+the names of its `calls`. Later releases may add keys."""
+REPLIES: Final = (PIECE, ANSWER, ERROR, DROPPED, HOSTS, LEAVING, HEARTBEAT, ABOUT)
 
 
 class Request(NamedTuple):

@@ -16,6 +16,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.leases import Leases
 from quorate.core.group.suspects import Suspects
+from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.link import AGAIN_MAX_S, AGAIN_S
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues import sigterm
@@ -133,11 +134,8 @@ class RemoteShare(Consumers):
 
     def _refuse(self, error: QuorateError) -> None:
         """Pass a permanent error to the members that wait. Only reports are still retried."""
-        if "knows no call" in str(error):
-            error = UsageError(
-                "a client cannot join a consumer group through a host of an earlier release; "
-                f"upgrade the hosts, or consume on a host ({error})"
-            )
+        if isinstance(error, Unsupported):
+            error = Unsupported(f"this client cannot join a consumer group: {error}")
         for member in list(self.asking):
             del self.asking[member]
             member.refuse(error)

@@ -26,6 +26,7 @@ from quorate.core.group.suspects import Suspects
 from quorate.core.machine import job_commands
 from quorate.core.machine.job_commands import Take
 from quorate.core.machine.job_rows import Verb
+from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.following import wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues.reports import CALL_S, How, Report, Shown
@@ -110,10 +111,8 @@ class RemoteJobs:
         """See `Jobs.set_rules`. A host of an earlier release cannot store `Retry.on`."""
         try:
             await self._change("jobs.set_rules", left_s, queue, given)
-        except UsageError as error:
+        except Unsupported:
             known = {key: one for key, one in given.items() if key not in ("on", "stages_on")}
-            if "has no option" not in str(error):
-                raise
             if known.get("key_limit"):
                 raise _too_old("key_limit=") from None
             known.pop("key_limit", None)  # such a host has no limit
@@ -134,8 +133,8 @@ class RemoteJobs:
             try:  # a single job that has no room raises `Overloaded`
                 await self._link.change("jobs.put_many", left_s, queue, [(id_, data)], tuple(how))
                 return
-            except UsageError as error:
-                self._note_old(error)
+            except Unsupported:
+                self._old = self._link.connection
             if not is_plain:
                 raise _too_old("a job with key= or expires=")
         await self._link.change("jobs.put", left_s, queue, id_, data, how[:3])
@@ -153,8 +152,8 @@ class RemoteJobs:
         """Send a change that hosts of earlier releases lack. They cause `NotCommitted`."""
         try:
             return await self._link.change(name, left_s, *args)
-        except UsageError as error:
-            self._note_old(error)
+        except Unsupported:
+            self._old = self._link.connection
         raise _too_old(what)
 
     async def get(self, left_s: float, queue: str, id_: str) -> Shown:
@@ -163,18 +162,13 @@ class RemoteJobs:
     def _is_old(self) -> bool:
         return self._old is self._link.connection
 
-    def _note_old(self, error: UsageError) -> None:
-        if "knows no call" not in str(error):
-            raise error
-        self._old = self._link.connection
-
     async def turn(self, queue: str, stage: int, waiter: int) -> int:
         """See `Waits.turn`. On an old host, `exchange` waits for a job instead."""
         if not self._is_old():
             try:
                 return await wait_for(self._link, "jobs.turn", queue, stage, waiter)
-            except UsageError as error:
-                self._note_old(error)
+            except Unsupported:
+                self._old = self._link.connection
         return job_commands.FIRST
 
     async def exchange(
@@ -186,8 +180,8 @@ class RemoteJobs:
                 sent = (queue, list(reports), take and tuple(take))
                 jobs = await self._change("jobs.exchange", left_s, *sent)
                 return [one for job in jobs if (one := await self._whole(left_s, queue, job))]
-            except UsageError as error:
-                self._note_old(error)
+            except Unsupported:
+                self._old = self._link.connection
         ends = (self.settle(left_s, queue, one[0], one[1], one[2:]) for one in reports)
         for end in await asyncio.gather(*ends, return_exceptions=True):
             if end is not None and not isinstance(end, JobLost):
@@ -233,8 +227,8 @@ class RemoteJobs:
         if not self._is_old():
             try:
                 return await self._change("jobs.report", left_s, queue, id_, token, how)
-            except UsageError as error:
-                self._note_old(error)
+            except Unsupported:
+                self._old = self._link.connection
         verb, said = how
         if verb == "decline" or (verb == "release" and said):
             await asyncio.sleep(OLD_HOST_S if verb == "decline" else min(said, OLD_HOST_S))

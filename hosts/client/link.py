@@ -33,6 +33,7 @@ from quorate.core.errors import (
 from quorate.core.forks import keep_loop_from_children, tell_children
 from quorate.core.group.own_loop import OwnLoop
 from quorate.core.group.transport import TIMEOUT_MAX_S
+from quorate.core.old_releases import Unsupported
 from quorate.core.retry import backoff_s
 from quorate.hosts.client import frames
 from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
@@ -303,7 +304,7 @@ class Link:
             self._on_revision(reply.revision)
             exchange = self._open.get(reply.id)
             if exchange is not None:
-                exchange.on_reply(reply)
+                exchange.on_reply(reply, connection.explain)
             error = unpack(reply.body) if reply.kind == frames.ERROR else None
             if isinstance(error, RemovedFromCluster) and self._dialler.has_alternatives:
                 connection.leaving.set()
@@ -315,6 +316,9 @@ class Link:
             elif self._unsent and not connection.leaving.is_set():
                 id_, body = self._unsent.popitem(last=False)
                 exchange = self._open[id_]
+                if connection.calls is not None and exchange.name not in connection.calls:
+                    exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
+                    continue
                 if not connection.accepts(body):
                     exchange.fail(
                         LimitExceeded(

@@ -24,6 +24,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
+from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.following import Following, wait_for
 from quorate.hosts.client.link import Link, log
 
@@ -77,7 +78,7 @@ class RemoteTransport:
         """Return the cluster time, or None if the group has none."""
         try:
             return await self.link.read("group.time", self.seconds(timeout))
-        except UsageError:  # a host of an earlier release
+        except Unsupported:  # a host of an earlier release
             return None
 
     async def ttl_start_ms(self, timeout: float | None) -> int | None:
@@ -100,13 +101,8 @@ class RemoteTransport:
         name = look.__name__
         try:
             return await self.link.read("group.read", self.seconds(timeout), level, name, args)
-        except UsageError as error:
-            if name in NEWER_READS and str(error).startswith("a client cannot read"):
-                raise UsageError(
-                    f"{NEWER_READS[name]} is not supported by the connected host, which runs an "
-                    "earlier release: upgrade the hosts"
-                ) from error
-            raise
+        except Unsupported as error:
+            raise Unsupported(f"{NEWER_READS.get(name, name)}: {error}") from error
 
     def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
         return RemoteWatch(self, space, prefix, namespace=namespace, first=first)

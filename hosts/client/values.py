@@ -15,6 +15,7 @@ from quorate.consistency.store.tokens import Past
 from quorate.core import codec
 from quorate.core.errors import AgentError, LimitExceeded, QuorateError, UsageError
 from quorate.core.machine import records
+from quorate.core.old_releases import UNSUPPORTED, Unsupported
 from quorate.core.pages import Page
 from quorate.hosts.agents.api.pages import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
@@ -75,6 +76,8 @@ def _packed(value: Any, depth: int) -> Any:
 
 
 def _packed_error(error: QuorateError, depth: int) -> list[Any]:
+    if type(error) is Unsupported:  # the old releases know only its base class
+        return ["error", error_parts(UsageError(str(error))), {UNSUPPORTED: True}]
     parts = error_parts(error)
     details: dict[str, Any] = {}
     if not isinstance(error, AgentError):
@@ -102,7 +105,7 @@ def _unpacked(packed: Any) -> Any:
         error = error_of(parts[0])
         for name in parts[1].keys() & DETAILS:
             setattr(error, name, _unpacked(parts[1][name]))
-        return error
+        return Unsupported(str(error)) if UNSUPPORTED in parts[1] else error
     made = [_unpacked(part) for part in parts]
     if kind == "TakenBack":
         return TakenBack(*made)

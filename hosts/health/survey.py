@@ -13,7 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
-from quorate.core.errors import NotCommitted, QuorateError, Stopped, UsageError
+from quorate.core.errors import NotCommitted, QuorateError, Stopped
+from quorate.core.old_releases import Unsupported
 from quorate.hosts.health.census import Census
 from quorate.hosts.health.details import Details
 from quorate.hosts.health.findings import Findings, Report
@@ -84,9 +85,7 @@ class Survey:
             async with asyncio.timeout(timeout_s):
                 try:
                     report = await self._requests.ask(by, REPORT, [host, details], timeout_s)
-                except UsageError as error:
-                    if "has no method" not in str(error):  # the error text of the first release
-                        raise
+                except Unsupported:  # the first release
                     found.older[host] = {}
                     found.older[host] = await self._requests.ask(host, REACHABILITY, [], timeout_s)
                     return

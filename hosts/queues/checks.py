@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from quorate.core.errors import Overloaded, UsageError
 from quorate.core.machine.job_rows import ERROR_CHARS_MAX, PRIORITIES, STATUSES
+from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
 from quorate.hosts.model.stored import check_id
 
 NAME_BYTES_MAX: Final = 128
@@ -97,5 +98,5 @@ def rules(given: dict[str, Any]) -> dict[str, Any]:
             for on in value:
                 rules({"on": on})
         else:
-            raise UsageError(f"a queue has no option {key!r:.60}")
+            raise Unsupported(f"{NO_QUEUE_OPTION} {key!r:.60}")
     return given

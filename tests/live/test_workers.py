@@ -9,8 +9,6 @@ import pytest
 
 import quorate
 from quorate.hosts.admin.clients import handler
-from quorate.hosts.client.link import Link
-from quorate.hosts.queues import checks
 from quorate.hosts.queues.jobs import Jobs
 from tests.hosts.client.world import PATIENT, Line, connected, hosts, ports, scenario, served, until
 
@@ -231,33 +229,16 @@ async def test_a_signal_finishes_or_hands_back_jobs(program, number, code):
         assert found == {"1": ("done", 0), "600": ("waiting", 0)}
 
 
-@pytest.mark.parametrize("is_host_old", [False, True])
 @scenario
-async def test_a_client_stores_retry_on_or_warns_that_it_cannot(monkeypatch, caplog, is_host_old):
-    check = checks.rules
-
-    def check_as_an_old_host(given):
-        if "on" in given:
-            raise quorate.UsageError("a queue has no option 'on'")
-        return check(given)
-
-    async def change_as_on_an_old_host(link, name, *args, change=Link.change):
-        if name == "jobs.put_many":
-            raise quorate.UsageError(f"host 'a' knows no call {name!r}")
-        return await change(link, name, *args)
-
+async def test_a_client_stores_retry_on():
     async def fail(value):
         raise KeyError(value)
 
     async with hosts() as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
         queue = client.queue("q", retry=quorate.Retry(2, on=OSError))
-        if is_host_old:
-            monkeypatch.setattr(checks, "rules", check_as_an_old_host)
-            monkeypatch.setattr(Link, "change", change_as_on_an_old_host)
         job = await queue.put(1)
         worker = asyncio.create_task(client.queue("q").work(fail))
         with pytest.raises(quorate.JobFailed):
             await job
         await end(worker)
-        assert job.attempts == (2 if is_host_old else 1)
-        assert ("cannot store Retry(on=)" in caplog.text) == is_host_old
+        assert job.attempts == 1

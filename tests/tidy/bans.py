@@ -14,6 +14,20 @@ BANNED_IMPORTS = {
     "cloudpickle": "core.codec",
 }
 BANNED_CALLS = {"eval": "parse it", "exec": "write a function", "__import__": "import it"}
+MATCHING_METHODS = ("startswith", "endswith", "find", "search", "match", "fullmatch")
+MATCH_ERROR_TEXT = {
+    "core/old_releases.py": "the releases before 0.2.0 send nothing else",
+    "hosts/admin/clients/runs.py": "compares two errors",
+    "hosts/agents/api/pool.py": "looks for the worker's name, not for the wording",
+    "hosts/ai/budget.py": "an error of this process",
+    "hosts/ai/endings.py": "errors of model providers",
+    "hosts/ai/events.py": "compares two errors",
+    "hosts/cli/commands.py": "aiohttp's answer to an unknown route",
+    "hosts/model/functions.py": "an error of asyncio",
+    "hosts/settings/saved_text.py": "an error of tomllib",
+    "hosts/sync/roots.py": "an error of this process",
+}
+"""The files that may match the text of an error, each with the reason."""
 
 
 def bans(source: Source) -> list[Finding]:
@@ -33,6 +47,25 @@ def bans(source: Source) -> list[Finding]:
         is_shield = isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "shield"
         if is_shield and source.layer in LAYERS:
             text = "asyncio.shield logs handled errors on Python 3.14: use core.shielding"
+            findings += source.find(node.lineno, text)
+    return findings
+
+
+def no_matching_of_error_text(source: Source) -> list[Finding]:
+    """A decision rests on an error's class, so that a later release can reword the message."""
+    if source.layer not in ("core", "consistency", "hosts") or source.path in MATCH_ERROR_TEXT:
+        return []
+    errors = {"error", *(one.name for one in source.nodes if isinstance(one, ast.ExceptHandler))}
+    texts = {form.format(name) for name in errors for form in ("str({})", "{}.args[0]")}
+    findings: list[Finding] = []
+    for node in source.nodes:
+        operands: list[ast.expr] = []
+        if isinstance(node, ast.Compare):
+            operands = [node.left, *node.comparators]
+        elif isinstance(node, ast.Call) and getattr(node.func, "attr", "") in MATCHING_METHODS:
+            operands = [node.func.value, *node.args]
+        if any(ast.unparse(one).removesuffix(".lower()") in texts for one in operands):
+            text = "do not match an error's text: catch Unsupported, see core/old_releases.py"
             findings += source.find(node.lineno, text)
     return findings
 

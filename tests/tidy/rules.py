@@ -11,7 +11,7 @@ import ast
 import re
 
 import quorate
-from tests.tidy.bans import absolute_imports, bans
+from tests.tidy.bans import absolute_imports, bans, no_matching_of_error_text
 from tests.tidy.limits import limits_name_their_unit
 from tests.tidy.source import LAYERS, Finding, Import, Source
 
@@ -41,6 +41,7 @@ RANKS = {
     "core/histogram": 0,
     "core/pages": 0,
     "core/prefixes": 0,
+    "core/old_releases": 0.5,
     "core/lasting": 0.5,
     "core/retry": 0.5,  # the links use its backoff
     "core/attempts": 1,
@@ -419,6 +420,7 @@ PYTHON_RULES = (
     purity,
     homes,
     bans,
+    no_matching_of_error_text,
     absolute_imports,
     length,
     has_module_docstring,

@@ -12,6 +12,7 @@ from typing import Any, Final, TypedDict
 from quorate.core import tracing
 from quorate.core.errors import UnknownClass, UsageError
 from quorate.core.machine.commands import Policy
+from quorate.core.old_releases import NO_MESSAGE_OPTION, Unsupported
 from quorate.core.pages import Budget
 from quorate.core.retry import Retry
 from quorate.hosts.admin.clients.call import Call
@@ -20,7 +21,7 @@ from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.dead_letters import KeptLetter, find_letter
 from quorate.hosts.agents.messaging.giving_up import nobody_heard
 from quorate.hosts.agents.messaging.known import KNOWN, Known
-from quorate.hosts.agents.messaging.options import CHECKS, UNKNOWN_OPTIONS
+from quorate.hosts.agents.messaging.options import CHECKS
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.generators import STREAM
@@ -85,7 +86,8 @@ def opened(
     try:
         options: dict[str, Any] = {key: OPTIONS[key](value) for key, value in given.items()}
     except (KeyError, TypeError, OverflowError) as error:
-        raise UsageError(f"{UNKNOWN_OPTIONS}: {given!r:.200}") from error
+        kind = Unsupported if isinstance(error, KeyError) else UsageError
+        raise kind(f"{NO_MESSAGE_OPTION}: {given!r:.200}") from error
     for key in options.keys() & ("timeout", "kept_s", "method_s"):
         options[key] = min(options[key], SECONDS_MAX)
     known = options[KNOWN] = Known(None, None, options.pop("method_s", None))

@@ -84,6 +84,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             await ws.prepare(request)
             is_open = True
             _identify(request_handler.client, request)
+            request_handler.announce()
             request_handler.is_old = ws.ws_protocol != frames.LARGE_PROTOCOL
             call.host.survey.presence.on_connected(request_handler.client)
             if all(

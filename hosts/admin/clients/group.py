@@ -21,6 +21,7 @@ from quorate.core.machine import commands, ops
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
+from quorate.core.old_releases import NO_READ, Unsupported
 from quorate.hosts.admin.clients.call import Call, checked
 from quorate.hosts.agents.ownership import owner_leases
 from quorate.hosts.host import Host
@@ -103,7 +104,7 @@ async def read_time(call: Call) -> int | None:
 
 async def read(call: Call, level: str, name: str, given: Any) -> Any:
     if name not in READS:
-        raise UsageError(f"a client cannot read {name!r:.60}")
+        raise Unsupported(f"{NO_READ} {name!r:.60}")
     look, namespace_at = READS[name]
     args = checked(look, given, name)
     if namespace_at is not None:

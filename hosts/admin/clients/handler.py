@@ -21,8 +21,9 @@ from quorate.core.errors import (
     Overloaded,
     QuorateError,
     RemovedFromCluster,
-    UsageError,
 )
+from quorate.core.old_releases import NO_CALL, OLD_RELEASE, Unsupported
+from quorate.core.version import VERSION
 from quorate.hosts.admin.clients.call import Call, checked
 from quorate.hosts.admin.clients.dispatch import dispatch_table
 from quorate.hosts.admin.clients.group import pulse_answer
@@ -90,6 +91,11 @@ class CallHandler:
         self._unsent_bytes -= len(data) + FRAME_BYTES
         return data
 
+    def announce(self) -> None:
+        """Tell the client this host's release and calls, unless its release would hang up."""
+        if self.client.release not in ("", OLD_RELEASE):
+            self._send(frames.ABOUT, NOTICE, {"release": VERSION, "calls": sorted(CALLS)})
+
     def enable_notices(self, route: list[Any]) -> None:
         """Note that the client supports `HOSTS` and `LEAVING`. For `route`, see
         `frames.route_of`.
@@ -150,7 +156,7 @@ class CallHandler:
     async def _serve(self, call: Call, request: frames.Request) -> Any:
         host, name = self._host, request.name
         if name not in CALLS:
-            raise UsageError(f"host {host.id!r} knows no call {name!r}: is its release older?")
+            raise Unsupported(f"host {host.id!r} {NO_CALL} {name!r}: is its release older?")
         host.check()
         function, changes, role = CALLS[name]
         demand(role or ("operate" if changes else "read"), self._role, f"a change ({name})")

@@ -16,8 +16,6 @@ REQUEST_ID_BYTES_MAX: Final = 256
 DELIVERIES: Final = ("at_most_once", "at_least_once", "exactly_once")
 KEPT_HERE: Final = ("retry", "delivery")
 """The options that only the caller's host uses."""
-UNKNOWN_OPTIONS: Final = "a message cannot have these options"
-"""The prefix of the error from a host that does not know one of a client's options."""
 
 
 def _seconds(value: Any) -> float:

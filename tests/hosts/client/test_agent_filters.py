@@ -8,11 +8,10 @@ import pytest
 
 import quorate
 import quorate.sync
-from quorate.hosts.admin.clients import handler
 from quorate.hosts.agents.api import pages
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
-from tests.hosts.client.world import PATIENT, Item, Shop, connected, hosts, ports, scenario
+from tests.hosts.client.world import PATIENT, Item, Shop, hosts, ports, scenario
 
 
 class Till(quorate.Agent):
@@ -100,12 +99,3 @@ async def test_http_the_command_and_blocking_code_filter(capsys):
         words = ["agent", "list", "--meta", gold, "--kind", "till", "--admin", address, "--json"]
         assert await _command(build().parse_args(words)) == 0
         assert [one["name"] for one in json.loads(capsys.readouterr().out)["agents"]] == ["n1"]
-
-
-@scenario
-async def test_an_earlier_host_refuses_filters(monkeypatch):
-    monkeypatch.delitem(handler.CALLS, "agents.scan")
-    async with connected() as (_, client):
-        assert await client.agents.list() == []
-        with pytest.raises(quorate.UsageError, match="is its release older"):
-            await client.agents.list(host="a")

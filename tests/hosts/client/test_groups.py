@@ -11,7 +11,6 @@ import pytest
 import quorate
 import quorate.sync
 from quorate import Retry
-from quorate.hosts.admin.clients import handler
 from quorate.hosts.topics import claims, rows
 from quorate.hosts.topics.delegated import Which
 from tests.hosts.client.test_new_group import site_of
@@ -287,16 +286,3 @@ async def test_a_member_continues_in_a_wiped_cluster(tmp_path):
         await site.strike()
         await publish(site.host, "new")
         assert (await anext(loop)).value == "new"
-
-
-@scenario
-async def test_an_earlier_host_gives_a_clear_error(monkeypatch):
-    monkeypatch.delitem(handler.CALLS, "topic.round")
-    async with connected() as (host, client):
-        loop = watch(client)
-        for call in (lambda: anext(loop), lambda: loop.work(print)):
-            with pytest.raises(quorate.UsageError, match="upgrade the hosts"):
-                await call()
-        monkeypatch.undo()
-        await publish(host, "upgraded")
-        assert (await anext(loop)).value == "upgraded"

@@ -13,9 +13,7 @@ import pytest
 import quorate
 import quorate.sync
 from quorate.bench.tools.step_cost import export
-from quorate.core.errors import UsageError
 from quorate.core.group import large
-from quorate.hosts.admin.clients import handler
 from quorate.hosts.deploying.snapshot import snapshot_of
 from tests.core.group.coordination.test_large_values import big, use_every_call
 from tests.hosts.client.world import PATIENT, Line, connected, hosts, scenario, until
@@ -94,18 +92,6 @@ async def test_the_sync_api_and_http():
                 body = await answer.json()
             assert [row["value"]["$bytes"] == shown for row in body["records"]] == [True] * count
             assert body.get("more") is more
-
-
-@scenario
-async def test_a_client_of_an_earlier_host_is_told_to_upgrade(monkeypatch):
-    async def refuse(call, command: tuple):
-        raise UsageError(f"{command[:1]!r} is not a command of version 4")
-
-    async with connected() as (_, client):
-        served = handler.CALLS["group.propose"]._replace(function=refuse)
-        monkeypatch.setitem(handler.CALLS, "group.propose", served)
-        with pytest.raises(quorate.LimitExceeded, match="upgrade the hosts"):
-            await client.kv.put("k", VALUE)
 
 
 @scenario

@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.hosts.client.link import Link
 from tests.hosts.client.world import connected, scenario
 
 
@@ -50,25 +49,3 @@ async def test_a_put_and_a_take_restore_their_options_after_a_delete():
             await (await anext(worker.take(ttl=600))).done()
             rules = host.machine.jobs.rules("q")
             assert (rules.jobs_max, rules.key_limit) == (7, 3)
-
-
-@scenario
-async def test_what_an_old_host_lacks_is_not_committed(monkeypatch):
-    change = Link.change
-
-    async def as_on_an_old_host(link, name, left_s, *args):
-        if name in ("jobs.put_many", "jobs.purge"):
-            raise quorate.UsageError(f"host 'a' knows no call {name!r}")
-        if name == "jobs.set_rules" and "key_limit" in args[1]:
-            raise quorate.UsageError("a queue has no option 'key_limit'")
-        return await change(link, name, left_s, *args)
-
-    monkeypatch.setattr(Link, "change", as_on_an_old_host)
-    async with connected() as (_, client):
-        queue = client.queue("q", retry=2, key_limit=0)
-        await queue.put(1)
-        limited = client.queue("q", key_limit=1).put(1)
-        for call in (queue.put(1, key="k"), queue.put_many([1]), queue.delete(), limited):
-            with pytest.raises(quorate.NotCommitted, match="runs an earlier one"):
-                await call
-        assert (await queue.describe())["depth"] == 1

@@ -12,7 +12,6 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.reads import GET_KEYS_MAX
-from quorate.hosts.admin.clients.group import READS
 from tests.hosts.cli.test_ask import Capture, Shell, in_shell
 from tests.hosts.client.world import Item, connected, scenario
 from tests.scenarios import FAST, run_scenario
@@ -110,18 +109,6 @@ async def test_types_and_limits() -> None:
             assert (await kv.range("large/", reverse=True)).after == large[1]
         with pytest.raises(quorate.UsageError, match="quorate's own"):
             await client.kv.namespace("quorate", reserved=True).get_many(["a"])
-
-
-@scenario
-async def test_a_client_says_that_a_host_is_too_old(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(READS, "kv_many")
-    monkeypatch.delitem(READS, "kv_page_reverse")
-    async with connected() as (_, client):
-        with pytest.raises(quorate.UsageError, match=r"kv\.get_many .* upgrade the hosts"):
-            await client.kv.get_many(["a"])
-        with pytest.raises(quorate.UsageError, match=r"reverse=True.* upgrade the hosts"):
-            await client.kv.range(reverse=True)
-        assert await client.kv.range() == []
 
 
 def test_the_commands(capsys: Capture) -> None:

@@ -1,0 +1,42 @@
+"""Between hosts and clients from 0.2.0 on, the wording of a refusal decides nothing."""
+
+import pytest
+
+import quorate
+from quorate.core.group import requests
+from quorate.core.old_releases import Unsupported
+from quorate.hosts.admin.clients import group, handler
+from tests.hosts.client.world import connected, hosts, scenario
+
+
+@scenario
+async def test_a_client_does_not_send_a_call_that_its_host_has_not_announced(monkeypatch):
+    monkeypatch.delitem(handler.CALLS, "agents.scan")
+    async with connected() as (_, client):
+        assert client._parts.link.connection.release == quorate.__version__
+        with pytest.raises(Unsupported, match=r"upgrade the hosts \(agents.scan was not sent"):
+            await client.agents.list(host="a")
+        assert await client.agents.list() == []
+
+
+@scenario
+async def test_a_client_recognizes_a_reworded_refusal(monkeypatch):
+    monkeypatch.delitem(group.READS, "kv_many")
+    monkeypatch.setattr(group, "NO_READ", "reworded")
+    async with connected() as (_, client):
+        with pytest.raises(Unsupported, match=r"kv\.get_many.*upgrade the hosts.*reworded"):
+            await client.kv.get_many(["a"])
+
+
+@scenario
+async def test_a_host_recognizes_a_reworded_refusal_and_ignores_the_old_text(monkeypatch):
+    monkeypatch.setattr(requests, "NO_METHOD", "reworded")
+    lookalike = quorate.UsageError("host 'b' has no method 'x'")
+    async with hosts(2) as cluster:
+        asking, asked = (host.group.requests for host in cluster.hosts.values())
+        asked.handle("known", lambda peer, args, reply: reply(lookalike))
+        with pytest.raises(Unsupported, match="reworded"):
+            await asking.ask("b", "unknown", [], 60)
+        with pytest.raises(quorate.UsageError) as raised:
+            await asking.ask("b", "known", [], 60)
+        assert raised.type is quorate.UsageError

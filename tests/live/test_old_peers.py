@@ -1,0 +1,198 @@
+"""This release's clients and hosts work with the real clients and hosts of earlier releases."""
+
+import asyncio
+import subprocess
+import sys
+from contextlib import contextmanager
+
+import pytest
+
+import quorate
+from quorate.chaos.process.environment import child_environment
+from quorate.core import old_releases
+from quorate.core.old_releases import Unsupported
+from quorate.core.wire.ports import free_addresses
+from tests.hosts.client.world import PATIENT, hosts, scenario, until
+from tests.live import release_peer
+from tests.live.releases import COMMAND_VERSIONS, source_tree
+
+LARGE = bytes(1_100_000)
+SECRET = "a-shared-secret-for-tests"
+
+
+@pytest.fixture(scope="module")
+def trees(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("releases")
+    return {commit: source_tree(commit, folder) for commit in COMMAND_VERSIONS}
+
+
+@contextmanager
+def started(tree, *words):
+    command = [sys.executable, release_peer.__file__, *map(str, words)]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, cwd=tree, env=child_environment(tree), **pipes) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+@pytest.fixture(scope="module")
+def old_hosts(trees, tmp_path_factory):
+    """The admin address of a host of each release that serves clients."""
+    first, second = free_addresses(2)
+    with (
+        started(trees["c28c9a2"], "host", tmp_path_factory.mktemp("a"), first) as one,
+        started(trees["faa06acc"], "host", tmp_path_factory.mktemp("a"), second) as other,
+    ):
+        assert one.stdout.readline() and other.stdout.readline()
+        yield {"c28c9a2": first, "faa06acc": second}
+
+
+@scenario
+async def test_every_newer_feature_says_to_upgrade_a_host_of_c28c9a2(old_hosts):
+    async with quorate.connect(old_hosts["c28c9a2"], **PATIENT) as client:
+        queue, topic, mirror = client.queue("new"), client.topic("t"), client.agents.get("mirror")
+        run = await client.runs.start(mirror.size("abc"))
+        calls = {
+            quorate.LimitExceeded: (
+                lambda: client.kv.put("k", LARGE),
+                lambda: queue.put(LARGE),
+                lambda: client.runs.start(mirror.size(LARGE)),
+            ),
+            quorate.NotCommitted: (
+                lambda: queue.put(1, key="k"),
+                lambda: queue.put_many([1]),
+                queue.delete,
+                lambda: client.queue("new", key_limit=1).put(1),
+            ),
+            quorate.UsageError: (
+                lambda: client.kv.get_many(["a"]),
+                lambda: client.kv.range(reverse=True),
+                lambda: client.agents.list(host="a"),
+                client.agents.dead_letters,
+                lambda: client.runs.start(mirror.size("a"), key="k", key_limit=1),
+                run.timeline,
+                lambda: anext(run.pieces(channel="events")),
+                lambda: anext(topic.watch(group="g")),
+                lambda: topic.watch(group="g").work(print),
+                topic.dead_letters,
+            ),
+        }
+        for kind, refused in calls.items():
+            for call in refused:
+                with pytest.raises(kind, match="upgrade the hosts"):
+                    await call()
+        assert (await queue.describe())["depth"] == 0
+
+
+@scenario
+async def test_a_newer_operation_says_to_upgrade_a_host_of_faa06acc(old_hosts):
+    async with quorate.connect(old_hosts["faa06acc"], **PATIENT) as client:
+        with pytest.raises(quorate.UsageError, match="upgrade the hosts"):
+            await client.request("cluster.finalize_upgrade")
+
+
+@pytest.mark.parametrize("commit", ["c28c9a2", "faa06acc"])
+@scenario
+async def test_a_client_falls_back_to_the_calls_of_an_old_host(old_hosts, commit, caplog):
+    async def fail(value):
+        raise KeyError(value)
+
+    async with quorate.connect(old_hosts[commit], **PATIENT) as client:
+        await client.kv.put("k", 1, ttl=60)
+        mirror = client.agents.get("mirror")
+        mirror.options(delivery="at_least_once").tell.note("told")
+        while not (notes := await mirror.note()):  # noqa: ASYNC110 - another process has the state
+            await asyncio.sleep(0.05)
+        assert notes == ["told"]
+
+        job = await client.queue("q", retry=quorate.Retry(2, on=OSError), key_limit=0).put(1)
+        worker = asyncio.create_task(client.queue("q").work(fail))
+        with pytest.raises(quorate.JobFailed):
+            await job
+        worker.cancel()
+        await asyncio.wait([worker])
+        assert job.attempts == (2 if commit == "c28c9a2" else 1)
+        assert ("cannot store Retry(on=)" in caplog.text) == (commit == "c28c9a2")
+
+
+@pytest.mark.parametrize("version", [7, 8])
+@scenario
+async def test_large_jobs_wait_for_a_worker_that_can_read_them(trees, version):
+    async with hosts(command_version_max=version) as cluster:
+        host = cluster.hosts["a"]
+        queue = host.queue("q", retry=1)
+        large = [await queue.put(LARGE, priority="high"), await queue.put(LARGE, key="k")]
+        small = [await queue.put("a", key="k"), await queue.put("a", priority="low")]
+        with started(trees["c28c9a2"], "worker", host.admin_address):
+            small += await queue.put_many(["a"] * 20)
+            assert await asyncio.gather(*small) == [["old", 1]] * 22
+            revision = host.machine.revision
+            await asyncio.sleep(1)
+            assert host.machine.revision < revision + 20  # the large jobs do not circulate
+            await take_all(queue, large)
+
+            await until(lambda: host.runtime.agents.parts.jobs.workers._feeds)  # they wait again
+            large = [await queue.put(LARGE, expires=600)]
+            assert await (await queue.put("ab")) == ["old", 2]
+            await take_all(queue, large)
+        assert host.machine.command_version == version
+
+
+async def take_all(queue, jobs):
+    async def size(value):
+        return len(value)
+
+    for job in jobs:
+        stored = await queue.get(job.id)
+        assert (stored.attempts, list(stored.errors)) == (0, [])
+    worker = asyncio.create_task(queue.work(size))
+    assert await asyncio.gather(*jobs) == [len(LARGE)] * len(jobs)
+    worker.cancel()
+    await asyncio.wait([worker])
+
+
+@scenario
+async def test_a_worker_of_faa06acc_gets_large_jobs(trees):
+    async with hosts() as cluster:
+        host = cluster.hosts["a"]
+        with started(trees["faa06acc"], "worker", host.admin_address):
+            assert await (await host.queue("q").put(LARGE)) == ["old", len(LARGE)]
+
+
+@pytest.mark.parametrize("commit", ["78b4aa7", "faa06acc"])
+@scenario
+async def test_an_old_member_refuses_an_unknown_request_as_unsupported(trees, tmp_path, commit):
+    peers = dict(zip("ab", free_addresses(2), strict=True))
+
+    def old(name):
+        return started(trees[commit], "member", name, tmp_path / name, *peers.values(), SECRET)
+
+    with old("b"):
+        with old("a") as first:
+            assert first.stdout.readline()
+            first.stdin.close()
+            first.wait()
+        async with quorate.Host("a", data=tmp_path / "a", peers=peers, secret=SECRET) as host:
+            await host.ready(60)
+            with pytest.raises(Unsupported):
+                await host.group.requests.ask("b", "from.the.future", [], 60)
+            findings = await host.survey.find(60, details=False)
+            assert "b" in (findings.older if commit == "78b4aa7" else findings.reports)
+
+
+@pytest.mark.parametrize(
+    ("name", "path"),
+    [
+        ("NO_METHOD", "consistency/store/forward.py"),
+        ("MALFORMED", "consistency/store/forward.py"),
+        ("NO_CALL", "hosts/client/jobs.py"),
+        ("NO_QUEUE_OPTION", "hosts/queues/checks.py"),
+        ("NO_READ", "hosts/client/transport.py"),
+        ("NO_COMMAND", "core/group/large.py"),
+        ("NO_MESSAGE_OPTION", "hosts/agents/messaging/options.py"),
+    ],
+)
+def test_the_texts_that_old_releases_look_for_are_not_reworded(trees, name, path):
+    assert f'"{getattr(old_releases, name)}' in (trees["faa06acc"] / path).read_text()
