@@ -31,7 +31,7 @@ def client_binary() -> Path:
     """The built load client; built if its source changed. Raises `Missing`."""
     sources = [CLIENT / name for name in ("main.go", "go.mod", "go.sum")]
     digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()[:12]
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate-bench"
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "quorate-bench"
     binary = cache / f"etcd_load-{digest}"
     if binary.exists():
         return binary

@@ -34,7 +34,7 @@ class Peer:
 
 def cache_folder() -> Path:
     """Where things that are built once are kept."""
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate-bench"
+    return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "quorate-bench"
 
 
 def look(peer: Peer) -> tuple[Path, bool]:

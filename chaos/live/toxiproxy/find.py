@@ -28,7 +28,7 @@ def cache_folder() -> Path:
     if named:
         return Path(checked_path(named, CACHE))
     base = os.environ.get("XDG_CACHE_HOME")
-    return (Path(base) if base else Path.home() / ".cache") / "quorate" / "bin"
+    return Path(base or "~/.cache").expanduser() / "quorate" / "bin"
 
 
 def find_server() -> Path | None:
