@@ -216,7 +216,8 @@ class MembershipRules(HandoverRules):
             f"without {change.id!r} the group has {len(after.voters)} voters and needs "
             f"{after.quorum} of them, but {', '.join(missing)} cannot be reached or is being "
             "refilled: nothing could be written any more. Bring them back or remove them first; "
-            "force=True (--force) takes their votes away until they have caught up"
+            "force=True (--force) takes their votes away until they have caught up, but leaves "
+            f"writes on fewer disks and loses the store data that only {change.id!r} has"
         )
 
     def _may_answer(self, voter: str, after: Configuration) -> bool:

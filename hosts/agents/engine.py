@@ -98,6 +98,7 @@ class AgentEngine:
         self._beats += 1
         if not parts.lease.valid():
             parts.lease.on_leader()
+        parts.lease.on_beat()
         parts.activations.look_for_late(now)
         parts.activations.look_for_idle(now)
         if self._beats % SWEEP_BEATS == 0:

@@ -198,3 +198,16 @@ async def set_capacity(call: Call, request: SetCapacity) -> CapacitySet:
     capacity = request.capacity or {}
     await call.host.agents.set_capacity(capacity, request.id, timeout=call.timeout)
     return CapacitySet(capacity)
+
+
+@Operation(
+    "hosts.reset",
+    f"POST {HOST}/reset",
+    python="Agents.reset_host",
+    command=Command("hosts reset", "id", show="{id} uses its own labels and capacity again"),
+    tag="agents",
+)
+async def reset(call: Call, request: OneHost) -> OneHost:
+    """Return to the labels and capacity in the host's own settings."""
+    await call.host.agents.reset_host(request.id, timeout=call.timeout)
+    return request

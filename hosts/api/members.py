@@ -99,7 +99,12 @@ async def promote(call: Call, request: OneMember) -> Addressed:
 
 
 class RemoveMember(OneMember):
-    force: Annotated[bool, "If no majority would remain, first demote unreachable voters"] = False
+    force: Annotated[
+        bool,
+        "Skip the handover, and lose the store keys, updates and eventual agent state that only "
+        "this member has. If no majority would remain, also demote unreachable voters, which "
+        "leaves strong writes on fewer disks",
+    ] = False
 
 
 class Removed(Struct):
@@ -114,7 +119,10 @@ class Removed(Struct):
     role="admin",
 )
 async def remove(call: Call, request: RemoveMember) -> Removed:
-    """Remove a member."""
+    """Remove a member.
+
+    With `force`, or if the member is unreachable, store data that only it has is lost.
+    """
     from quorate.hosts.membership.departure import ADMIN_NAMESPACE
 
     await call.host.members.remove(request.member, force=request.force, **call.change)

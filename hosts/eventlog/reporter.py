@@ -64,6 +64,7 @@ class Reporter:
         stores.tell_problem = self._on_problem
         agents.tell_blocked = on_blocked
         agents.parts.lease.when_changed(self._on_agents_lease)
+        agents.parts.lease.on_overrides = self._on_overrides
         agents.parts.placement.replacer.on_failed_over = self._on_failed_over
 
     # --- the host ---------------------------------------------------------------------------------
@@ -82,6 +83,10 @@ class Reporter:
         elif self._started:
             self._tell("host.stopped", "this host has stopped")
         self._host_log.close()
+
+    def _on_overrides(self, stored: dict[str, Any]) -> None:
+        text = f"these settings from the API take precedence on this host: {stored or 'none'}"
+        self._tell("host.overrides", text, settings=sorted(stored))
 
     def _on_problem(self, text: str) -> None:
         self._tell("problem", text, "warning", same=MEASURE.sub("", text))

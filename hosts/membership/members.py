@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar, Unpack
 
 from quorate.core.errors import (
@@ -26,6 +27,7 @@ from quorate.core.group.once import Change as Again
 from quorate.core.group.requests import Reply
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
 from quorate.core.retry import Retry
+from quorate.hosts.agents.directory import overrides
 from quorate.hosts.membership.addresses import check_dialled
 from quorate.hosts.membership.departure import Departure
 from quorate.hosts.runtime import Runtime
@@ -139,6 +141,8 @@ class Members:
             if present is None or present.address != address:
                 joins = "learner" if role == "learner" else "staging"
                 self._group.versions.rejected.pop(host_id, None)
+                # A host that removed itself could no longer delete its overrides.
+                await overrides.prune(self._group, self._runtime.configuration.ids, left_s)
                 await self._change(Change("add", host_id, address, joins), left_s)
             left_s = until - asyncio.get_running_loop().time()
             try:
@@ -192,13 +196,15 @@ class Members:
 
         A reachable member first sends its clients to other hosts, within half of `timeout`. It then
         hands over the store keys that no other member has. Once it learns of its removal, it
-        rejects calls.
+        rejects calls. An unreachable member hands nothing over, so the store keys and updates that
+        only it has are lost, even without `force`.
 
         Args:
             host_id: The ID of the member.
-            force: Skip both preparatory steps. If the remaining voters would lack a reachable
-                majority, also demote as many unreachable voters as necessary. Each regains its vote
-                when it has returned and caught up.
+            force: Skip both preparatory steps. Store keys and updates that only this member has
+                are lost, including the eventual state of agents. If the remaining voters would lack
+                a reachable majority, also demote as many unreachable voters as necessary. Until
+                they have caught up, strong writes are on fewer disks and are lost with those disks.
             timeout: Seconds to wait, 10 by default.
             request_id: Makes the call idempotent. A repeated call does not remove a host that was
                 added again in the meantime.
@@ -228,6 +234,10 @@ class Members:
                     await self.departure.before_removing(host_id, left_s / 2)
                     await self._hand_over.before_removing(host_id, until - now())
                 await self._change(Change("remove", host_id, force=force), until - now())
+                if host_id != self._me:
+                    with suppress(QuorateError):  # the next `add` deletes what is left
+                        members = self._runtime.configuration.ids - {host_id}
+                        await overrides.prune(self._group, members, max(0.0, until - now()))
 
         await self._again(attempt, {"timeout": timeout, "request_id": request_id, "retry": retry})
 

@@ -49,7 +49,8 @@ class HandOver:
         except QuorateError as error:
             raise Timeout(
                 f"host {host_id!r} was not removed, because some keys of stores exist only there: "
-                f"{error}. Retry with a longer timeout, or force the removal and lose those keys"
+                f"{error}. Retry with a longer timeout, or force the removal and lose those keys, "
+                "which may include the eventual state of agents"
             ) from error
 
     def _on_request(self, peer: str, args: list[Any], reply: Reply) -> None:

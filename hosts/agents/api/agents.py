@@ -641,6 +641,8 @@ class Agents:
     async def drain(self, host: str | None = None, **change: Unpack[Change]) -> int:
         """Move all agents off a host, and place no agents there until `undrain`.
 
+        The drain is stored in the cluster, so it outlasts restarts. The host may be down.
+
         Args:
             host: The ID of the host. Defaults to this host.
             **change: `timeout` in seconds, `request_id` and `retry`. The timeout defaults to the
@@ -650,7 +652,7 @@ class Agents:
             The number of agents that were moved.
 
         Raises:
-            NotFound: The host does not exist or does not run agents.
+            NotFound: The host is not a member.
             Timeout: Some agents could not be moved in time, for example for lack of capacity.
         """
         self._group.own_loop.check()
@@ -668,7 +670,7 @@ class Agents:
             **change: `timeout` in seconds, `request_id` and `retry`.
 
         Raises:
-            NotFound: The host does not exist or does not run agents.
+            NotFound: The host is not a member.
             Unavailable: The cluster did not answer in time.
         """
         await self._set(host, {"draining": False}, change)
@@ -683,6 +685,8 @@ class Agents:
     ) -> None:
         """Replace the labels of a host, which `start(needs=)` selects on.
 
+        They take precedence over the `labels` setting, also after restarts, until `reset_host`.
+
         Args:
             labels: Up to 64 labels, such as `{"zone": "eu"}`.
             host: The ID of the host. Defaults to this host.
@@ -690,7 +694,7 @@ class Agents:
 
         Raises:
             UsageError: There are too many labels, or one is not a string.
-            NotFound: The host does not exist or does not run agents.
+            NotFound: The host is not a member.
             Unavailable: The cluster did not answer in time.
         """
         await self._set(host, {"labels": dict(labels)}, change)
@@ -703,6 +707,8 @@ class Agents:
     ) -> None:
         """Replace the capacity of a host, from which `start(resources=)` reserves.
 
+        It takes precedence over the `capacity` setting, also after restarts, until `reset_host`.
+
         Args:
             capacity: Up to 64 amounts: `memory_mb`, `cpu`, `slots`, or any resource of your own.
             host: The ID of the host. Defaults to this host.
@@ -710,10 +716,23 @@ class Agents:
 
         Raises:
             UsageError: There are too many entries, or an amount is negative or not a number.
-            NotFound: The host does not exist or does not run agents.
+            NotFound: The host is not a member.
             Unavailable: The cluster did not answer in time.
         """
         await self._set(host, {"capacity": dict(capacity)}, change)
+
+    async def reset_host(self, host: str | None = None, **change: Unpack[Change]) -> None:
+        """Undo `set_labels` and `set_capacity`, so that the host's own settings apply again.
+
+        Args:
+            host: The ID of the host. Defaults to this host.
+            **change: `timeout` in seconds, `request_id` and `retry`.
+
+        Raises:
+            NotFound: The host is not a member.
+            Unavailable: The cluster did not answer in time.
+        """
+        await self._set(host, {"labels": None, "capacity": None}, change)
 
     # --- lookup -----------------------------------------------------------------------------------
 

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from quorate.core import codec
 from quorate.core.errors import (
     AgentNotFound,
     NotFound,
@@ -21,6 +22,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.requests import Reply, answer
 from quorate.core.pages import Budget
+from quorate.hosts.agents.directory import overrides
 from quorate.hosts.agents.health.goals import Goals
 from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import Status
@@ -40,10 +42,14 @@ DRAIN: Final = "agent.drain"
 GONE: Final = "agent.gone"
 STATE: Final = "agent.state"
 SETTINGS: Final = "agent.settings"
+IS_STORED: Final = True
+"""The last argument of `SETTINGS` and `DRAIN`, if the requester has stored the override."""
 GONE_TIMEOUT_S: Final = 5.0
 MAILBOX_SHOWN_MESSAGES: Final = 100
 ASK_SHARE_RATIO: Final = 0.9
 LABELS_MAX: Final = 64
+SETTING_MAX_BYTES: Final = 256 << 10
+"""A stored setting that did not fit into the host's row would keep the host from joining."""
 CONNECT_S: Final = 1.0
 """How long the first start that hints at a host waits for the connection to that host."""
 CONNECT_POLL_S: Final = 0.01
@@ -218,16 +224,29 @@ class Asking:
     # --- hosts ------------------------------------------------------------------------------------
 
     async def settings(self, host: str, change: dict[str, Any], timeout: float | None) -> None:
-        """Change a host's labels, capacity or draining flag, and wait until that is visible here.
+        """Store a host's labels, capacity or draining flag, and wait until that is visible here.
 
-        Raises `NotFound`, `UsageError`.
+        None deletes an override. Raises `NotFound`, `UsageError`, `Unavailable`.
         """
-        _check_settings(change)
+        given = {name: value for name, value in change.items() if value is not None}
+        _check_settings(given)
         self._group.own_loop.check()
         until = self._now() + self._group.seconds(timeout)
-        await self._find_host(host, until)
-        await self._ask(host, SETTINGS, [change, self._left_ms(until)], until)
         await self.catch_up(until)
+        if host not in (members := self._world.members()):
+            raise NotFound(f"host {host!r} is not a member; members are {', '.join(members)}")
+        await overrides.store(self._group, host, change, max(0.0, until - self._now()))
+        # A host that has just died keeps its row until its lease ends.
+        while host in self._hosts.rows and not self._is_up(host):
+            if self._now() >= until:
+                raise Timeout(f"the change is stored, but host {host!r} cannot be reached")
+            await asyncio.sleep(CONNECT_POLL_S)
+        if self._is_up(host):  # earlier releases take the values from the request
+            await self._ask(host, SETTINGS, [given, self._left_ms(until), IS_STORED], until)
+        await self.catch_up(until)
+
+    def _is_up(self, host: str) -> bool:
+        return host == self._host_id or self._world.is_up(host)
 
     async def catch_up(self, until: float) -> None:
         """Wait until this host has applied every change acknowledged earlier on any host.
@@ -255,7 +274,7 @@ class Asking:
                 break
             await asyncio.sleep(CONNECT_POLL_S)
         self._awaited.add(host)
-        if host != self._host_id and not world.is_up(host):
+        if not self._is_up(host):
             return
         if row is None or row.classes.get(kind, 0) < version:
             await self._have_told(host, min(self._now() + COMING_S, (self._now() + until) / 2))
@@ -268,27 +287,16 @@ class Asking:
     def _left_ms(self, until: float) -> int:
         return max(1, int((until - self._now()) * 1000 * ASK_SHARE_RATIO))
 
-    async def _find_host(self, host: str, until: float) -> None:
-        """Check that a host runs agents, allowing a newly started one time to announce itself.
-
-        Raises `NotFound`.
-        """
-        max_wait = min(until, self._now() + COMING_S)
-        while host not in self._hosts.rows:
-            comes = host == self._host_id or self._world.is_up(host)
-            if not comes or not await self._directory.wait("", max_wait):
-                there = ", ".join(sorted(self._hosts.rows)) or "none"
-                raise NotFound(f"no host {host!r} runs agents; the available hosts are: {there}")
-
     def _on_settings(self, peer: str, args: list[Any], reply: Reply) -> None:
-        change, left_ms = cast("dict[str, Any]", args[0]), int(args[1])
+        change, until = cast("dict[str, Any]", args[0]), self._now() + int(args[1]) / 1000
         _check_settings(change)
-        lease = self._lease
-        for name, value in change.items():
-            setattr(lease, name, value)
 
         async def work() -> bool:
-            await lease.tell(left_ms / 1000)
+            if len(args) > 2:
+                await self.catch_up(until)
+            else:  # the requester runs an earlier release, or changes nothing
+                await overrides.store(self._group, self._host_id, change, until - self._now())
+            await self._lease.tell(max(0.0, until - self._now()))
             return True
 
         self._answer(work(), reply)
@@ -300,16 +308,24 @@ class Asking:
         """
         seconds = self._world.settings.drain_timeout_s if timeout is None else timeout
         until = self._now() + self._group.seconds(seconds)
-        await self._find_host(host, until)
+        await self.settings(host, {"draining": True}, seconds)
+        if host not in self._hosts.rows:
+            return 0
         if host == self._host_id:
             return await self._drain.run(until)
-        moved = int(await self._ask(host, DRAIN, [self._left_ms(until)], until))
+        moved = int(await self._ask(host, DRAIN, [self._left_ms(until), IS_STORED], until))
         await self.catch_up(until)
         return moved
 
     def _on_drain(self, peer: str, args: list[Any], reply: Reply) -> None:
         until = self._now() + int(args[0]) / 1000
-        self._answer(self._drain.run(until), reply)
+
+        async def work() -> int:
+            if len(args) < 2:  # the requester runs an earlier release
+                await self.settings(self._host_id, {"draining": True}, until - self._now())
+            return await self._drain.run(until)
+
+        self._answer(work(), reply)
 
     def stop(self) -> None:
         for task in self._tasks:
@@ -340,7 +356,9 @@ def _check_settings(change: dict[str, Any]) -> None:
                         f"invalid {name}[{key!r}] = {one!r}: names and label values must be "
                         "strings, and capacities must be numbers"
                     )
-                if not isinstance(one, str) and one < 0:
+                if not isinstance(one, str) and not one >= 0:
                     raise UsageError(f"capacity[{key!r}] must not be below 0, got {one!r}")
+            if len(codec.encode_value(value)) > SETTING_MAX_BYTES:
+                raise UsageError(f"{name} must not exceed {SETTING_MAX_BYTES >> 10} KiB")
         else:
             raise Refused(f"a host has no setting {name!r}: use labels, capacity or draining")

@@ -27,6 +27,7 @@ from quorate.core.errors import LeaseExpired, QuorateError, Refused
 from quorate.core.group.freezes import FreezeDetector
 from quorate.core.group.lease_hold import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.machine import commands, results
+from quorate.hosts.agents.directory import overrides
 from quorate.hosts.agents.directory.hosts import (
     NAMESPACE,
     PREFIX,
@@ -62,9 +63,9 @@ class HostLease:
         self._group = world.group
         self._ttl_s = world.settings.lease_s
         self._classes = classes
-        self.labels: dict[str, str] = dict(world.settings.labels)
-        self.capacity: dict[str, float] = dict(world.settings.capacity)
-        self.draining = False
+        self.is_leaving = False
+        """Whether the host drains itself for a shutdown, which is not stored."""
+        self._overrides: dict[str, Any] = {}
         self.lease = 0
         """The ID of the current lease, or 0 if there is none."""
         self.state = "joining"
@@ -78,6 +79,7 @@ class HostLease:
         self._started = False
         self.on_survived: Callable[[int], None] = lambda lease: None
         """Called with a lease that ends although this process has not frozen."""
+        self.on_overrides: Callable[[dict[str, Any]], None] = lambda stored: None
         self._run = self._group.new_id()
         self._timer: Timer | None = None
         self._listeners: list[Listener] = []
@@ -101,6 +103,11 @@ class HostLease:
         if self.state == "held":
             self._become_doubtful()
         return False
+
+    @property
+    def draining(self) -> bool:
+        """Whether this host takes no agents."""
+        return self.is_leaving or "draining" in overrides.read(self._group, self._world.host_id)
 
     def covers(self, record: AgentRecord) -> bool:
         """Whether a binding is to this host, under its present lease."""
@@ -198,12 +205,13 @@ class HostLease:
         self._plan()
 
     def _row(self) -> HostRow:
+        settings, stored = self._world.settings, overrides.read(self._group, self._world.host_id)
         return HostRow(
             self._world.host_id,
             self.lease,
             self._run,
-            dict(self.labels),
-            dict(self.capacity),
+            dict(stored.get("labels", settings.labels)),
+            dict(stored.get("capacity", settings.capacity)),
             self._classes.versions(),
             self.draining,
             SPEAKS,
@@ -233,6 +241,15 @@ class HostLease:
         """Like `tell`, in the background. If it fails, the next join publishes the change."""
         if self.lease and self.state in ("held", "doubtful"):
             self._spawn(self._tell_quietly(), "update host record")
+
+    def on_beat(self) -> None:
+        """Publish changed overrides, because the host that stored them may not reach this one."""
+        if self.lease and not self._joining:
+            stored = overrides.read(self._group, self._world.host_id)
+            if stored != self._overrides:
+                self._overrides = stored
+                self.on_overrides(stored)
+                self.tell_soon()
 
     async def _tell_quietly(self) -> None:
         for _ in range(20):

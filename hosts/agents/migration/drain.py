@@ -57,8 +57,7 @@ class Drain:
         self._here = here
 
     async def run(self, until: float) -> int:
-        """Stop placements here and move all agents away. Returns their number. Raises `Timeout`."""
-        self._lease.draining = True
+        """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""
         await self._lease.tell(max(0.1, until - self._now()))
         streaming: dict[str, asyncio.Task[tuple[int, str]]] = {}
         """Agents that leave when their streams have ended."""
@@ -127,6 +126,7 @@ class Drain:
         lease = self._lease.lease
         if not lease or self._no_way_out() or not self._group.machine.agents_on_count(lease):
             return
+        self._lease.is_leaving = True
         drain = self._world.loop.create_task(self.run(self._now() + timeout_s))
         why = ""
         try:

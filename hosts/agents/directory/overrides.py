@@ -1,0 +1,40 @@
+"""Stores the drains, labels and capacities that were set through the API.
+
+Each is a plain key, `override/<host>/<setting>`, which earlier releases ignore. A host reads its
+keys before it publishes its row, so it never announces a setting that has been overridden.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+
+from quorate.core.group.group import Group
+from quorate.core.group.kv import KV, record_of
+from quorate.hosts.agents.directory.hosts import HOSTS_MAX, NAMESPACE
+
+PREFIX: Final = "override/"
+
+
+def read(group: Group, host: str) -> dict[str, Any]:
+    """Return a host's overrides by setting, from this host's copy of the Raft group."""
+    names = ("draining", "labels", "capacity")
+    rows = {name: group.machine.kv_get(f"{PREFIX}{host}/{name}", NAMESPACE) for name in names}
+    return {name: record_of(row).value for name, row in rows.items() if row is not None}
+
+
+async def store(group: Group, host: str, change: Mapping[str, Any], timeout_s: float) -> None:
+    """Store overrides, or delete those that are None or False. Raises `Unavailable`."""
+    kv = KV(group, NAMESPACE)
+    for name, value in change.items():
+        if value is None or value is False:
+            await kv.delete(f"{PREFIX}{host}/{name}", timeout=timeout_s / len(change))
+        else:
+            await kv.put(f"{PREFIX}{host}/{name}", value, timeout=timeout_s / len(change))
+
+
+async def prune(group: Group, members: Collection[str], timeout_s: float) -> None:
+    """Delete the overrides of all hosts but `members`. Raises `Unavailable`."""
+    for row in group.machine.kv_range(prefix=PREFIX, ns=NAMESPACE, limit=HOSTS_MAX):
+        if row.key.removeprefix(PREFIX).rpartition("/")[0] not in members:
+            await KV(group, NAMESPACE).delete(row.key, timeout=timeout_s)
