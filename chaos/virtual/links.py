@@ -15,6 +15,7 @@ from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.wire.about import About
 from quorate.core.wire.frames import ProtocolError
+from quorate.core.wire.handshake import Code
 from quorate.core.wire.limits import Lane
 
 RTT_S = 0.002
@@ -62,6 +63,7 @@ class VirtualLinks:
         self._problems: dict[str, str] = {}
         self._overrides: dict[str, str] = {}
         self._unsent = 0
+        self.is_removed = False
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -124,12 +126,13 @@ class VirtualLinks:
         refusal = refusal or self._why_not(peer, theirs)
         if refusal:
             self._problems[peer] = refusal
+            self.is_removed |= refusal == Code.REMOVED
             self._network.cut(link, notice_s=0.001)
             return
         self._problems.pop(peer, None)
         self.meet(peer, theirs)
         if peer in self._peers and peer not in self._up:
-            self._up[peer] = None
+            self._up[peer], self.is_removed = None, False
             self._on_up(peer)
 
     def tell(self) -> About:
@@ -141,8 +144,8 @@ class VirtualLinks:
         refusal = self._why_not(peer, about)
         if refusal:
             return refusal
-        if peer not in self._peers and self._on_stranger is not None:
-            self._on_stranger(peer, about)
+        if peer not in self._peers and self._on_stranger and self._on_stranger(peer, about) is True:
+            return Code.REMOVED
         if peer not in self._peers:
             return f"host {peer!r} is not a known peer here"
         self._life.call_soon(lambda: self.meet(peer, about))

@@ -26,6 +26,7 @@ from quorate.consistency.strong import StrongPlane
 from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout, Unavailable
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
+from quorate.core.group.outcomes import Ending, ending_error
 from quorate.core.prefixes import Prefixes
 
 VOLATILE_TURN_UPDATES = 64
@@ -189,6 +190,8 @@ class StoreContext(ReplicaHooks):
             raise self.group.broken
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
+        if self.group.is_removed():  # no member would receive its updates
+            raise ending_error(Ending.REMOVED_UNSENT)
 
     def future(self) -> asyncio.Future[Any]:
         """Create a future on the host's event loop."""

@@ -86,7 +86,7 @@ class Group:
         own_loop: OwnLoop,
         limits: ProposerLimits | None = None,
         timeout_s: float = 5.0,
-        is_removed: Callable[[], bool] = lambda: True,
+        is_removed: Callable[[], bool] = lambda: False,
         storage_full: Callable[[], bool] = lambda: False,
         voters: Callable[[], Sequence[str]] = lambda: (),
     ) -> None:
@@ -151,6 +151,7 @@ class Group:
             make_future=own_loop.create_future,
             leader_wait_s=limits.leader_wait_s,
         )
+        self.reads.is_removed = self.submitter.proposer.is_removed = is_removed
         self.requests = Requests(
             host_id=host_id,
             send=send,

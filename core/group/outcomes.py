@@ -113,7 +113,7 @@ class Ending(Enum):
     QUEUE_FULL = "too many calls are waiting on this host"
     STOP_UNSENT = "the host stopped before the command left it"
     STOP_SENT = "the host stopped while the command was in flight"
-    REMOVED_UNSENT = "the host was removed before the command left it"
+    REMOVED_UNSENT = "this host was removed from the cluster: use a member, or add this host again"
     REMOVED_SENT = "the host was removed while the command was in flight"
     SESSION_LOST_SENT = "the group dropped the session while the command was in flight"
     FAILED_UNSENT = "the host took itself out of service before the command left it"

@@ -58,6 +58,7 @@ class Proposer:
     leader: str | None = None
     no_leader_since: float = 0.0
     why_no_leader: Callable[[], str | None] = lambda: None
+    is_removed: Callable[[], bool] = lambda: False
     why_slow: Callable[[], str] = lambda: ""
     has_backlog: Callable[[str], bool] = lambda leader: False
     """Whether data is waiting on the link to the leader."""
@@ -349,6 +350,8 @@ class Proposer:
 
     def on_sweep(self, now: float) -> Ended:
         """Resend overdue commands, and fail those that have waited too long for a leader."""
+        if self.is_removed():
+            return self._end_unsent()
         if self.leader is None:
             waited_s = now - self.no_leader_since
             if waited_s < self.limits.leader_wait_s and not self.storage_full:
@@ -408,6 +411,8 @@ class Proposer:
         self.inflight_bytes -= pending.size_bytes
 
     def _no_leader_error(self) -> QuorateError:
+        if self.is_removed():
+            return ending_error(Ending.REMOVED_UNSENT)
         if self.storage_full:
             return ending_error(Ending.STORAGE_FULL)
         ending = Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM

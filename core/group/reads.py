@@ -79,6 +79,7 @@ class Reads:
         self._no_leader_since = clock.monotonic()
         self.quorum_reachable = True
         self.why_no_leader: Callable[[], str | None] = lambda: None
+        self.is_removed: Callable[[], bool] = lambda: False
         self.why_slow: Callable[[], str] = lambda: ""
         self._closed: Ending | None = None
         self._reads_total = 0
@@ -124,10 +125,13 @@ class Reads:
 
     def on_deadline(self, read: Read) -> None:
         self._leave(read)
-        ending = Ending.TIMEOUT_READ
-        if self._leader is None:
-            ending = Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM
+        ending = self._why_no_leader() if self._leader is None else Ending.TIMEOUT_READ
         self._end(read, ending_error(ending, leader=self._leader, detail=self.why_slow()))
+
+    def _why_no_leader(self) -> Ending:
+        if self.is_removed():
+            return Ending.REMOVED_UNSENT
+        return Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM
 
     def on_leader_change(self, leader: str | None) -> None:
         """Move all reads to the next round, because the old leader may never answer."""
@@ -142,8 +146,9 @@ class Reads:
     def on_sweep(self, now: float) -> bool:
         for round_ in [r for r in self._rounds if now - r.started > ROUND_SILENCE_S]:
             self._give_up(round_)
-        if self._leader is None and now - self._no_leader_since > self._leader_wait_s:
-            ending = Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM
+        is_overdue = self._leader is None and now - self._no_leader_since > self._leader_wait_s
+        if is_overdue or self.is_removed():
+            ending = self._why_no_leader()
             for read in list(self._waiting):
                 self._leave(read)
                 self._end(read, ending_error(ending, detail=self.why_no_leader() or ""))

@@ -140,7 +140,7 @@ class HardenedRaft(MembershipRules):
         sends.
         """
         check_shape(message)
-        if self.removed and message["type"] != "append":
+        if self.removed and message["type"] not in ("append", "removed"):
             return
         group = message.get("group")
         if group and group != self.configuration.group and self._is_another_group(peer, group):

@@ -88,6 +88,7 @@ class Dialled(asyncio.Protocol):
                 else:
                     code, text = decode_reason(payload)
                     self._tell = code not in PASSING
+                    self._shared.is_removed |= code == Code.REMOVED
                     self.fail(f"{self._link.peer} refused the connection: {text} ({code})")
                 if self._over:
                     return

@@ -274,7 +274,7 @@ class Link:
             return  # the peer's `about` led to a new address
         now_s = self._shared.clock.monotonic()
         self.up, self.up_since_s, self.problem = True, now_s, ""
-        self._paused = False
+        self._paused = self._shared.is_removed = False
         self.peer_boot = established.boot
         log.debug("link to %s is up (%s)", self.peer, self.address)
         self._ping(now_s)

@@ -46,7 +46,8 @@ class Mesh:
       connection.
     - `why_not(peer, about)` returns why an authenticated host is refused, or "" to accept it.
     - `on_stranger(peer, about)` runs for an authenticated host that is not a peer. The host is
-      refused unless the hook calls `add_peer`.
+      refused unless the hook calls `add_peer`. If the hook returns True, the host is told that it
+      was removed.
     - `on_peer_up(peer)` and `on_peer_down(peer)` report whether this host can send to the peer.
     - `on_peer_problem(peer, text)` reports a problem for the operator.
     - `on_fatal(error)` receives any other exception from `on_message`, which is a bug.
@@ -313,6 +314,11 @@ class Mesh:
         """The bytes in `lane` that have not yet been written to the connection to `peer`."""
         link = self._links.get(peer)
         return 0 if link is None else link.queued_bytes(lane)
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether a peer has refused this host as removed since a link last came up."""
+        return self._shared is not None and self._shared.is_removed
 
     def is_up(self, peer: str) -> bool:
         """Whether this host can send to `peer`."""

@@ -122,11 +122,12 @@ class Reception:
         why_not = self._hooks.why_not(established.host_id, established.about)
         if why_not:
             return Refusal(Code.CLUSTER, why_not)
-        if established.host_id not in self._peers and self._hooks.on_stranger is not None:
-            self._hooks.on_stranger(established.host_id, established.about)
-        state = self._peers.get(established.host_id)
+        peer, on_stranger = established.host_id, self._hooks.on_stranger
+        if peer not in self._peers and on_stranger and on_stranger(peer, established.about) is True:
+            return Refusal(Code.REMOVED, f"host {peer!r} was removed from the cluster")
+        state = self._peers.get(peer)
         if state is None:
-            return Refusal(Code.UNKNOWN, f"host {established.host_id!r} is not a known peer here")
+            return Refusal(Code.UNKNOWN, f"host {peer!r} is not a known peer here")
         old = state.inbound
         if old is None or is_heartbeat_thread(established.about):
             return None

@@ -76,6 +76,8 @@ class Shared:
         self.certificates = certificates
         """None without TLS."""
         self.counters = Counters()
+        self.is_removed = False
+        """Whether a peer has refused this host as removed since a link last came up."""
         self.sequence = 0
         """Incremented for every connection that this process dials, to identify stale ones."""
         self._lasting = Lasting()

@@ -5,6 +5,9 @@
 #   docker compose exec a cat /keys/admin.token    # for https://localhost:7501/, with /keys/ca.pem
 #   docker compose run --rm keys                   # renews certificates without a restart
 #   docker compose down                            # add --volumes to delete data and keys
+# To restart or upgrade, go through the hosts one at a time:
+#   docker compose run --rm cli member ok-to-stop a --wait 300 &&
+#     docker compose up --wait --no-deps --force-recreate a
 name: quorate
 
 x-build: &build {context: ../.., dockerfile: examples/operate/Dockerfile}

@@ -9,6 +9,8 @@
 # Clients in the namespace connect to https://quorate:7501. Every pod can read all hosts' keys.
 # To add a host, add a certificate for quorate-3 to the secret, increase replicas by one, and run:
 #   quorate member add quorate-3 quorate-3.quorate-peers:7400
+# To restart or upgrade, apply the change, and then go through the pods one at a time:
+#   quorate member ok-to-stop quorate-0 --wait 300 && kubectl delete pod quorate-0
 apiVersion: v1
 kind: Service
 metadata: {name: quorate-peers}
@@ -39,6 +41,7 @@ spec:
   serviceName: quorate-peers
   replicas: 3 # must equal the founders setting at the first start
   podManagementPolicy: Parallel
+  updateStrategy: {type: OnDelete} # a ready pod does not prove that the next one is safe to stop
   minReadySeconds: 10
   selector: {matchLabels: {app: quorate}}
   template:

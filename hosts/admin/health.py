@@ -24,6 +24,8 @@ def not_ready_reason(status: dict[str, object]) -> str | None:
     if status.get("in_service") is False:
         reason = status.get("failure") or status.get("state")
         return f"the host took itself out of service: {reason}"
+    if status.get("role") == "removed":
+        return "the host was removed from the cluster"
     if status.get("leader") is None:
         return "no leader is known"
     if status.get("storage_full"):

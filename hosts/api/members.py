@@ -11,6 +11,7 @@ from quorate.core.errors import QuorateError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.cluster import Member, view_of
 from quorate.hosts.api.fields import Empty, Word
+from quorate.hosts.api.health import Finding
 from quorate.hosts.api.operation import Argument, Command, Operation
 from quorate.hosts.cli import tables
 
@@ -130,6 +131,33 @@ async def remove(call: Call, request: RemoveMember) -> Removed:
         addresses = call.host.kv.namespace(ADMIN_NAMESPACE, reserved=True)
         await addresses.delete(request.member, timeout=call.timeout)
     return Removed(request.member)
+
+
+class OkToStop(Struct):
+    ok: bool
+    text: str
+    problems: list[Finding]
+
+
+@Operation(
+    "members.ok_to_stop",
+    f"GET {MEMBER}/ok-to-stop",
+    python="Host.ok_to_stop",
+    command=Command(
+        "member ok-to-stop",
+        ID,
+        Argument("--wait", type=float, metavar="SECONDS", help="wait this long for a yes"),
+        about="check whether a host is safe to stop now; exit code 0 is yes, 1 is no or unknown",
+        run="health:ok_to_stop",
+    ),
+    response=OkToStop,
+)
+async def ok_to_stop(call: Call, request: OneMember) -> dict[str, Any]:
+    """Check whether a member is safe to stop now.
+
+    See [rolling restart](operate.md#rolling-restart).
+    """
+    return await call.host.survey.ok_to_stop(request.member, call.timeout)
 
 
 class Readdress(OneMember):

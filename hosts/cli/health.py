@@ -1,4 +1,4 @@
-"""Implements `quorate health` and `quorate status`, whose exit codes report cluster health.
+"""Implements `health`, `status` and `member ok-to-stop`, whose exit codes report cluster health.
 
 `health` uses the exit codes that monitoring systems expect, and also returns 2 if no host answers.
 `status --json` returns 0 whenever a host answers, because scripts poll it while they wait for a
@@ -9,12 +9,19 @@ from __future__ import annotations
 
 import argparse
 import json
+import time
 from typing import Any
 
+from quorate.core.errors import UsageError
 from quorate.hosts.cli import tables
 from quorate.hosts.cli.client import AdminClient, Problem
+from quorate.hosts.cli.commands import NO_ROUTE
+from quorate.hosts.cli.paths import segment
 from quorate.hosts.cli.terminal import say
+from quorate.hosts.cli.waits import pause
 from quorate.hosts.health.answer import LEVELS
+
+ASK_AGAIN_S = 0.5
 
 
 async def _verdict(client: AdminClient) -> dict[str, Any]:
@@ -48,6 +55,25 @@ async def health(args: argparse.Namespace, client: AdminClient) -> int:
     if body.get("command_version") and not args.json:
         say(tables.versions(body))
     return LEVELS.index(body["level"])
+
+
+async def ok_to_stop(args: argparse.Namespace, client: AdminClient) -> int:
+    if not (args.wait or 0) >= 0:
+        raise UsageError(f"--wait must be 0 or more seconds, not {args.wait}")
+    until = time.monotonic() + (args.wait or 0)
+    while True:
+        try:
+            body = await client.ask("GET", f"/v1/members/{segment(args.member)}/ok-to-stop")
+            if body["ok"] or time.monotonic() >= until:
+                say(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
+                return 0 if body["ok"] else 1
+        except Problem as problem:  # the asked host may be restarting
+            if str(problem) == NO_ROUTE:
+                detail = "this host runs an earlier release: ask an upgraded host with --admin"
+                raise Problem({**problem.body, "detail": detail}) from problem
+            if 400 <= problem.body.get("status", 0) < 500 or time.monotonic() >= until:
+                raise
+        await pause(ASK_AGAIN_S)
 
 
 async def status(args: argparse.Namespace, client: AdminClient) -> int:

@@ -278,5 +278,6 @@ class Connected(Client):
     status = refusing("status")
     transfer_leadership = refusing("transfer_leadership")
     finalize_upgrade = refusing("finalize_upgrade")
+    ok_to_stop = refusing("ok_to_stop")
     members = property(refusing("members"))
     partition = property(refusing("partition"))

@@ -48,7 +48,7 @@ class Reporter:
         """
         self._members: dict[str, Member] = {}
         self._has_quorum = True
-        self._full = False
+        self._full = self._is_removed = False
         self._agents_rest = False
         self.leaders_total = 0
 
@@ -121,6 +121,12 @@ class Reporter:
                 self._tell("members.changed", f"{who} at {at} is now {role}", **about)
         for id_ in sorted(were.keys() - now.keys()):
             self._tell("members.removed", f"{self._name(id_)} is no longer a member", peer=id_)
+
+    def on_removed(self, is_removed: bool) -> None:
+        if is_removed and not self._is_removed:
+            text = "this host was removed from the cluster: stop it, or add it again"
+            self._tell("host.removed", text, "warning")
+        self._is_removed = is_removed
 
     def on_notice(self, text: str, *, storage_full: bool) -> None:
         was_full, self._full = self._full, storage_full

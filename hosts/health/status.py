@@ -19,10 +19,11 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         and group.leader is not None
         and group.submitter.proposer.quorum_reachable
         and not engine.storage_full
-        and not group.stalled,
+        and not group.stalled
+        and not group.is_removed(),
         "stalled": group.stalled or None,
         "storage_full": engine.storage_full,
-        "role": engine.statistics().get("role"),
+        "role": "removed" if group.is_removed() else engine.statistics().get("role"),
         "leader": group.leader,
         "term": group.term,
         "commit_index": engine.commit_index,
@@ -32,7 +33,7 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         "version": VERSION,
         "command_version": machine.command_version,
         "upgrade_waits_for": group.versions.why_not(COMMAND_VERSION) or None,
-        "waits_for": runtime.bootstrap.waits_for(group.leader),
+        "waits_for": None if group.is_removed() else runtime.bootstrap.waits_for(group.leader),
         "group": runtime.configuration.group or None,
         "folder": journal.folder_id,
         "digest": machine.digest.hex(),

@@ -22,6 +22,7 @@ from quorate.hosts.health.presence import Presence
 from quorate.hosts.health.queues import QueueActivity
 from quorate.hosts.health.report import report_of
 from quorate.hosts.health.stalled import StalledWork
+from quorate.hosts.health.stopping import ok_to_stop
 from quorate.hosts.health.verdict import evaluate
 from quorate.hosts.runtime import Runtime
 
@@ -32,6 +33,8 @@ ROUND_RATIO: Final = 0.4
 WORKERS_RATIO: Final = 0.15
 """The share for asking about workers, which happens only if a queue seems to have none."""
 HAND_ON_S: Final = 10.0
+COPIES_WAIT_S: Final = 2.0
+"""How long `ok_to_stop` waits for the store updates that are under way."""
 
 
 class Survey:
@@ -56,6 +59,11 @@ class Survey:
     async def health(self, timeout_s: float) -> dict[str, Any]:
         """Return the result of `verdict.evaluate` for a new survey. Raises `Stopped`."""
         return evaluate(await self.find(timeout_s, details=False))
+
+    async def ok_to_stop(self, host: str, timeout_s: float) -> dict[str, Any]:
+        """Return the result of `stopping.ok_to_stop` for a new survey. Raises `Stopped`."""
+        found = await self.find(timeout_s / 2, details=False)
+        return await ok_to_stop(self._runtime, found, host, min(timeout_s / 2, COPIES_WAIT_S))
 
     async def find(self, timeout_s: float, *, details: bool) -> Findings:
         """Collect the reports that arrive within the timeout. Raises `Stopped`."""

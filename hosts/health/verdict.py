@@ -84,7 +84,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
         {ok, level, text, problems: [{kind, level, hosts, text, remedy}], host, hosts: [{id, states,
         lag, version}], command_version}
     """
-    problems = list(_of_the_asked(found))
+    problems = list(of_the_asked(found))
     blind = bool(problems)
     if not blind:
         problems = [*_of_the_group(found), *_of_the_absent(found), *_of_links(found)]
@@ -132,7 +132,7 @@ def _summary(found: Findings, problems: Sequence[Found]) -> str:
 # --- problems that stop strong calls --------------------------------------------------------------
 
 
-def _of_the_asked(found: Findings) -> Iterator[Found]:
+def of_the_asked(found: Findings) -> Iterator[Found]:
     """Yield the problems that keep the asked host from reporting on the others."""
     host, own = found.host, found.own
     if not own["in_service"]:
@@ -141,7 +141,10 @@ def _of_the_asked(found: Findings) -> Iterator[Found]:
         )
         why = own["failure"] or own["state"]
         yield Found("out_of_service", [host], f"host {host} is out of service", remedy, why)
-    elif host not in found.members or own["role"] == "removed":
+    elif own["role"] == "removed":
+        remedy = f"Stop it, or run `quorate member add {host} {own['address']}` on a member."
+        yield Found("no_member", [], f"host {host} was removed from the cluster", remedy)
+    elif host not in found.members:
         remedy = (
             "Start the hosts that it waits for, or add it through a member: "
             f"`quorate member add {host} {own['address']}`."

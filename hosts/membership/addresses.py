@@ -49,6 +49,14 @@ def was_added_since(journal: Journal, about: About) -> bool:
     return is_same_group and isinstance(theirs, int) and theirs > ours
 
 
+def was_removed(journal: Journal, peer: str, about: About) -> bool:
+    """Return whether an unknown peer belonged to this group until a committed change."""
+    index, configuration = journal.configuration_at(journal.last_index)
+    is_same_group = bool(journal.group) and about.get("group") == journal.group
+    is_absent = peer not in configuration and index <= journal.getRaftCommitIndex()
+    return is_same_group and is_absent and not was_added_since(journal, about)
+
+
 def is_local(address: str) -> bool:
     """Return whether the address is loopback or a wildcard, which other machines cannot dial."""
     host, _port = addresses.parse(address)

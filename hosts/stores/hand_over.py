@@ -1,4 +1,4 @@
-"""Moves store data off a host before it is removed, if no other member has that data."""
+"""Passes on the store data that only one host has, before that host is removed or stops."""
 
 from __future__ import annotations
 
@@ -8,12 +8,29 @@ from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, Timeout, UsageError
 from quorate.core.group.requests import Reply, answer
 from quorate.hosts.runtime import Runtime
+from quorate.hosts.stores.copies import find_shortage
 
 HAND_OVER = "store.hand_over"
 DRAIN_RATIO = 0.8
 """The share of the removal's timeout that moving the data may take."""
 GRACE_S = 5.0
 """A host that is still a member this long after the removal's deadline owns keys again."""
+STOP_WAIT_MIN_S = 1.0
+"""A stopping host waits this long for its last updates, even if its agents took all the time."""
+
+
+async def before_stopping(runtime: Runtime, until: float) -> None:
+    """Wait until other hosts have copies of this host's store data, or warn that they do not."""
+    me, members = runtime.host_id, runtime.configuration.ids
+    if not runtime.stores.is_open or len(members) < 2 or runtime.group.is_removed():
+        return
+    runtime.stores.replica.refuse_updates(refuse=True)
+    left_s = max(STOP_WAIT_MIN_S, until - runtime.clock.monotonic())
+    if short := await find_shortage(runtime, me, members - {me}, left_s):
+        runtime.stores.on_problem(
+            f"this host is stopping although {short.what}. That data is unavailable until this "
+            "host returns, so keep its data folder"
+        )
 
 
 class HandOver:

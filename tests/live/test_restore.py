@@ -105,19 +105,6 @@ async def values(admin: str, paths: list[str]) -> list[object]:
         return [(await client.ask("GET", path))["value"] for path in paths]
 
 
-def wait_for_store_keys(hosts: dict[str, HostProcess]) -> None:
-    """Wait until the stores' keys have reached the new members, which takes longer than joining."""
-    deadline = time.monotonic() + 60
-    for host in hosts.values():
-        while True:
-            ring = answer("store", "list", "--admin", host.admin)["ring"]
-            if sorted(ring["hosts"]) == sorted(hosts) and ring["moving_from"] is None:
-                break
-            print(f"the keys are still moving: {ring}")
-            assert time.monotonic() < deadline, ring
-            time.sleep(0.1)
-
-
 def test_a_second_cluster_has_all_that_was_acknowledged_before_the_backup(tmp_path: Path) -> None:
     file = tmp_path / "all.backup"
     (tmp_path / "old").mkdir()
@@ -197,7 +184,6 @@ def test_a_survivor_goes_on_after_two_of_three_folders_are_gone(tmp_path: Path) 
             admin = started["a"].admin
             answer("member", "add", name, addresses[name], "--admin", admin, "--timeout", "60")
         wait_for_leader(started)
-        wait_for_store_keys(started)
         started["a"].stop()
         del started["a"]
         wait_for_leader(started)

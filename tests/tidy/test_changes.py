@@ -52,6 +52,7 @@ READS = frozenset(
 )
 OTHERWISE = {
     "Leadership.resign": "goes on in the background until the group answers",
+    "Host.ok_to_stop": "changes nothing",
     "Host.finalize_upgrade": "is idempotent by itself",
     "Leases.session": "there is one",
     "Leases.keep": "renews",

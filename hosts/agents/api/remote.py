@@ -358,7 +358,7 @@ def _check_settings(change: dict[str, Any]) -> None:
                     )
                 if not isinstance(one, str) and not one >= 0:
                     raise UsageError(f"capacity[{key!r}] must not be below 0, got {one!r}")
-            if len(codec.encode_value(value)) > SETTING_MAX_BYTES:
+            if len(codec.encode_value(change[name])) > SETTING_MAX_BYTES:
                 raise UsageError(f"{name} must not exceed {SETTING_MAX_BYTES >> 10} KiB")
         else:
             raise Refused(f"a host has no setting {name!r}: use labels, capacity or draining")

@@ -13,6 +13,7 @@ from quorate import (
     Host,
     LimitExceeded,
     NotCommitted,
+    RemovedFromCluster,
     StaleReplica,
     Store,
     Unavailable,
@@ -240,7 +241,8 @@ async def write_until_refused(host: Host, acknowledged: list[int]) -> None:
             await store.put(f"late {n}", n)
         except Unavailable as error:
             # this host refuses, or was handing the update on to an owner as it was removed
-            assert error.outcome == "unknown" or "leaving" in str(error)
+            is_gone = "leaving" in str(error) or isinstance(error, RemovedFromCluster)
+            assert error.outcome == "unknown" or is_gone
             return
         acknowledged.append(n)
     raise AssertionError("a host that has left went on acknowledging")

@@ -110,6 +110,7 @@ async def _make(ask: Tour) -> None:
     await ask("PUT /v1/hosts/{id}/labels", {"zone": "eu"}, id="a")
     await ask("PUT /v1/hosts/{id}/capacity", {"slots": 100}, id="a")
     await ask("POST /v1/hosts/{id}/drain", {"undo": True}, id="a")
+    await ask("POST /v1/hosts/{id}/reset", id="a")
     await ask("POST /v1/runs/{id}/send", {"name": "count", "value": 1})
     run_id = (await ask("POST /v1/runs", {**call, "delay": 3600}))["id"]
     await ask("POST /v1/runs/{id}/retry", {}, id="nothing", no=404)
@@ -157,6 +158,7 @@ async def test_every_operation_answers_as_the_page_says() -> None:
         await ask("GET /v1/watch?from_revision=1")
         await ask("GET /v1/topics/{name}/watch?after=0")
         await ask("GET /v1/hosts/{id}", id="a")
+        await ask("GET /v1/members/{member}/ok-to-stop", member="a")
         await ask("GET /v1/kv:get-many?keys=x&keys=y")
         await ask("GET /v1/client", no=400)
         async with host.lock("x", ttl=600), host.election("x").campaign(1, ttl=600):

@@ -1,0 +1,80 @@
+"""A removed host says that it was removed."""
+
+import pytest
+
+import quorate
+from quorate.hosts.admin.health import not_ready_reason
+from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.host.test_overrides import Cart, serve
+from tests.hosts.host.test_upgrades import on_cluster
+from tests.scenarios import FAST, run_real
+
+
+async def says_so(host):
+    host.agents.register(Cart)
+    for call in (
+        lambda: host.kv.put("key", 1),
+        lambda: host.kv.get("key"),
+        lambda: host.store("notes").put("key", 1),
+        lambda: host.queue("mail").put(1),
+        lambda: host.agents.start(Cart, "cart"),
+        lambda: host.ready(1),
+    ):
+        with pytest.raises(quorate.RemovedFromCluster):
+            await call()
+    assert "was removed" in (await host.health()).text
+    assert "was removed" in not_ready_reason(host.status())
+    assert [event["kind"] for event in host.runtime.host_log.recent()].count("host.removed") == 1
+
+
+@pytest.mark.parametrize("when", ["running", "down"])
+@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize("count", [3, 5])
+def test_a_removed_host_says_so_until_it_is_added_again(count, role, when):
+    async def test(cluster):
+        await serve(*cluster.hosts.values())
+        leader = await cluster.leader()
+        await leader.store("notes").put("key", 0)
+        member, follower, *_ = (host for host in cluster.hosts.values() if host is not leader)
+        removed = leader if role == "leader" else follower
+        if when == "down":
+            await cluster.kill(removed)
+            await pause(2)
+        await member.members.remove(removed.id)
+        for wait_s in (1, 10):
+            await pause(wait_s)
+            if when == "running":
+                await says_so(removed)
+        if when == "running":
+            await cluster.kill(removed)
+        removed = await cluster.restart(removed.id)
+        await pause(2)
+        await says_so(removed)
+
+        await member.members.add(removed.id, removed.address)
+        await removed.ready()
+        await removed.kv.put("key", 2)
+        for other in [host for host in cluster.hosts.values() if host is not removed]:
+            await cluster.kill(other)
+        await pause(5)
+        with pytest.raises(quorate.NoQuorum):
+            await removed.kv.put("key", 3)
+
+    on_cluster(count, test)
+
+
+def test_a_host_that_was_down_learns_of_its_removal_in_the_handshake():
+    async def main():
+        async with quorate.Cluster.local(3, **FAST) as cluster:
+            member = cluster.hosts["a"]
+            await cluster.kill("c")
+            await member.members.remove("c", timeout=30, retry=5)
+            while any("c" in host.mesh.peers for host in cluster.hosts.values()):
+                await pause(0.1)
+            removed = await cluster.restart("c")
+            while removed.status()["role"] != "removed":
+                await pause(0.1)
+            with pytest.raises(quorate.RemovedFromCluster):
+                await removed.kv.put("key", 1)
+
+    run_real(main())
