@@ -15,7 +15,6 @@ from typing import Any
 from quorate.core.errors import UsageError
 from quorate.hosts.cli import tables
 from quorate.hosts.cli.client import AdminClient, Problem
-from quorate.hosts.cli.commands import NO_ROUTE
 from quorate.hosts.cli.paths import segment
 from quorate.hosts.cli.terminal import say
 from quorate.hosts.cli.waits import pause
@@ -68,10 +67,11 @@ async def ok_to_stop(args: argparse.Namespace, client: AdminClient) -> int:
                 say(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
                 return 0 if body["ok"] else 1
         except Problem as problem:  # the asked host may be restarting
-            if str(problem) == NO_ROUTE:
-                detail = "this host runs an earlier release: ask an upgraded host with --admin"
+            status = problem.body.get("status", 0)
+            if status == 404:
+                detail = f"{problem}. Check the ID, and do not ask a host of an earlier release"
                 raise Problem({**problem.body, "detail": detail}) from problem
-            if 400 <= problem.body.get("status", 0) < 500 or time.monotonic() >= until:
+            if 400 <= status < 500 or time.monotonic() >= until:
                 raise
         await pause(ASK_AGAIN_S)
 

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import quorate
+from quorate.core.old_releases import Unsupported
 from quorate.hosts.health import survey
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.test_upgrades import on_cluster
@@ -117,7 +118,7 @@ def test_updates_that_only_one_host_has_count_and_its_stop_warns(monkeypatch):
 
 def test_hosts_without_health_reports_count(monkeypatch):
     def refuse(self, peer, args, reply):
-        reply(quorate.UsageError("this host has no method 'health.report'"))
+        reply(Unsupported("health.report"))
 
     monkeypatch.setattr(survey.Survey, "_on_asked", refuse)
 
