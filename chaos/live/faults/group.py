@@ -220,8 +220,9 @@ class Drain(Fault):
             return
         await asyncio.wait([task])
         [host] = self.affected.hosts
-        if host in scene.cluster.answering:
-            await scene.inject_fault(host, "undrain")
+        if answering := scene.cluster.answering:  # a drain outlasts the restart of its host
+            via = host if host in answering else answering[0]
+            await scene.inject_fault(via, "undrain", drained=host)
         scene.cluster.inside.get(host, set()).discard("drain")
 
     @classmethod

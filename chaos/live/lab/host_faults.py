@@ -191,8 +191,8 @@ async def drain(host: Host, order: Order) -> Answer:
 
 
 async def undrain(host: Host, order: Order) -> Answer:
-    """Let agents be placed here again."""
-    await host.agents.undrain(timeout=GROUP_S)
+    """Let agents be placed on the host `drained` again, by default on this one."""
+    await host.agents.undrain(order.get("drained"), timeout=GROUP_S)
     return {"done": 1}
 
 
