@@ -173,6 +173,7 @@ class Network:
         for other in self.hosts:
             for pair in ((host.id, other), (other, host.id)):
                 self.links[pair] = self.link_class(self, *pair)
+        self._paused_at: dict[str, float] = {}
         self.hosts[host.id] = host
 
     def of(self, host_id: str) -> list[Link]:
@@ -391,10 +392,12 @@ class MeshNetwork(Network):
 
     def on_paused(self, host_id: str) -> None:
         """Have the peers of a paused host close their links to it after a silence."""
-        life = self.hosts[host_id].life
+        life, paused_at = self.hosts[host_id].life, self.queue.now
+        self._paused_at[host_id] = paused_at
 
         def look() -> None:
-            if life is None or life.over or not life.paused:
+            is_same_pause = self._paused_at[host_id] == paused_at  # it answers between pauses
+            if life is None or life.over or not life.paused or not is_same_pause:
                 return
             for link in self.of(host_id):
                 if link.target == host_id and link.up:
