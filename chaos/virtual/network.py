@@ -162,6 +162,7 @@ class Network:
     on_malformed: Callable[[str, str, str], object] = lambda source, target, text: None
     hosts: dict[str, Host] = field(default_factory=dict[str, Host])
     links: dict[tuple[str, str], Link] = field(default_factory=dict[tuple[str, str], Link])
+    _paused_at: dict[str, float] = field(default_factory=dict[str, float], init=False)
 
     @property
     def limits(self) -> WireLimits:
@@ -173,7 +174,6 @@ class Network:
         for other in self.hosts:
             for pair in ((host.id, other), (other, host.id)):
                 self.links[pair] = self.link_class(self, *pair)
-        self._paused_at: dict[str, float] = {}
         self.hosts[host.id] = host
 
     def of(self, host_id: str) -> list[Link]:
