@@ -177,9 +177,13 @@ class Reads:
         self._driver.read_index(lambda index, refusal: self._on_round(round_, index, refusal))
 
     def _on_round(self, round_: _Round, index: int | None, refusal: Any) -> None:
-        if round_ not in self._rounds:
-            return  # abandoned earlier; its reads have moved to another round
-        del self._rounds[round_]
+        if round_ in self._rounds:
+            del self._rounds[round_]
+        elif index is None:
+            return  # its reads have moved to another round
+        else:  # a late answer is valid, and with a slow leader every answer is late
+            for read in round_.members:
+                self._leave(read)
         if index is None:
             self._on_refused(round_, refusal)
             return

@@ -24,7 +24,8 @@ from quorate.core.raft.refusals import Refusal
 
 FORWARDED = frozenset({"submit", "submit_refused", "read_index", "read_point"})
 PENDING_REQUESTS_MAX = 16_384
-READ_MAX_WAIT_S = 1.0
+READ_WAIT_MIN_S, READ_WAIT_MAX_S = 1.0, 4.0
+"""How long a read is awaited. It adapts, or a slow leader would answer every read too late."""
 SUBMIT_MAX_WAIT_S = 5.0
 """How long a forwarded batch is kept in memory for a possible refusal. After that, it has been
 accepted or its session resends it.
@@ -57,6 +58,7 @@ class Forwarding:
         self._next_id = first_id
         self._submits: OrderedDict[int, tuple[float, OnRefused]] = OrderedDict()
         self._reads: OrderedDict[int, _Read] = OrderedDict()
+        self._read_wait_s = READ_WAIT_MIN_S
 
     # --- the requesting side ----------------------------------------------------------------------
 
@@ -80,12 +82,14 @@ class Forwarding:
             self._reads[self._next_id] = _Read(self._clock.monotonic(), done)
 
     def give_up_reads(self, now: float) -> None:
-        """Fail the reads that are older than `READ_MAX_WAIT_S` with `NO_LEADER`."""
+        """Fail the overdue reads with `NO_LEADER`, and allow their retries more time."""
+        wait_s = self._read_wait_s
         while self._reads:
             request, read = next(iter(self._reads.items()))
-            if now - read.asked_at < READ_MAX_WAIT_S:
+            if now - read.asked_at < wait_s:
                 return
             del self._reads[request]
+            self._read_wait_s = min(2 * wait_s, READ_WAIT_MAX_S)
             read.done(None, Refusal.NO_LEADER)
 
     def forget_submits(self, now: float) -> None:
@@ -97,6 +101,7 @@ class Forwarding:
     def leader_changed(self) -> None:
         """Abandon all requests to the previous leader."""
         self._submits.clear()
+        self._read_wait_s = READ_WAIT_MIN_S
         reads, self._reads = self._reads, OrderedDict()
         for read in reads.values():
             read.done(None, Refusal.NO_LEADER)
@@ -128,6 +133,8 @@ class Forwarding:
             read = self._reads.pop(request, None)
             index = message.get("index")
             if read is not None:
+                took_s = self._clock.monotonic() - read.asked_at
+                self._read_wait_s = min(max(2 * took_s, READ_WAIT_MIN_S), READ_WAIT_MAX_S)
                 read.done(index, None) if type(index) is int else read.done(
                     None, Refusal.NOT_LEADER
                 )

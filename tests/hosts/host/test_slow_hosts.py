@@ -626,3 +626,16 @@ def test_one_outage_that_has_ended_does_not_stall_a_host():
                 assert not follower.status()["stalled"]
 
     run(main())
+
+
+@pytest.mark.parametrize("one_way_s", [0.15, 0.3])
+def test_a_follower_reads_although_every_confirmation_is_slow(one_way_s):
+    async def main():
+        async with busy_cluster(election_min_s=3, election_max_s=5) as (cluster, _, follower):
+            await follower.kv.put("key", 1)
+            for link in cluster.world.network.links.values():
+                link.fault.slow_s = one_way_s
+            for _ in range(3):
+                assert await follower.kv.get("key") == 1
+
+    run(main())
