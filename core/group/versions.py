@@ -1,7 +1,7 @@
 """Decides which command version the group uses, and when it switches to a newer one.
 
 A host of an older release would stop at a command that it does not know. So a version is used only
-once every member has announced that it supports it, and no member postpones it. The log then
+once every member has announced that it supports it, and no operator has postponed it. The log then
 records the version permanently, and connections from older hosts are rejected.
 """
 
@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from quorate.core import codec
 from quorate.core.clock import Clock
-from quorate.core.errors import NotCommitted, OutcomeUnknown
+from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
@@ -28,9 +29,12 @@ COMMANDS_MAX: Final = "commands_max"
 """The handshake fields: a host's release, its newest command version and its `limit`."""
 
 NAMESPACE: Final = "quorate"
+POSTPONED_KEY: Final = "postponed"
+"""Holds [the version that was postponed, the limit], so that the decision outlasts its member."""
 FINALIZED_KEY: Final = "finalized"
-"""Holds the command version up to which an operator has overridden the members' limits."""
+"""Holds the command version up to which an operator has overridden the limits."""
 POLL_S: Final = 0.05
+STORE_RETRY_S, STORE_TIMEOUT_S = 0.5, 5.0
 
 
 class VersionedGroup(Protocol):
@@ -111,22 +115,52 @@ class CommandVersions:
             return ""
         if lacking := self._lacking(version):
             return f"start or upgrade {', '.join(lacking)}"
-        if postponing := self._postponing(version):
-            return (
-                f"run `quorate upgrade finalize` (command_version_max postpones the upgrade on "
-                f"{', '.join(postponing)})"
-            )
-        return ""
+        return "run `quorate upgrade finalize`" if self._is_postponed(version) else ""
 
     def _lacking(self, version: int) -> list[str]:
         return [peer for peer in self.peers() if _supported(self.about(peer)) < version]
 
-    def _postponing(self, version: int) -> list[str]:
-        members = sorted((self._group.host_id, *self.peers()))
-        limits = {host: self._about(host).get(COMMANDS_MAX) for host in members}
-        hosts = [host for host, limit in limits.items() if type(limit) is int and limit < version]
-        row = self._group.machine.kv_get(FINALIZED_KEY, NAMESPACE) if hosts else None
-        return [] if row is not None and codec.decode_value(row.value) >= version else hosts
+    def _is_postponed(self, version: int) -> bool:
+        members = (self._group.host_id, *self.peers())
+        limits = [self._about(host).get(COMMANDS_MAX) for host in members]
+        postponed, stored_limit = self._stored(POSTPONED_KEY) or (0, None)
+        if version <= postponed:
+            limits.append(stored_limit)
+        is_limited = any(type(limit) is int and limit < version for limit in limits)
+        return is_limited and (self._stored(FINALIZED_KEY) or 0) < version
+
+    def _stored(self, key: str) -> Any:
+        row = self._group.machine.kv_get(key, NAMESPACE)
+        return None if row is None else codec.decode_value(row.value)
+
+    async def _store(self, key: str, value: object, timeout_s: float) -> None:
+        command = commands.put(key, codec.encode_value(value), ns=NAMESPACE)
+        _, _, result = await self._group.propose(command, 32, timeout_s)
+        results.raise_for(result, f"storing that the upgrade is {key}")
+
+    def postpone(self, limit: int) -> None:
+        """Keep the group at or below a command version. Call this before the host connects.
+
+        The limit is lowered to what the release before this one supported on this host. Otherwise a
+        limit that is too high would cause a switch that no data folder records.
+        """
+        self.limit = limit
+        if limit < COMMAND_VERSION and (former := self._group.machine.opened_version):
+            self.limit = min(limit, max(former, commands.REQUESTS_VERSION))
+
+    async def store_postponement(self) -> None:
+        """Store this host's limit in the group, retrying until that succeeds or is too late."""
+        machine = self._group.machine
+        while self.limit is not None and max(self.limit, machine.command_version) < COMMAND_VERSION:
+            with suppress(QuorateError):  # such as no leader yet; the announcement holds meanwhile
+                await self._group.read_point("linearizable", STORE_TIMEOUT_S)
+                supported = filter(None, map(self.supported_by, self.peers()))
+                limit = min([self.limit, *supported])
+                postponed, stored_limit = self._stored(POSTPONED_KEY) or (0, 0)
+                if postponed < COMMAND_VERSION or limit < stored_limit:
+                    await self._store(POSTPONED_KEY, [COMMAND_VERSION, limit], STORE_TIMEOUT_S)
+                return
+            await asyncio.sleep(STORE_RETRY_S)
 
     async def finalize(self, timeout_s: float) -> int:
         """Switch to this release's command version despite all limits; see `finalize_upgrade`."""
@@ -140,9 +174,7 @@ class CommandVersions:
                 f"the upgrade to command version {version} cannot be finalized yet: start or "
                 f"upgrade {', '.join(lacking)}, and repeat the call. Nothing was changed"
             )
-        command = commands.put(FINALIZED_KEY, codec.encode_value(version), ns=NAMESPACE)
-        _, _, result = await group.propose(command, 32, max(0.0, until - group.clock.monotonic()))
-        results.raise_for(result, "finalizing the upgrade")
+        await self._store(FINALIZED_KEY, version, max(0.0, until - group.clock.monotonic()))
         while machine.command_version < version:  # the leader's next tick switches
             if group.clock.monotonic() >= until:
                 raise OutcomeUnknown(

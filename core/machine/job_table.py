@@ -20,7 +20,7 @@ from quorate.core.machine.job_records import INLINE_BYTES_MAX, RECORD, decode, e
 from quorate.core.machine.job_rows import JobRow, Rules
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import is_reference
-from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX
+from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.store import JOBS, Store, prefix_stop
 
 CACHED_STATES_MAX: Final = 16_384
@@ -128,14 +128,24 @@ class JobTable:
         self.begin()
         if not old.may_remain:  # otherwise the queues include the old counters already
             for name in old.queues():
-                queue = self.open(name)
-                depth, failed, puts, failures = old.counters(name)
-                queue.depth += depth
-                queue.failed += failed
-                queue.put_total += puts
-                queue.failures_total += failures
+                self._count_old_jobs(self.open(name))
         old.rewind()
         self.end()
+
+    def _count_old_jobs(self, queue: Queue) -> None:
+        """Count the old jobs that will move to a queue. One whose ID is in use here is dropped."""
+        if not queue.named and (rules := self.old.rules(queue.name)) is not None:
+            self.set_rules(queue, rules, Rules._fields)
+        after = ""
+        while rows := self.old.rows(queue.name, after, SCAN_PAGE_RECORDS):
+            for id_, row in rows:
+                if self._store.get(JOBS, RECORD + queue.place + id_.encode()) is None:
+                    queue.put_total += 1
+                    queue.failed += row.status == "failed"
+                    queue.depth += row.status not in ("done", "failed")
+                else:
+                    self.old.remove_job(queue.name, id_)
+            after = rows[-1][0]
 
     def bar(self, taker: int) -> None:
         self.barred[taker] = None

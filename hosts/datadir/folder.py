@@ -70,6 +70,8 @@ class DataFolder:
     """
 
     _seal: Seal | None = None
+    _guarded_up_to = COMMAND_VERSION
+    """The versions up to this one need no further mark. A simulated folder needs none."""
 
     def __init__(
         self,
@@ -120,7 +122,7 @@ class DataFolder:
                 faults=faults,
                 machine=machine_maker(),
             )
-            self.journal.on_add = self._guard_entry
+            self.journal.on_add, self._guarded_up_to = self._guard_entry, GUARDED_VERSION - 1
             self.guard_state()
         except BaseException:
             self.log.close()
@@ -128,7 +130,7 @@ class DataFolder:
 
     def guard_state(self) -> None:
         """Close the folder to releases that cannot use its state, which a snapshot may replace."""
-        if self.journal.on_add is not None and self._guard(self.state.machine.command_version):
+        if self._guard(self.state.machine.command_version):
             self.journal.touch()
 
     def _guard_entry(self, command: bytes) -> None:
@@ -137,10 +139,12 @@ class DataFolder:
             self._guard(version)
 
     def _guard(self, version: int) -> bool:
-        if not GUARDED_VERSION <= version <= COMMAND_VERSION:
+        """Record a version in the log's format, and return whether that is new."""
+        if not self._guarded_up_to < version <= COMMAND_VERSION:
             return False
+        self._guarded_up_to = version
         self.log.require_commands(version)
-        if version == COMMAND_VERSION:  # no later entry can need more
+        if version == COMMAND_VERSION:  # no later entry can need more, so save the decoding
             self.journal.on_add = None
         return True
 

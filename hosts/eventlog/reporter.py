@@ -144,6 +144,10 @@ class Reporter:
         else:
             self._tell("host.recovered", "this host keeps up again, and takes work")
 
+    def on_switched(self, version: int) -> None:
+        text = f"the cluster now uses command version {version}, which excludes earlier releases"
+        self._tell("version.switched", text, version=version)
+
     def on_snapshot_installed(self, index: int) -> None:
         text = f"this host was far behind, and has caught up from a snapshot of entry {index}"
         self._tell("snapshot.installed", text, index=index)

@@ -28,6 +28,7 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "links": runtime.mesh.reachability(),
         "away": list(runtime.partition.status().unreachable),
         "disk": _disk(runtime),
+        "damaged": runtime.group.machine.is_damaged,
         "sync_s": round(runtime.raft.lag.sync_s, 3),
         "disk_hangs": runtime.raft.disk_hangs,
         "stalled_by_disk": runtime.raft.lag.stalled == SLOW_DISK,

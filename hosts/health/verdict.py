@@ -282,16 +282,20 @@ def _of_lag(found: Findings, host: str, report: Report) -> Iterator[Found]:
 
 
 def _of_rollbacks(found: Findings) -> Iterator[Found]:
-    """Yield the hosts whose command version is below that of a host that has applied less."""
+    """Yield the hosts whose state shows damage, or lacks a version that an earlier state has."""
     versions = {
         host: (report["command_version"], report["applied_index"])
         for host, report in found.reports.items()
         if "command_version" in report
     }
     for host, (version, applied) in sorted(versions.items()):
-        if any(other > version and index <= applied for other, index in versions.values()):
+        is_behind = any(other > version and index <= applied for other, index in versions.values())
+        if is_behind or found.reports[host].get("damaged"):
             what = f"the state of host {host} was damaged by an earlier release"
-            remedy = "Restart it with an empty data folder. It then copies the others' state."
+            remedy = (
+                "Run `quorate upgrade finalize`, which repairs it, and restart any host that then "
+                "stops."
+            )
             yield Found("damaged", [host], what, remedy)
 
 

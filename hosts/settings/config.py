@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from quorate.core.errors import ConfigError
-from quorate.core.machine.commands import RELEASED_VERSION
+from quorate.core.machine.commands import COMMAND_VERSION, RELEASED_VERSION
 from quorate.core.wire import address as addresses
 from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
 from quorate.hosts.settings.saved_text import read_toml
@@ -234,7 +234,7 @@ class Settings:
                 raise ConfigError(f"{name} must be above 0, not {getattr(self, name)!r}")
         if self.standstill_max_s < 0:
             raise ConfigError(f"standstill_max_s must not be below 0, not {self.standstill_max_s}")
-        if self.command_version_max is not None and self.command_version_max < RELEASED_VERSION:
+        if self.command_version_max not in (None, *range(RELEASED_VERSION, COMMAND_VERSION + 1)):
             raise ConfigError(
                 f"command_version_max = {self.command_version_max} is not a command version of any "
                 "release: docs/upgrades.md lists them"

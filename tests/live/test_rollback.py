@@ -54,7 +54,7 @@ def test_a_postponed_upgrade_can_be_rolled_back_and_a_finished_one_cannot(trees,
     old, folder, limit = trees[commit], tmp_path / "a", COMMAND_VERSIONS[commit]
     backup = str(tmp_path / "postponed.backup")
     run(old, folder, "1")
-    postponed = run(ROOT, folder, "2", settings={"command_version_max": limit}, backup=backup)
+    postponed = run(ROOT, folder, "2", settings={"command_version_max": 7}, backup=backup)
     assert postponed["version"] <= limit
     assert run(old, folder, "3")["jobs"] == ["1", "2", "3"]
 
@@ -64,7 +64,7 @@ def test_a_postponed_upgrade_can_be_rolled_back_and_a_finished_one_cannot(trees,
     assert restored.returncode == 0, restored.stderr
     assert run(old, tmp_path / "restored" / "a", "3")["jobs"] == ["1", "2", "3"]
 
-    assert run(ROOT, folder, "4")["version"] == COMMAND_VERSION
+    assert run(ROOT, folder, "4", finalize=True)["version"] == COMMAND_VERSION
     assert all(is_refused(tree, folder) for tree in trees.values())
     assert run(ROOT, folder, "5")["jobs"] == ["1", "2", "3", "4", "5"]
 
@@ -85,8 +85,11 @@ def test_after_a_crash_during_the_switch_the_old_release_works_or_refuses(trees,
 def test_the_switch_repairs_a_folder_that_was_rolled_back_earlier(trees, tmp_path):
     run(trees["faa06acc"], tmp_path, "1", large=True)
     assert run(trees["c28c9a2"], tmp_path, "2")["jobs"] == ["2"]
+    run(trees["c28c9a2"], tmp_path, "1")  # a producer repeats the job that seems lost
     assert run(trees["faa06acc"], tmp_path, "3")["jobs"] == ["1", "3"], "the damage has changed"
-    repaired = run(ROOT, tmp_path, "4")
+    assert "damaged" in run(ROOT, tmp_path, "", health=True, settings={"command_version_max": 7})
+    repaired = run(ROOT, tmp_path, "4", finalize=True)
+    assert "damaged" not in run(ROOT, tmp_path, "", health=True)
     assert (repaired["jobs"], repaired["depth"], repaired["large"]) == (["1", "2", "3", "4"], 4, 1)
 
 
@@ -110,11 +113,12 @@ def test_a_damaged_member_is_reported_and_copies_the_others(trees, tmp_path, rol
         await hosts["c"].queue("mail").put("hello", request_id="1", timeout=60)
 
     async def is_consistent(hosts):
-        assert await hosts["c"].queue("mail").get("1", timeout=60)
         assert await hosts["c"].finalize_upgrade(timeout=60) == COMMAND_VERSION
+        assert await hosts["c"].queue("mail").get("1", timeout=60)
         await hosts["c"].queue("mail").put("hello", timeout=60)
 
     async def is_reported(hosts):
+        await hosts["a"].finalize_upgrade(timeout=60)
         assert "differs" in str(await hosts["c"].wait_stopped())
         assert not await hosts["a"].health()
 

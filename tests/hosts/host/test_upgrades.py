@@ -65,34 +65,32 @@ def test_a_postponed_cluster_works_until_it_is_finalized(count, limit):
 
 def test_a_postponed_feature_names_the_command_that_enables_it():
     async def test(cluster):
-        with pytest.raises(quorate.NotCommitted, match=r"quorate upgrade finalize.* a, b, c"):
+        with pytest.raises(quorate.NotCommitted, match="quorate upgrade finalize"):
             await cluster.hosts["b"].kv.put("large", bytes(2 << 20))
 
     on_cluster(3, test, command_version_max=4)
 
 
 @pytest.mark.parametrize("leader", "ac")
-def test_one_member_postpones_for_all_until_it_restarts_without_the_limit(leader, monkeypatch):
-    announcement, limited = CommandVersions.announcement, {"c"}
-
-    def limit_of_one_host(self):
-        self.limit = 7 if self._group.host_id in limited else None
-        return announcement(self)
-
-    monkeypatch.setattr(CommandVersions, "announcement", limit_of_one_host)
+def test_a_postponement_outlasts_the_only_member_that_asked_for_it(leader, monkeypatch):
+    postpone = CommandVersions.postpone
+    monkeypatch.setattr(
+        CommandVersions,
+        "postpone",
+        lambda self, limit: postpone(self, limit) if self._group.host_id == "c" else None,
+    )
 
     async def test(cluster):
         await cluster.hosts["b"].transfer_leadership(leader)
         await pause(10)
         await cluster.stop_host("c")
+        await pause(3)
+        await cluster.hosts["a"].members.remove("c")
         await pause(10)
-        assert versions(cluster) == {7}
-        limited.clear()
-        await cluster.restart("c")
-        await pause(5)
-        assert versions(cluster) == {COMMAND_VERSION}
+        assert cluster.hosts["a"].status()["command_version"] == 7
+        assert await cluster.hosts["a"].finalize_upgrade() == COMMAND_VERSION
 
-    on_cluster(3, test)
+    on_cluster(3, test, command_version_max=7)
 
 
 def test_finalizing_is_refused_while_a_member_is_old_and_leaves_no_decision(monkeypatch):
@@ -129,6 +127,7 @@ def test_the_longest_handshake_fits_the_limits_of_earlier_releases():
     on_cluster(3, test, command_version_max=7)
 
 
-def test_a_limit_below_every_release_is_refused():
-    with pytest.raises(quorate.ConfigError, match="command_version_max = 2"):
-        quorate.Host("a", data="unused", command_version_max=2)
+@pytest.mark.parametrize("limit", [2, 70])
+def test_a_limit_that_no_release_has_is_refused(limit):
+    with pytest.raises(quorate.ConfigError, match=f"command_version_max = {limit}"):
+        quorate.Host("a", data="unused", command_version_max=limit)
