@@ -15,11 +15,14 @@ from quorate.hosts.settings.value_checks import checked_path
 
 async def run(args: argparse.Namespace) -> int:
     """Run the command, print its result and return the exit code. Raises `Problem`."""
-    address = os.environ.get("QUORATE_ADMIN", ADMIN_DEFAULT) if args.admin is None else args.admin
+    address = args.admin
+    if address is None:
+        address = os.environ.get("QUORATE_ADMIN") or ADMIN_DEFAULT
     token = args.token or os.environ.get("QUORATE_TOKEN")
-    ca = args.ca
-    if ca is None and "QUORATE_CA" in os.environ:
-        ca = checked_path(os.environ["QUORATE_CA"], "QUORATE_CA")
+    ca = args.ca or os.environ.get("QUORATE_CA")
+    if ca == "" and token:
+        say("quorate: QUORATE_CA is empty, so only https:// addresses use TLS", error=True)
+    ca = args.ca or (checked_path(ca, "QUORATE_CA") if ca else None)
     async with AdminClient(address, token, args.timeout, ca) as client:
         if args.command == "chat":
             from quorate.hosts.cli import chat

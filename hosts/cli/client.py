@@ -144,6 +144,16 @@ class AdminClient:
             tries -= 1
             await pause(FOLLOW_AGAIN_S)
 
+    async def lacks_route(self, path: str, problem: Problem) -> bool:
+        """Return whether a request for `path` failed because the host has no such route."""
+        if _is(problem, "not-found"):
+            # A missing key has the same status and type, but its route answers OPTIONS with 405.
+            try:
+                await self.ask("OPTIONS", path)
+            except Problem as answer:
+                return _is(answer, "not-found")
+        return problem.body.get("status") == 405
+
     def _target(self, path: str, query: Mapping[str, object]) -> str:
         return path + query_text({**query, "timeout": f"{self.timeout_s:g}"})
 

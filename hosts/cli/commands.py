@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, cast, get_origin
 from quorate.core.errors import UsageError
 from quorate.hosts.api import table
 from quorate.hosts.cli.paths import segment
-from quorate.hosts.cli.standard_input import has_piped_input, open_input, read_lines
+from quorate.hosts.cli.standard_input import has_piped_input, is_piped, open_input, read_lines
 from quorate.hosts.cli.terminal import say
 
 if TYPE_CHECKING:
@@ -28,10 +28,6 @@ Ask = Callable[[Any, str, str], argparse.ArgumentParser]
 
 COMMON: Final = frozenset(("command", "verb", "version", "json", "admin", "ca", "token", "timeout"))
 """Every command has these attributes. A field of such a name is stored with a trailing `_`."""
-PIPE_WAIT_S: Final = 1.0
-"""How long a command without a value waits for an open pipe, to see whether it has one."""
-NO_ROUTE: Final = "404: Not Found"
-"""The detail of a host's response to an unknown path."""
 
 
 def import_msgspec_quickly() -> None:
@@ -157,8 +153,6 @@ async def run(args: argparse.Namespace, client: AdminClient) -> Answer | int:
     Returns:
         What to print, or the exit code of a command that has printed its own output.
     """
-    from quorate.hosts.cli.client import Problem
-
     verb = vars(args).get("verb", "")
     *others, last = (one for one in _declared(args.command) if one[1].verb == verb)
     operation, command = next((one for one in others if _has_path(one[0], args)), last)
@@ -172,13 +166,7 @@ async def run(args: argparse.Namespace, client: AdminClient) -> Answer | int:
     for field in fields:
         if (given := vars(args).get(_dest(field.attribute))) is not None:
             values[field.attribute] = _from_json(field, given, args) if _is_json(field) else given
-    try:
-        body = await _send(client, operation, values, vars(args).get("request_id"))
-    except Problem as problem:
-        if str(problem) != NO_ROUTE and problem.body.get("status") != 405:
-            raise
-        detail = f"the host does not serve {operation.route}: is its release older?"
-        raise Problem({**problem.body, "detail": detail}) from problem
+    body = await _send(client, operation, values, vars(args).get("request_id"))
     if isinstance(command.show, str):
         return body, command.show.format_map({**vars(args), **body})
     return body, command.show(body, args)
@@ -195,17 +183,14 @@ def _read_input(fields: list[Field], args: argparse.Namespace) -> None:
     for name in (_dest(field.attribute) for field in fields):
         given = vars(args).get(name)
         words = cast("list[Any]", given if isinstance(given, list) else [given])
-        if name == "values" and not words:
-            if not sys.stdin or sys.stdin.isatty():
-                raise UsageError("give the values as arguments, or pipe in one on each line")
+        is_omitted = not words or (name == "value" and given is None)
+        if is_omitted and name == "values" and is_piped():
             words = ["-"]
-        elif name == "value" and given is None:
-            if has_piped_input(PIPE_WAIT_S):
-                raise UsageError("there is piped input but no value: pass - to read it, or null")
+        elif is_omitted and has_piped_input():
+            # The input may be the script or the loop around this command, so it is left alone.
+            say("quorate: piped input is not read: pass - as a value to read it", error=True)
+        if is_omitted and name == "value":
             words = ["null"]
-        elif not words and has_piped_input(0):
-            # The input may belong to a shell loop around this command, so it is left alone.
-            say("quorate: piped input is not read unless an argument is -", error=True)
         if words.count("-") + is_read > 1:
             raise UsageError("only one value can be -, because standard input is read once")
         if "-" in words:
@@ -231,6 +216,8 @@ async def _send(
     client: AdminClient, operation: Operation, values: dict[str, Any], request_id: str | None
 ) -> Any:
     """Send each value where its field travels, and return the JSON response."""
+    from quorate.hosts.cli.client import Problem
+
     path: dict[str, str] = {}
     query: dict[str, object] = {}
     headers = {} if request_id is None else {"Idempotency-Key": request_id}
@@ -246,12 +233,14 @@ async def _send(
             {"path": path, "header": headers, "body": body}[field.where][field.name] = value
     where = re.sub(r"\{(\w+)\+?\}", lambda found: segment(path[found[1]]), operation.path)
     returned = next((one for one in operation.fields if one.is_returned), None)
-    answer, text = await client.ask_with(
-        operation.method,
-        where,
-        query=query,
-        body=body,
-        headers=headers,
-        header=returned.name if returned else "",
-    )
+    header = returned.name if returned else ""
+    try:
+        answer, text = await client.ask_with(
+            operation.method, where, query=query, body=body, headers=headers, header=header
+        )
+    except Problem as problem:
+        if not await client.lacks_route(where, problem):
+            raise
+        detail = f"the host does not serve {operation.route}: is its release older?"
+        raise Problem({**problem.body, "detail": detail}) from problem
     return {**answer, returned.attribute: text} if returned and text is not None else answer

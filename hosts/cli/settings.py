@@ -37,7 +37,7 @@ TLS = {
 def gather(args: argparse.Namespace) -> dict[str, Any]:
     """Return `id`, `data` and the host's keyword arguments. Raises `ConfigError`."""
     given = {name: value for name in PLAIN if (value := getattr(args, name)) is not None}
-    values = (load_toml(args.config, given) if args.config else {}) | given
+    values = (load_toml(args.config) if args.config else {}) | given
     for name in ("join", "found", "restored"):
         if getattr(args, name):
             values[name] = True
@@ -82,7 +82,7 @@ def _gather_tokens(args: argparse.Namespace, values: dict[str, Any]) -> None:
 def secret_files(args: argparse.Namespace) -> list[str]:
     """Return the files named by these options that contain a secret."""
     files = [args.secret_file, args.admin_token_file, args.read_token_file, args.operate_token_file]
-    if args.config and any(name in load_toml(args.config, PLAIN) for name in SECRETS):
+    if args.config and any(name in load_toml(args.config) for name in SECRETS):
         files.append(args.config)
     return [path for path in files if path]
 

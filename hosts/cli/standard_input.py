@@ -31,8 +31,13 @@ def read_lines(file: io.BufferedReader, what: str = "standard input") -> Iterato
         raise UsageError(f"{what} is not valid {encoding.upper()}: convert it to UTF-8") from None
 
 
-def has_piped_input(wait_s: float) -> bool:
-    """Return whether a pipe or file has data within `wait_s`, without consuming any."""
+def is_piped() -> bool:
+    """Return whether standard input is open and is not a terminal."""
+    return bool(sys.stdin) and not sys.stdin.isatty()
+
+
+def has_piped_input() -> bool:
+    """Return whether a pipe or file has data now, without consuming any."""
     from quorate.core import platform  # Most commands start faster without it.
 
-    return bool(sys.stdin) and not sys.stdin.isatty() and platform.has_data(sys.stdin, wait_s)
+    return is_piped() and platform.has_data(sys.stdin, 0)

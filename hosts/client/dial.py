@@ -244,7 +244,7 @@ class Dialler:
         self._headers[frames.NOTICES_HEADER] = self._headers[frames.HEARTBEATS_HEADER] = "1"
         name = quote(process_name(), errors="replace")
         self._headers[frames.CLIENT_HEADER] = f"{VERSION} {name}"
-        ca = None if ca is None else checked_path(ca, "ca=")
+        ca = ca and checked_path(ca, "ca=")  # An empty string selects the system's authorities.
         try:
             self._tls = True if ca is None else ssl.create_default_context(cafile=ca)
         except OSError as error:

@@ -22,12 +22,15 @@ from quorate.core.machine.commands import COMMAND_VERSION, RELEASED_VERSION
 from quorate.core.wire import address as addresses
 from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
 from quorate.hosts.settings.saved_text import read_toml
-from quorate.hosts.settings.value_checks import checked_path, refuse_credentials, refuse_variable
+from quorate.hosts.settings.value_checks import check_placeholder, checked_path, refuse_credentials
 
 LEASE_S_MIN = 0.5
 SECRETS = ("secret", "admin_token", "admin_tokens")
 """Settings whose values must never appear in a log or an error message."""
-SECRET_WORDS = ("secret", "token", "password", "passphrase", "apikey", "secretkey", "privatekey")
+SHARED = ("cluster", "secret")
+"""Settings that must be equal on all hosts, so a rolling upgrade cannot change them."""
+MISSPELLING_CUTOFF = 0.82
+"""A name with two swapped letters is this similar to `secret`, but `db_secret` is not."""
 HOST_ID = re.compile(r"^[a-z0-9][a-z0-9._-]{0,62}$")
 
 
@@ -205,14 +208,11 @@ class Settings:
             )
         for host_id, address in (*self.listed_peers.items(), *self.dial.items()):
             check_host_id(host_id)
-            if not _is_address(address):  # The value is not shown, because it may be a secret.
+            if address and not _is_address(address):  # Not shown, because it may be a secret.
                 raise ConfigError(
                     f'the value for peer {host_id!r} is not an address: write "host:port", as '
                     '"127.0.0.1:7401" or "[::1]:7401"'
                 )
-        for name, text in self.labels.items():
-            if _is_secret(name, text):
-                raise ConfigError(f"the label {name!r} looks like a secret, but labels are public")
         if self.advertise is not None:
             host, _port = addresses.parse(self.advertise)
             if addresses.is_wildcard(host):
@@ -288,10 +288,10 @@ def make_settings(values: Mapping[str, Any], *, where: str = "settings") -> Sett
         if key not in hints:
             raise ConfigError(f"{where}: unknown setting {key!r}{suggestion(key, hints)}")
         known[key] = _checked(f"{where}: {key}", value, hints[key])
-        if key != "cluster":  # `Host` checks it, because an existing cluster cannot be renamed.
+        if key not in (*SHARED, "labels"):  # `Host` checks the former, and a label is any text.
             texts = known[key].values() if isinstance(known[key], dict) else [known[key]]
             for text in (one for one in texts if isinstance(one, str)):
-                refuse_variable(text, f"{where}: {key}")
+                check_placeholder(text, f"{where}: {key}")
     return Settings(**known)
 
 
@@ -301,18 +301,6 @@ def _is_address(value: object) -> bool:
     except ConfigError:
         return False
     return not re.search("[@?#]", str(value))
-
-
-def _is_secret(name: str, value: object) -> bool:
-    """Return whether an entry of a table looks like a secret, even under a misspelled name."""
-    name = name.lower().replace("-", "_")
-    if difflib.get_close_matches(name, ["admin_token"], cutoff=0.8):
-        return True
-    if not isinstance(value, str) or len(value) < TOKEN_CHARS_MIN or _is_address(value):
-        return False
-    last_word = name.replace("_key", "key").rpartition("_")[2]
-    is_named_so = difflib.get_close_matches(last_word, SECRET_WORDS, cutoff=0.8)
-    return bool(is_named_so or re.search(r"://[^/]*:[^/]+@", value))
 
 
 def suggestion(key: str, known: Iterable[str]) -> str:
@@ -397,12 +385,11 @@ def _kind(value: object) -> str:
     return f"a value of type {type(value).__name__}"
 
 
-def load_toml(path: str | Path, overridden: Iterable[str] = ()) -> dict[str, Any]:
+def load_toml(path: str | Path) -> dict[str, Any]:
     """Read a TOML settings file.
 
     Args:
         path: The file. It may set `id`, `data` and any field of `Settings`.
-        overridden: The settings that the command line gives.
 
     Returns:
         The values by name.
@@ -412,19 +399,16 @@ def load_toml(path: str | Path, overridden: Iterable[str] = ()) -> dict[str, Any
             misplaced key.
     """
     values, headers = read_toml(path)
-    known = {"id": str, "data": str, **typing.get_type_hints(Settings)}
+    known = {"id", "data", *typing.get_type_hints(Settings)}
     for table in (name for name in headers if isinstance(values.get(name), dict)):
         for key, value in values[table].items():
-            if key in SECRETS or _is_secret(key, value):
-                advice = "a secret does not belong in a table; check its spelling too"
-            elif _is_misplaced(table, key, value, known, {*values, *overridden}):
-                advice = f"if it does belong there, write {table} = {{ {key} = ... }}"
-            else:
-                continue
-            raise ConfigError(
-                f"{path}: {key!r} is below [{table}], which makes it part of that table: move "
-                f"{key} above the first table ({advice})"
-            )
+            is_role = (table, key) == ("admin_tokens", "admin") and not _is_address(value)
+            if (key in known and not is_role) or _is_secret(key, value):
+                raise ConfigError(
+                    f"{path}: {key!r} is below [{table}], which makes it part of that table: move "
+                    f"{key} above the first table and check its spelling (if it is neither a "
+                    f"setting nor a secret, write {table} = {{ {key} = ... }})"
+                )
     for key in values:
         if key not in known:
             raise ConfigError(f"{path}: unknown setting {key!r}{suggestion(key, known)}")
@@ -433,19 +417,7 @@ def load_toml(path: str | Path, overridden: Iterable[str] = ()) -> dict[str, Any
     return values
 
 
-def _is_misplaced(table: str, key: str, value: Any, hints: dict[str, Any], given: set[str]) -> bool:
-    """Tell a setting below a table header from a label, resource or peer of the same name."""
-    if (key := key.lower().replace("-", "_")) not in hints:
-        return False
-    if key in ("id", "data", "cluster") and isinstance(value, str):
-        is_label = table == "labels" and key in given and "/" not in value
-        return not (is_label or _is_address(value))
-    if key in ("listen", "advertise", "admin"):
-        return _is_address(value)
-    if key == "peers" and isinstance(value, str):
-        return value.startswith("dns:")
-    try:
-        _checked(key, value, hints[key])
-    except ConfigError:
-        return "_" in key  # No label has such a name by chance.
-    return True
+def _is_secret(key: str, value: object) -> bool:
+    """Return whether an entry is a secret setting whose name may be misspelled."""
+    similar = difflib.get_close_matches(key.lower(), SECRETS, cutoff=MISSPELLING_CUTOFF)
+    return bool(similar) and isinstance(value, str) and len(value) >= TOKEN_CHARS_MIN

@@ -22,7 +22,6 @@ MATCH_ERROR_TEXT = {
     "hosts/ai/budget.py": "an error of this process",
     "hosts/ai/endings.py": "errors of model providers",
     "hosts/ai/events.py": "compares two errors",
-    "hosts/cli/commands.py": "aiohttp's answer to an unknown route",
     "hosts/model/functions.py": "an error of asyncio",
     "hosts/settings/saved_text.py": "an error of tomllib",
     "hosts/sync/roots.py": "an error of this process",

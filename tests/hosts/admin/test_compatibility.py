@@ -9,6 +9,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 import quorate
+from quorate.hosts.admin.problems import plain
 from quorate.hosts.cli.main import main
 from quorate.hosts.client.frames import PROTOCOL
 from tests.hosts.admin.served import run
@@ -136,12 +137,12 @@ def test_invalid_json_is_reported_with_its_name(capsys):
 
 def test_a_host_without_the_route_may_be_older(capsys):
     async def no_route(request):
-        problem = {"status": 404, "detail": "404: Not Found", "outcome": "not_applied"}
+        problem = plain(404, "NotFound", "any wording")
         return web.json_response(problem, status=404, content_type="application/problem+json")
 
     async def scenario():
         app = web.Application()
-        app.router.add_post("/{path:.*}", no_route)
+        app.router.add_route("*", "/{path:.*}", no_route)
         async with TestServer(app) as older:
             assert await command(f"127.0.0.1:{older.port}", "queue extend q j 1") == 1
         assert "is its release older?" in capsys.readouterr().err

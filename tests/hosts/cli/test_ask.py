@@ -218,3 +218,14 @@ def test_wrong_words_end_with_usage(capsys: Capture) -> None:
     assert main([]) == 2
     assert main(["--version"]) == 0
     assert "quorate" in capsys.readouterr().out
+
+
+def test_a_missing_key_is_told_from_a_missing_route(capsys: Capture, monkeypatch: Any) -> None:
+    async def scenario(shell: Shell, host: Host) -> None:
+        assert await shell.run("kv", "get", "k") == 1
+        assert "no key 'k'" in shell.err
+        monkeypatch.setattr("quorate.hosts.cli.client.AdminClient._target", lambda *_: "/v1/new")
+        assert await shell.run("kv", "get", "k") == 1
+        assert "is its release older?" in shell.err
+
+    in_shell(capsys, scenario)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,9 @@ from quorate.hosts.backup.restoring import hosts_of, restore
 from quorate.hosts.cli.main import main
 from quorate.hosts.cli.parser import parse
 from quorate.hosts.cli.settings import gather
+from quorate.hosts.datadir.folder import LOG
+from tests.hosts.cli.test_ask import Shell, in_shell
+from tests.scenarios import run_real
 
 TOKEN = "hush-0123456789-abcdef"
 TABLES = ["labels", "capacity", "peers", "dial", "tls", "admin_tls", "admin_tokens", "security"]
@@ -39,12 +43,8 @@ def host_from(text: str, *words: str) -> quorate.Host:
 @pytest.mark.parametrize(
     "line",
     [
-        *(
-            f'{key} = "{TOKEN}"'
-            for key in ("admin_token", "secret", "admin-tokn", "SECRT", "token")
-        ),
+        *(f'{key} = "{TOKEN}"' for key in ("admin_token", "secret", "admin-tokn", "SCERET")),
         f'admin_tokens.read = "{TOKEN}"',
-        'admin_token_file = "t"',
         'admin = "192.168.100.10:7501"',
         'cluster = "shop"',
         'data = "/srv/a"',
@@ -60,13 +60,46 @@ def test_a_setting_below_a_header_is_refused(table: str, line: str) -> None:
     assert TOKEN not in str(refused.value)
 
 
-def test_entries_that_only_share_a_name_with_a_setting_are_kept() -> None:
-    labels = {"admin": "ann", "data": "ssd", "tls": "yes", "token": "ring", "cluster": "blue"}
-    lines = "".join(f'{name} = "{value}"\n' for name, value in labels.items())
-    tables = f'[capacity]\nagents = 9\n[dial]\ndata = "b:1"\n[admin_tokens]\nadmin = "{TOKEN}"'
-    settings = host_from(f"[labels]\n{lines}{tables}", "--cluster", "shop").settings
-    assert (settings.labels, settings.capacity) == (labels, {"agents": 9})
-    assert host_from('labels = { cluster = "blue" }').settings.labels == {"cluster": "blue"}
+def test_the_role_admin_is_not_taken_for_the_setting() -> None:
+    assert host_from(f'[admin_tokens]\nadmin = "{TOKEN}"').settings.admin_tokens == {"admin": TOKEN}
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("admin_open", "no"),
+        ("admin_token_required", "yes"),
+        ("tls_secret", "quorate-tls-production"),
+        ("db_secret", "quorate-db-production"),
+        ("eos_token", "<|end_of_the_text|>"),
+        ("image", "oci://app:1.2@sha256:abcdef0123456789"),
+        ("currency", "$USD"),
+        ("template", "${name}"),
+    ],
+)
+def test_a_harmless_label_is_accepted_below_a_header(name: str, text: str) -> None:
+    assert host_from(f'[labels]\n{name} = "{text}"').settings.labels == {name: text}
+
+
+@pytest.mark.parametrize("name", ["cluster", "admin", "secret", "secrets"])
+def test_any_label_is_accepted_inline_by_flag_and_in_python(name: str) -> None:
+    text = "quorate-production"
+    with pytest.raises(ConfigError, match=f"write labels = {{ {name} = "):
+        host_from(f'[labels]\n{name} = "{text}"')
+    for host in (
+        host_from(f'labels = {{ {name} = "{text}" }}'),
+        host_from("", "--label", f"{name}={text}"),
+        quorate.Host("a", data="a", labels={name: text}),
+    ):
+        assert host.settings.labels == {name: text}
+
+
+def test_the_own_entry_in_peers_may_be_empty() -> None:
+    async def scenario() -> None:
+        async with quorate.Host("a", data="a", peers={"a": ""}, listen="127.0.0.1:0") as host:
+            await host.ready(30)
+
+    run_real(scenario())
 
 
 def test_a_long_path_of_a_tls_key_is_not_taken_for_a_secret() -> None:
@@ -77,8 +110,6 @@ def test_a_long_path_of_a_tls_key_is_not_taken_for_a_secret() -> None:
 @pytest.mark.parametrize(
     "settings",
     [
-        {"labels": {"admin_token": TOKEN}},
-        {"labels": {"database": f"postgres://ann:{TOKEN}@db/shop"}},
         {"labels": {"a": TOKEN, "b": 1}},
         {"capacity": {"a": TOKEN}},
         {"dial": {"b": TOKEN}},
@@ -123,18 +154,44 @@ def test_a_client_does_not_show_the_token_of_a_url() -> None:
         link.parse(f"quorate://:{TOKEN}/rest@127.0.0.1:1")
 
 
-@pytest.mark.parametrize(
-    "text", ["${A_TOKEN}", "${A:-b}", "$A_TOKEN", "%TOKEN%", "$(cat t)", "{{ t }}"]
-)
-def test_an_unexpanded_variable_is_refused(text: str) -> None:
-    tables = {"admin_tokens": {"read": text}, "labels": {"zone": text}}
-    for name, value in {"admin_token": text, "secret": text, "cluster": text, **tables}.items():
+@pytest.mark.parametrize("text", ["${A_TOKEN}", "x-${a}", "${A:-b}", "$A_TOKEN", "%TOKEN%"])
+def test_a_placeholder_is_refused(text: str) -> None:
+    tokens = {"admin_token": text, "admin_tokens": {"read": text}}
+    for name, value in {"secret": text, "cluster": text, **tokens}.items():
         with pytest.raises(ConfigError, match="does not expand"):
             quorate.Host("a", data="a", **{name: value})
 
 
-def test_a_random_token_may_contain_shell_characters() -> None:
-    quorate.Host("a", data="a", admin_token="x$AB9%CDE%q{7}$k2Lm~")
+@pytest.mark.parametrize("name", ["secret", "cluster"])
+def test_a_placeholder_that_a_cluster_uses_only_causes_a_warning(name: str) -> None:
+    text = "${HUSH_CLUSTER_VALUE}"
+    Path("a", LOG).mkdir(parents=True)
+    with pytest.warns(UserWarning, match=f"{name} contains a variable") as warned:
+        assert getattr(quorate.Host("a", data="a", **{name: text}).settings, name) == text
+    assert "HUSH" not in str(warned[0].message)
+    with pytest.raises(ConfigError, match="does not expand"):
+        quorate.Host("a", data="a", admin_token=text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "x$AB9%CDE%q{7}$k2Lm~",
+        "correct-$horse-battery-staple",
+        "$uper-long-cluster-secret-1",
+        "Xk3{{aB9}}q7Lm2pZr8vT",
+        "my-$ECRET-admin-token-123",
+        "q7Lm$(aB9)2pZr${k!}8vT",
+    ],
+)
+def test_a_secret_may_contain_shell_characters(text: str) -> None:
+    quorate.Host("a", data="a", secret=text, admin_token=text, admin_tokens={"read": text + "r"})
+
+
+def test_an_empty_ca_keyword_selects_tls_with_the_authorities_of_the_system() -> None:
+    quorate.connect("127.0.0.1:1", ca="")
+    with pytest.raises(ConfigError, match="use https://"):
+        quorate.connect("http://127.0.0.1:1", ca="")
 
 
 @pytest.mark.parametrize("path", BAD_PATHS)
@@ -144,7 +201,7 @@ def test_every_path_keyword_refuses_a_bad_path(path: str) -> None:
         lambda: quorate.Host.open(path, host_id="a"),
         lambda: quorate.Host("a", data="a", tls=quorate.TlsFiles("a.pem", path, "ca.pem")),
         lambda: quorate.Cluster.local(1, folder=path),
-        lambda: quorate.connect(ca=path),
+        lambda: quorate.connect(ca=path or " "),
         lambda: restore(path, check=True),
         lambda: hosts_of([path]),
         lambda: survey(path),
@@ -175,10 +232,15 @@ def test_every_path_flag_refuses_a_bad_path(
     assert "the path" in capsys.readouterr().err
 
 
-def test_an_empty_ca_variable_does_not_turn_tls_off(monkeypatch: Any, capsys: Any) -> None:
-    monkeypatch.setenv("QUORATE_CA", "")
-    assert main(["status", "--admin", "127.0.0.1:1"]) == 2
-    assert "QUORATE_CA is empty" in capsys.readouterr().err
+def test_an_empty_variable_counts_as_unset(monkeypatch: Any, capsys: Any) -> None:
+    async def scenario(shell: Shell, host: quorate.Host) -> None:
+        monkeypatch.setattr("quorate.hosts.cli.ask.ADMIN_DEFAULT", host.admin_address)
+        monkeypatch.setenv("QUORATE_ADMIN", "")
+        monkeypatch.setenv("QUORATE_CA", "")
+        assert await asyncio.to_thread(main, ["kv", "put", "k", "1", "--token", TOKEN]) == 0
+        assert "QUORATE_CA is empty" in capsys.readouterr().err
+
+    in_shell(capsys, scenario)
 
 
 def test_a_tilde_is_the_home_folder(home: Path) -> None:

@@ -6,6 +6,7 @@ import json
 import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from typing import Any
 
 import pytest
 
@@ -57,23 +58,35 @@ def test_input_that_cannot_be_used_is_refused(capsys: Capture, pipe: Pipe) -> No
             ("kv put k - --text", "Köln".encode("cp1252"), "not valid UTF-8"),
             ("kv put k -", "12".encode("utf-16")[:-1], "not valid UTF-16"),
             ("agent call a add - -", b"1", "only one value"),
-            ("topic publish t s", b"1", "pass - to read it"),
-            ("run send r name", b"1", "pass - to read it"),
         ):
             pipe(data)
             assert await shell.run(*words.split()) == 2
             assert why in shell.err
-        pipe(b"")
-        assert await shell.run("topic", "publish", "t", "s") == 0
 
     in_shell(capsys, scenario)
 
 
-def test_a_call_without_arguments_leaves_the_input_of_a_loop(capsys: Capture, pipe: Pipe) -> None:
+def test_no_values_are_no_jobs_without_a_pipe(capsys: Capture, monkeypatch: Any) -> None:
     async def scenario(shell: Shell, host: Host) -> None:
+        monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+        assert await shell.run("queue", "put-many", "q") == 0, shell.err
+
+    in_shell(capsys, scenario)
+
+
+@pytest.mark.parametrize(
+    ("words", "code"), [("agent call a ping", 1), ("topic publish t s", 0), ("run send r name", 1)]
+)
+def test_a_command_without_a_value_leaves_the_input_of_a_script(
+    capsys: Capture, pipe: Pipe, words: str, code: int
+) -> None:
+    async def scenario(shell: Shell, host: Host) -> None:
+        pipe(b"")
+        assert await shell.run(*words.split()) == code
+        assert "piped input" not in shell.err
         pipe(b"next\n")
-        await shell.run("agent", "call", "a", "ping")
-        assert "piped input is not read" in shell.err
+        assert await shell.run(*words.split()) == code
+        assert "piped input is not read: pass -" in shell.err
         assert await shell.run("kv", "put", "k", "-", "--text") == 0
         assert await host.kv.get("k") == "next\n"
 
