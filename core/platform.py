@@ -133,10 +133,10 @@ def lock_file(descriptor: int) -> None:
     fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-def has_data(file: TextIO, wait_s: float) -> bool:
-    """Return whether a pipe or file has unread data within `wait_s`. Always False on Windows."""
+def has_data(file: TextIO) -> bool:
+    """Return whether a pipe or file has unread data. Always False on Windows."""
     with suppress(OSError):  # Devices such as /dev/null do not support the request.
-        if sys.platform != "win32" and select.select([file], [], [], wait_s)[0]:
+        if sys.platform != "win32" and select.select([file], [], [], 0)[0]:
             return any(fcntl.ioctl(file, termios.FIONREAD, bytes(4)))
     return False
 

@@ -171,6 +171,7 @@ async def set_labels(call: Call, request: SetLabels) -> LabelsSet:
     The body is the map of labels.
     """
     labels = request.labels or {}
+    call.host.settings.check_labels(labels)
     await call.host.agents.set_labels(labels, request.id, timeout=call.timeout)
     return LabelsSet(labels)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import logging
 import os
 from contextlib import suppress
 
@@ -27,6 +28,13 @@ async def run(args: argparse.Namespace) -> int:
     host = Host(values.pop("id"), **values)
     logs.set_up(host.id, args.log_level, args.log_format, host.settings.agents)
     name_open_files(secret_files(args))
+    settings = host.settings
+    is_open = settings.admin is not None and not (settings.admin_token or settings.admin_tokens)
+    if is_open and os.environ.get("QUORATE_TOKEN"):
+        logging.getLogger("quorate").warning(
+            "the admin API needs no token, because a host ignores QUORATE_TOKEN: use "
+            "--admin-token-file"
+        )
     async with host:
         _say_ready(host, as_json=args.json)
         with suppress(asyncio.CancelledError):  # A signal; see `quorate.hosts.program`.

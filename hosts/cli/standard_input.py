@@ -26,6 +26,8 @@ def read_lines(file: io.BufferedReader, what: str = "standard input") -> Iterato
     try:
         with io.TextIOWrapper(file, encoding, newline="") as text:
             for number, line in enumerate(text):
+                if "\0" in line:  # UTF-16 that its first characters did not reveal
+                    raise UsageError(f"{what} has a NUL character: convert it to UTF-8")
                 yield line if number else line.removeprefix("\ufeff")
     except UnicodeDecodeError:
         raise UsageError(f"{what} is not valid {encoding.upper()}: convert it to UTF-8") from None
@@ -40,4 +42,4 @@ def has_piped_input() -> bool:
     """Return whether a pipe or file has data now, without consuming any."""
     from quorate.core import platform  # Most commands start faster without it.
 
-    return is_piped() and platform.has_data(sys.stdin, 0)
+    return is_piped() and platform.has_data(sys.stdin)

@@ -197,7 +197,21 @@ class Settings:
         """The "name:port" for DNS discovery, or None if the peers are listed."""
         return self.peers.removeprefix("dns:") if isinstance(self.peers, str) else None
 
+    def check_labels(self, labels: Mapping[str, str]) -> None:
+        """Raise `ConfigError` for a label that would publish this host's secret or a token."""
+        secrets = [
+            one for one in (self.secret, self.admin_token, *self.admin_tokens.values()) if one
+        ]
+        if any(
+            secret in f"{name}={value}"
+            for name, value in labels.items()
+            for secret in secrets
+            if len(secret) >= TOKEN_CHARS_MIN
+        ):
+            raise ConfigError("a label holds this host's secret or a token, and labels are public")
+
     def __post_init__(self) -> None:
+        self.check_labels(self.labels)
         for name in ("listen", "advertise", "admin", "peers_name"):
             refuse_credentials(getattr(self, name) or "", name.removesuffix("_name"))
         if (name := self.peers_name) is not None and (
@@ -418,6 +432,8 @@ def load_toml(path: str | Path) -> dict[str, Any]:
 
 
 def _is_secret(key: str, value: object) -> bool:
-    """Return whether an entry is a secret setting whose name may be misspelled."""
+    """Return whether an entry names a secret, or is a secret setting with a misspelled name."""
+    if key.lower().removesuffix("_file") in (*SECRETS, "token", "password"):
+        return True
     similar = difflib.get_close_matches(key.lower(), SECRETS, cutoff=MISSPELLING_CUTOFF)
     return bool(similar) and isinstance(value, str) and len(value) >= TOKEN_CHARS_MIN

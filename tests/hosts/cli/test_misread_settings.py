@@ -51,6 +51,8 @@ def host_from(text: str, *words: str) -> quorate.Host:
         "timeout_s = 3",
         'timeout_s = "3"',
         "join = true",
+        'token = "short"',
+        'secret_file = "/etc/secret"',
         'agents = ["shop:Cart"]',
     ],
 )
@@ -254,3 +256,17 @@ def test_a_folder_that_an_earlier_release_named_literally_stays_in_use(path: str
     Path(path).mkdir(parents=True)
     with pytest.warns(UserWarning, match="literal name"):
         assert quorate.Host("a", data=path).data == Path(path).absolute()
+
+
+def test_a_label_cannot_publish_a_token_of_the_host() -> None:
+    with pytest.raises(ConfigError, match="labels are public") as refused:
+        host_from(f'admin = "127.0.0.1:0"\nadmin_token = "{TOKEN}"', "--label", f"note={TOKEN}")
+    assert TOKEN not in str(refused.value)
+
+    async def scenario() -> None:
+        async with quorate.Host("a", data="a", admin="127.0.0.1:0", admin_token=TOKEN) as host:
+            await host.ready(30)
+            with pytest.raises(quorate.UsageError, match="labels are public"):
+                await host.request("hosts.set_labels", id="a", labels={"note": TOKEN})
+
+    run_real(scenario())

@@ -57,6 +57,7 @@ def test_input_that_cannot_be_used_is_refused(capsys: Capture, pipe: Pipe) -> No
         for words, data, why in (
             ("kv put k - --text", "Köln".encode("cp1252"), "not valid UTF-8"),
             ("kv put k -", "12".encode("utf-16")[:-1], "not valid UTF-16"),
+            ("kv put k - --text", "Łukasz".encode("utf-16-le"), "NUL character"),
             ("agent call a add - -", b"1", "only one value"),
         ):
             pipe(data)
