@@ -278,12 +278,10 @@ class HardenedRaft(MembershipRules):
         self._forwarders.clear()
 
     def on_applied(self, index: int) -> None:
-        """Record an applied entry. A follower is removed once it applies a configuration without
-        it.
-        """
+        """Record an applied entry. A follower is removed once it applies its removal."""
         self.applied_index = index
         if index == self.configuration_index and self.role != LEADER:
-            self.removed = self.removed or self.host_id not in self.configuration
+            self.removed = self.removed or self.journal.records_removal(self.host_id, index)
 
     # --- statistics -------------------------------------------------------------------------------
 

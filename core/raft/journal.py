@@ -137,6 +137,16 @@ class Journal(PySyncObjJournal):
         best = max((at for at in self._configurations if at <= index), default=None)
         return (0, Configuration()) if best is None else (best, self._configurations[best])
 
+    def records_removal(self, host_id: str, index: int) -> bool:
+        """Whether the newest configuration, at or below `index`, has dropped this data folder.
+
+        A joining host replays configurations that lack it, or that name its ID with another folder.
+        """
+        newest_index, newest = self.configuration_at(self.last_index)
+        members = (configuration.get(host_id) for configuration in self._configurations.values())
+        was_member = any(member.folder == self.folder_id for member in filter(None, members))
+        return was_member and host_id not in newest and newest_index <= index
+
     @property
     def group(self) -> str:
         """The ID of this log's group, or "" until an ID is committed.

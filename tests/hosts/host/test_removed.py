@@ -1,5 +1,7 @@
 """A removed host says that it was removed."""
 
+import asyncio
+
 import pytest
 
 import quorate
@@ -61,6 +63,42 @@ def test_a_removed_host_says_so_until_it_is_added_again(count, role, when):
             await removed.kv.put("key", 3)
 
     on_cluster(count, test)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("name", ["x", "c"])
+def test_a_joining_host_is_not_removed_by_the_configurations_that_it_replays(name, restarts):
+    async def test(cluster):
+        member = cluster.hosts["a"]
+        await cluster.kill("d")
+        await member.members.remove("d", retry=5)
+        await member.members.remove("c", retry=5)
+        await cluster.kill("c")
+        for number in range(60):
+            await member.kv.put(f"key:{number}", bytes(300_000))
+        machine = cluster._machine("c")
+        machine.disk.wipe(machine.rng)
+        joiner = await cluster.restart(name, join=True)
+        adding = asyncio.create_task(member.members.add(name, joiner.address, timeout=60))
+        engine = joiner.runtime.raft.engine
+        while engine.configuration.ids != {"a", "b"} or (
+            engine.applied_index < engine.configuration_index
+        ):
+            assert not adding.done() or not engine.configuration.is_voter(name)
+            await pause(0.001)
+        adding.cancel()
+        for other in "ab":
+            await cluster.kill(other)
+        await pause(3)
+        if restarts:
+            await cluster.kill(name)
+            joiner = await cluster.restart(name, join=True)
+        assert name not in joiner.configuration
+        assert joiner.status()["role"] != "removed"
+        with pytest.raises((quorate.NoQuorum, quorate.NoLeader, quorate.Timeout)):
+            await joiner.kv.put("key", 1)
+
+    on_cluster(4, test)
 
 
 def test_a_host_that_was_down_learns_of_its_removal_in_the_handshake():
