@@ -51,7 +51,7 @@ class Answering:
         self._view = Round(data, (), part_bytes=settings.part_bytes)
         self._pushes_max = settings.pushes_per_peer_max
         self._waiting: Counter[str] = Counter()
-        self.answered = self.busy = self.keys_sent = self.keys_received = 0
+        self.answered = self.busy = self.keys_sent = self.keys_received = self.parts_sent = 0
 
     def on_request(self, peer: str, request: Message, reply: Reply) -> None:
         """Answer with `reply(body)`, now or after a sync. Raises `UsageError` if malformed."""
@@ -193,6 +193,7 @@ class Answering:
         state, place = found
         body = {"state": codec.dumps(state), "next": place}
         self.keys_sent += place is None
+        self.parts_sent += 1
         self._data.barrier(lambda: reply(body))
 
     def _push(self, peer: str, request: Message, reply: Reply) -> None:

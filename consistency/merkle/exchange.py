@@ -100,6 +100,11 @@ class Exchange:
         """Whether an exchange with `peer` that began here is running."""
         return any(session.peer == peer for session, _ in self._sessions.values())
 
+    @property
+    def states_served(self) -> int:
+        """How many key states, and parts of large ones, peers have fetched from this host."""
+        return self._answering.keys_sent + self._answering.parts_sent
+
     def stop(self) -> None:
         """End all exchanges; nothing more is sent."""
         self._running = False

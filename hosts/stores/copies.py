@@ -7,7 +7,7 @@ member reports a sequence number for each writer, even for keys that the member 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, joined
@@ -15,6 +15,8 @@ from quorate.consistency.ring.placement import PARTITIONS
 from quorate.hosts.runtime import Runtime
 
 POLL_S: Final = 0.02
+IDLE_MAX_S: Final = 2.0
+"""The wait for copies ends after this long without progress."""
 STORES_SHOWN: Final = 5
 
 
@@ -31,46 +33,72 @@ async def find_shortage(
 ) -> Shortage | None:
     """Return None once every key has an owner among `others` with all that `host` has now.
 
-    Waits up to `timeout_s` while replication or a move of keys can still bring that about.
+    Waits up to `timeout_s` while replication or a move of keys advances. A kill ends the wait.
     """
     runtime.stores.refresh()
     if not runtime.stores.is_open or not runtime.stores.replica.stores():
         return None
     replica, now = runtime.stores.replica, runtime.clock.monotonic
-    began, held_by = now(), runtime.replication.held_by
+    began = now()
     replica.probe()
     # Fixed at the first answer, because the others never catch up with a host under load.
-    wanted = replica.announcements.heads() if host == runtime.host_id else None
-    held = dict(replica.applied if host == runtime.host_id else held_by(host))
+    heads = replica.announcements.heads() if host == runtime.host_id else None
+    held = dict(_held_by(runtime, host))
+    last_progress, idle_polls = None, 0
     while True:
-        if wanted is None:
-            wanted = replica.freshness.heads([host], began)
-        needed = [one for one in joined(held, wanted or {}).items() if GROUP < one[0] < BESIDE_LOGS]
-        up = {one for one in others if one == runtime.host_id or runtime.mesh.is_up(one)}
-        has = {one: replica.applied if one == runtime.host_id else held_by(one) for one in up}
-        current = {one for one in up if all(has[one].get(actor, 0) >= n for actor, n in needed)}
-        ring, stores = replica.ring, _stores_without_owner(runtime, current)
+        if heads is None:
+            heads = replica.freshness.heads([host], began)
+        needed, ring = joined(held, heads or {}), replica.ring
+        up = {peer for peer in others if peer == runtime.host_id or runtime.mesh.is_up(peer)}
+        lags = {peer: _lag(_held_by(runtime, peer), needed) for peer in up}
+        uncovered = _stores_without_owner(runtime, {peer for peer in up if not lags[peer]})
         is_moving = ring is None or ring.before is not None or not up <= set(ring.hosts)
-        if not stores and wanted is not None:
+        if not uncovered and heads is not None:
             return None
-        can_improve = not stores or up != current or (is_moving and runtime.group.quorum_reachable)
-        if now() - began >= timeout_s or not up or not can_improve:
-            break
+        can_move = is_moving and runtime.group.quorum_reachable
+        can_improve = not uncovered or any(lags.values()) or can_move
+        progress = (ring, lags, runtime.stores.exchange.states_served)
+        last_progress, idle_polls = progress, (idle_polls + 1 if progress == last_progress else 0)
+        # Polls are counted, so that a stall of this host's event loop is not blamed on the others.
+        is_over = idle_polls * POLL_S >= IDLE_MAX_S or now() - began >= timeout_s
+        if is_over or runtime.is_killed or not up or not can_improve:
+            return _diagnose(runtime, host, uncovered, up, is_moving)
         await asyncio.sleep(POLL_S)
+
+
+def _diagnose(
+    runtime: Runtime, host: str, stores: list[str], up: set[str], is_moving: bool
+) -> Shortage:
+    """Say why `stores` have no current copy among `up`. Without `stores`, `host` did not answer."""
     if not stores:
         what = f"host {host} does not answer, and may have store updates that no other host has"
         return Shortage("unknown", what, "If it still runs, repair its connections first.")
     more = " and others" if stores[STORES_SHOWN:] else ""
     names = f"{'stores' if stores[1:] else 'store'} {', '.join(stores[:STORES_SHOWN])}{more}"
-    if not _stores_without_owner(runtime, up):
-        what = f"host {host} has updates that the other owners of {names} may lack"
+    down = ", ".join(sorted(runtime.configuration.ids - up - {host}))
+    cause = f" (down: {down})" if down else ""
+    # A new owner that has confirmed nothing yet does not replace an owner that is down.
+    holders = {peer for peer in up if not down or any(_held_by(runtime, peer).values())}
+    if not _stores_without_owner(runtime, holders):
+        what = f"host {host} has updates that the other owners of {names} may lack{cause}"
         remedy = "Wait. If the host that made the updates is down, start it or remove it."
         return Shortage("updates_pending", what, remedy)
-    what = f"some keys of {names} have no reachable copy without host {host}"
-    if is_moving and up:
+    what = f"some keys of {names} have no reachable copy without host {host}{cause}"
+    if is_moving and up and not down:  # a move waits for every member
         return Shortage("keys_moving", what, "Wait until the keys have reached their new owners.")
     remedy = "Start the hosts that are down. With `replicas=1`, keys are unavailable during a stop."
     return Shortage("only_copy", what, remedy)
+
+
+def _held_by(runtime: Runtime, host: str) -> Mapping[int, int]:
+    is_local = host == runtime.host_id
+    return runtime.stores.replica.applied if is_local else runtime.replication.held_by(host)
+
+
+def _lag(held: Mapping[int, int], needed: Mapping[int, int]) -> int:
+    """Count the updates that `held` lacks, among those that hosts replicate to each other."""
+    actors = (actor for actor in needed if GROUP < actor < BESIDE_LOGS)
+    return sum(max(0, needed[actor] - held.get(actor, 0)) for actor in actors)
 
 
 def _stores_without_owner(runtime: Runtime, hosts: set[str]) -> list[str]:
@@ -83,6 +111,6 @@ def _stores_without_owner(runtime: Runtime, hosts: set[str]) -> list[str]:
         replicas
         for replicas in set(stores.values())
         if placement is None
-        or any(hosts.isdisjoint(placement.former(one, replicas)) for one in range(PARTITIONS))
+        or any(hosts.isdisjoint(placement.former(part, replicas)) for part in range(PARTITIONS))
     }
     return sorted(repr(name) for name, replicas in stores.items() if replicas in uncovered)

@@ -19,7 +19,7 @@ STOP_WAIT_MIN_S = 1.0
 """A stopping host waits this long for its last updates, even if its agents took all the time."""
 
 
-async def before_stopping(runtime: Runtime, until: float) -> None:
+async def hand_over_stores(runtime: Runtime, until: float) -> None:
     """Wait until other hosts have copies of this host's store data, or warn that they do not."""
     me, members = runtime.host_id, runtime.configuration.ids
     if not runtime.stores.is_open or len(members) < 2 or runtime.group.is_removed():

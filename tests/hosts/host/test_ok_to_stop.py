@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import quorate
+from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.health import survey
 from tests.hosts.agents.runs.hosts import pause
@@ -158,6 +159,76 @@ def test_the_only_owner_of_keys_warns_without_delaying_its_stop():
         assert "'notes'" in warnings(host)[0]
 
     on_cluster(3, test)
+
+
+async def block_a_move(cluster):
+    """Add a member while an owner is dead, so that the move of keys waits for that owner."""
+    await fill(cluster.hosts["a"], replicas=2)
+    await pause(3)
+    await cluster.kill("c")
+    await pause(3)
+    joiner = await cluster.restart("x", join=True)
+    await cluster.hosts["a"].members.add("x", joiner.address)
+    await pause(10)
+
+
+@pytest.mark.parametrize("stopped", ["b", "abdex"])
+def test_a_stop_does_not_wait_for_a_blocked_move(stopped):
+    async def test(cluster):
+        await block_a_move(cluster)
+        host, now = cluster.hosts["b"], asyncio.get_running_loop().time
+        began = now()
+        await asyncio.gather(*map(cluster.stop_host, stopped))
+        assert now() - began < 10
+        assert "down: " in warnings(host)[0]
+
+    on_cluster(5, test)
+
+
+def test_a_dead_owner_is_the_reason_until_its_keys_have_new_copies():
+    async def test(cluster):
+        await block_a_move(cluster)
+        while problems := (await cluster.hosts["a"].ok_to_stop("b", timeout=0.4)).problems:
+            assert [problem.kind for problem in problems] == ["only_copy"]
+            assert "(down: c)" in problems[0].text
+            await pause(0.1)
+
+    on_cluster(5, test)
+
+
+def test_a_kill_ends_the_wait_of_a_graceful_stop():
+    async def test(cluster):
+        await block_a_move(cluster)
+        host, now = cluster.hosts["b"], asyncio.get_running_loop().time
+        stopping = asyncio.create_task(cluster.stop_host("b"))
+        await pause(0.5)
+        assert not stopping.done()
+        began = now()
+        await host.kill()
+        assert now() - began < 0.2
+        await stopping
+
+    on_cluster(5, test)
+
+
+def test_a_stop_waits_while_a_long_move_advances(monkeypatch):
+    start = Exchange.__init__
+    slow = ExchangeConfig(rate_bytes_s=1 << 20, burst_bytes=1 << 16)
+    monkeypatch.setattr(
+        Exchange, "__init__", lambda self, data, **parts: start(self, data, **parts, config=slow)
+    )
+
+    async def test(cluster):
+        first, now = cluster.hosts["a"], asyncio.get_running_loop().time
+        for key in KEYS:
+            await first.store("notes").put(key, bytes(200_000))
+        await grow(cluster)
+        began = now()
+        await cluster.stop_host("a")
+        assert now() - began > 5
+        assert not warnings(first)
+
+    on_cluster(1, test)
 
 
 @pytest.mark.parametrize("then", ["restart", "remove"])
