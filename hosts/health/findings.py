@@ -24,6 +24,8 @@ class Findings:
     """Hosts of a release without health reports, with their links if they returned them."""
     agents: dict[str, Any] | None = None
     """See `Census.take`."""
+    are_all_drained: bool = False
+    """Whether there are hosts that run agents, and all of them are drained."""
     stalled: dict[str, Any] | None = None
     """See `StalledWork.find`."""
     unserved: list[dict[str, Any]] = field(default_factory=list[dict[str, Any]])

@@ -72,6 +72,8 @@ class Survey:
         found = Findings(me, {me: own})
         if own["in_service"]:
             found.agents = await self._census.take()
+            rows = self._runtime.agents.parts.hosts.rows.values()
+            found.are_all_drained = bool(rows) and all(row.draining for row in rows)
             found.stalled = await self.stalled.find()
             for _ in range(2):
                 ways = {host: found.way_to(host) for host in found.absent}

@@ -93,7 +93,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
             problems += _of_lasting_errors(host, report)
         problems += _of_rollbacks(found)
         problems += _of_stores(found)
-        problems += _of_agents(found.agents or {}, (found.stalled or {}).get("without_class", 0))
+        problems += _of_agents(found)
         problems += _of_stalled_work(found.stalled or {})
         problems += _of_queues(found.unserved)
     problems.sort(key=lambda one: KINDS.index(one.kind))
@@ -371,8 +371,12 @@ def _of_queues(unserved: Sequence[dict[str, Any]]) -> Iterator[Found]:
         yield Found("queue_unserved", [], what, "The dashboard's Queues view marks each one.")
 
 
-def _of_agents(agents: dict[str, Any], without_class: int) -> Iterator[Found]:
-    if (unplaced := agents.get("unplaced", 0) - without_class) > 0:
+def _of_agents(found: Findings) -> Iterator[Found]:
+    agents, without_class = found.agents or {}, (found.stalled or {}).get("without_class", 0)
+    if found.are_all_drained:
+        what = "no agent can be placed, because every host is drained"
+        yield Found("agents_unplaced", [], what, "Run `quorate hosts undrain ID` for a host.")
+    elif (unplaced := agents.get("unplaced", 0) - without_class) > 0:
         what = f"no host runs {_count(unplaced, 'agent')}"
         remedy = (
             "If this persists, start or undrain a host that has the class and free capacity: see "

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
+from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.directory.hosts import HOSTS_MAX, NAMESPACE
 
 PREFIX: Final = "override/"
@@ -21,6 +22,12 @@ def read(group: Group, host: str) -> dict[str, Any]:
     names = ("draining", "labels", "capacity")
     rows = {name: group.machine.kv_get(f"{PREFIX}{host}/{name}", NAMESPACE) for name in names}
     return {name: record_of(row).value for name, row in rows.items() if row is not None}
+
+
+def drain_keys(machine: Machine) -> list[str]:
+    """Return the keys of all stored drains."""
+    rows = machine.kv_range(prefix=PREFIX, ns=NAMESPACE, limit=HOSTS_MAX)
+    return [row.key for row in rows if row.key.endswith("/draining")]
 
 
 async def store(group: Group, host: str, change: Mapping[str, Any], timeout_s: float) -> None:

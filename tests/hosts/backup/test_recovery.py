@@ -9,6 +9,7 @@ import pytest
 
 import quorate
 from quorate import Cluster, Host, UsageError, WrongDataFolder
+from quorate.hosts.agents.directory import overrides
 from quorate.hosts.datadir import diverged
 from tests.scenarios import FAST, run_real
 
@@ -43,5 +44,26 @@ def test_a_doubted_copy_of_a_lost_hosts_folder_can_go_on_alone(tmp_path: Path) -
             await host.store("carts").put("ann", 3, consistency="strong")
         with pytest.raises(UsageError, match="it is the only voter of its group"):
             quorate.recover(copy)
+
+    run_real(scenario())
+
+
+@pytest.mark.parametrize("how", ["restore", "recover"])
+def test_a_new_group_keeps_labels_but_no_drains(tmp_path: Path, how: str) -> None:
+    async def scenario() -> None:
+        async with Cluster.local(3, folder=tmp_path / "recover", **FAST) as old:
+            host = old.hosts["a"]
+            await host.agents.set_labels({"zone": "eu"})
+            await host.agents.drain("a")
+            await host.agents.drain("b")
+            await host.backup(tmp_path / "backup")
+        if how == "restore":
+            quorate.restore(tmp_path / "backup", [tmp_path / how / "a"])
+        else:
+            quorate.recover(tmp_path / how / "a")
+        async with Host("a", data=tmp_path / how / "a", **FAST) as host:
+            await host.ready(30)
+            assert overrides.read(host.group, "a") == {"labels": {"zone": "eu"}}
+            assert overrides.read(host.group, "b") == {}
 
     run_real(scenario())
