@@ -21,6 +21,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.requests import Reply, answer
+from quorate.core.old_releases import OLD_RELEASE, Unsupported
 from quorate.core.pages import Budget
 from quorate.hosts.agents.directory import overrides
 from quorate.hosts.agents.health.goals import Goals
@@ -104,8 +105,7 @@ class Asking:
         task.add_done_callback(self._tasks.discard)
 
     async def _ask(self, host: str, method: str, args: list[Any], until: float) -> Any:
-        left_s = until - self._now()
-        if left_s <= 0:
+        if not (left_s := self._left_s(until)):
             raise Timeout(f"host {host!r} could not be asked before the deadline")
         return await self._group.requests.ask(host, method, args, left_s)
 
@@ -235,7 +235,13 @@ class Asking:
         await self.catch_up(until)
         if host not in (members := self._world.members()):
             raise NotFound(f"host {host!r} is not a member; members are {', '.join(members)}")
-        await overrides.store(self._group, host, change, max(0.0, until - self._now()))
+        is_old = self._is_up(host) and self._group.versions.release_of(host) == OLD_RELEASE
+        if is_old and None in change.values():
+            raise Unsupported(
+                f"host {host!r} runs an earlier release, which cannot return to its own labels and "
+                "capacity while it runs: upgrade or stop it first. Nothing was changed"
+            )
+        await overrides.store(self._group, host, change, self._left_s(until))
         # A host that has just died keeps its row until its lease ends.
         while host in self._hosts.rows and not self._is_up(host):
             if self._now() >= until:
@@ -253,7 +259,7 @@ class Asking:
 
         Raises `Unavailable`.
         """
-        await self._group.read_point("linearizable", max(0.0, until - self._now()))
+        await self._group.read_point("linearizable", self._left_s(until))
         self._look_at_hosts()
 
     async def hear_hosts(self, until: float) -> None:
@@ -284,6 +290,9 @@ class Asking:
         with suppress(QuorateError):  # the classes of an unreachable host are of no use
             await self._ask(host, SETTINGS, [{}, self._left_ms(until)], until)
 
+    def _left_s(self, until: float) -> float:
+        return max(0.0, until - self._now())
+
     def _left_ms(self, until: float) -> int:
         return max(1, int((until - self._now()) * 1000 * ASK_SHARE_RATIO))
 
@@ -292,11 +301,11 @@ class Asking:
         _check_settings(change)
 
         async def work() -> bool:
-            if len(args) > 2:
+            if IS_STORED in args[2:]:
                 await self.catch_up(until)
             else:  # the requester runs an earlier release, or changes nothing
-                await overrides.store(self._group, self._host_id, change, until - self._now())
-            await self._lease.tell(max(0.0, until - self._now()))
+                await overrides.store(self._group, self._host_id, change, self._left_s(until))
+            await self._lease.tell(self._left_s(until))
             return True
 
         self._answer(work(), reply)
@@ -321,8 +330,8 @@ class Asking:
         until = self._now() + int(args[0]) / 1000
 
         async def work() -> int:
-            if len(args) < 2:  # the requester runs an earlier release
-                await self.settings(self._host_id, {"draining": True}, until - self._now())
+            if IS_STORED not in args[1:]:  # the requester runs an earlier release
+                await self.settings(self._host_id, {"draining": True}, self._left_s(until))
             return await self._drain.run(until)
 
         self._answer(work(), reply)

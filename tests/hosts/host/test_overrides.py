@@ -3,6 +3,7 @@
 import pytest
 
 import quorate
+from quorate.core.old_releases import OLD_RELEASE
 from quorate.hosts.agents.api import remote
 from quorate.hosts.agents.directory import overrides
 from quorate.hosts.agents.directory.host_lease import HostLease
@@ -138,3 +139,48 @@ def test_a_setting_that_could_not_be_published_is_not_stored():
         assert overrides.read(host.group, "a") == {}
 
     on_cluster(1, test)
+
+
+def test_a_running_host_of_an_earlier_release_cannot_be_reset(monkeypatch):
+    async def test(cluster):
+        host = cluster.hosts["a"]
+        await serve(*cluster.hosts.values())
+        monkeypatch.setattr(host.group.versions, "release_of", lambda peer: OLD_RELEASE)
+        await host.agents.set_labels({"zone": "eu"}, "b")
+        await host.agents.undrain("b")
+        with pytest.raises(quorate.UsageError, match="earlier release"):
+            await host.agents.reset_host("b")
+        assert overrides.read(host.group, "b") == {"labels": {"zone": "eu"}}
+        await cluster.stop_host("b")
+        await pause(3)
+        await host.agents.reset_host("b")
+        assert overrides.read(host.group, "b") == {}
+
+    on_cluster(3, test)
+
+
+@pytest.mark.parametrize(
+    ("method", "args"), [(remote.SETTINGS, [{"draining": True}, -1]), (remote.DRAIN, [-1])]
+)
+def test_a_request_whose_deadline_has_passed_is_not_a_usage_error(method, args):
+    async def test(cluster):
+        await serve(*cluster.hosts.values())
+        with pytest.raises(quorate.Unavailable):
+            await cluster.hosts["a"].group.requests.ask("b", method, args, 1)
+
+    on_cluster(3, test)
+
+
+def test_health_warns_while_every_host_is_drained():
+    async def test(cluster):
+        host = cluster.hosts["a"]
+        await serve(*cluster.hosts.values())
+        for name in cluster.hosts:
+            assert await host.health()
+            await host.agents.drain(name)
+        (problem,) = (await host.health()).problems
+        assert problem.kind == "agents_unplaced" and "every host is drained" in problem.text
+        await host.agents.undrain("b")
+        assert await host.health()
+
+    on_cluster(3, test)
