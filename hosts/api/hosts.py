@@ -170,8 +170,10 @@ async def set_labels(call: Call, request: SetLabels) -> LabelsSet:
 
     The body is the map of labels.
     """
+    from quorate.hosts.settings.config import check_labels
+
     labels = request.labels or {}
-    call.host.settings.check_labels(labels)
+    check_labels(call.host.settings, labels)
     await call.host.agents.set_labels(labels, request.id, timeout=call.timeout)
     return LabelsSet(labels)
 

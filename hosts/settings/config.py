@@ -197,21 +197,8 @@ class Settings:
         """The "name:port" for DNS discovery, or None if the peers are listed."""
         return self.peers.removeprefix("dns:") if isinstance(self.peers, str) else None
 
-    def check_labels(self, labels: Mapping[str, str]) -> None:
-        """Raise `ConfigError` for a label that would publish this host's secret or a token."""
-        secrets = [
-            one for one in (self.secret, self.admin_token, *self.admin_tokens.values()) if one
-        ]
-        if any(
-            secret in f"{name}={value}"
-            for name, value in labels.items()
-            for secret in secrets
-            if len(secret) >= TOKEN_CHARS_MIN
-        ):
-            raise ConfigError("a label holds this host's secret or a token, and labels are public")
-
     def __post_init__(self) -> None:
-        self.check_labels(self.labels)
+        check_labels(self, self.labels)
         for name in ("listen", "advertise", "admin", "peers_name"):
             refuse_credentials(getattr(self, name) or "", name.removesuffix("_name"))
         if (name := self.peers_name) is not None and (
@@ -282,6 +269,16 @@ class Settings:
                 "admin_tls takes no authority: clients of the admin API authenticate with a "
                 "token, not with a certificate"
             )
+
+
+def check_labels(settings: Settings, labels: Mapping[str, str]) -> None:
+    """Raise `ConfigError` for a label that would publish a host's secret or one of its tokens."""
+    secrets = (settings.secret or "", settings.admin_token or "", *settings.admin_tokens.values())
+    texts = (*labels, *labels.values())
+    if any(
+        len(secret) >= TOKEN_CHARS_MIN and secret in text for secret in secrets for text in texts
+    ):
+        raise ConfigError("a label holds this host's secret or a token, and labels are public")
 
 
 def check_host_id(host_id: str) -> str:

@@ -235,7 +235,7 @@ def test_health_does_not_blame_the_network_for_a_throttled_host():
         while True:
             machine.pause()
             try:
-                await wait(0.45)
+                await wait(1.2)  # long enough for its peers to close their connections
             finally:
                 machine.resume()
             await wait(0.02)
