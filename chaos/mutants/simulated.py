@@ -37,7 +37,6 @@ from quorate.core.raft.journal import Journal
 from quorate.core.raft.journal_records import KEY
 from quorate.core.raft.replicated import MachineState
 from quorate.core.raft.state import Done, Results
-from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.wire.frames import chunk_frame
 from quorate.core.wire.lanes import Lanes
 
@@ -192,9 +191,9 @@ class MixedVersions(VirtualFolder):
         files: MachineDisk,
         path: Path,
         loop: asyncio.AbstractEventLoop,
-        faults: StorageFaults = NO_FAULTS,
+        *more: Any,
     ) -> None:
-        super().__init__(files, path, loop, faults)
+        super().__init__(files, path, loop, *more)
         machine_class = SkippingMachine if path.name == "a" else NewMachine
         self.state.machine = machine_class(self.state.store)
 
