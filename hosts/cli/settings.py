@@ -67,6 +67,7 @@ def _gather_tokens(args: argparse.Namespace, values: dict[str, Any]) -> None:
     """Merge the tokens. An option overrides only the file's token for the same role."""
     if not isinstance(values.get("admin_tokens", {}), dict):
         raise ConfigError(f"{args.config}: admin_tokens must be a table of tokens, by role")
+    has_table = "admin_tokens" in values
     tokens = cast("dict[str, Any]", values.pop("admin_tokens", {}))
     admin = read_token(args.admin_token_file) if args.admin_token_file else args.token
     if admin is not None:
@@ -77,6 +78,11 @@ def _gather_tokens(args: argparse.Namespace, values: dict[str, Any]) -> None:
             tokens[role] = read_token(file)
     if tokens:
         values["admin_tokens"] = tokens
+    elif has_table and "admin_token" not in values:
+        raise ConfigError(
+            f"{args.config}: admin_tokens is empty, which would leave the admin API open: add a "
+            "token, or remove the table"
+        )
 
 
 def secret_files(args: argparse.Namespace) -> list[str]:

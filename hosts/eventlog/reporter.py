@@ -157,7 +157,7 @@ class Reporter:
         self._tell("snapshot.made", text, index=index, size_bytes=size_bytes)
 
     def _on_partition(self, event: PartitionEvent) -> None:
-        if self._stopping:  # the other hosts are often stopping too
+        if self._stopping or self._is_removed:  # the others are stopping too, or reject this host
             return
         status, level = event.status, "warning" if self._was_led else "info"
         for peer in event.peers:

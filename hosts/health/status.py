@@ -32,7 +32,9 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         "revision": machine.revision,
         "version": VERSION,
         "command_version": machine.command_version,
-        "upgrade_waits_for": group.versions.why_not(COMMAND_VERSION) or None,
+        "upgrade_waits_for": None
+        if group.is_removed()
+        else group.versions.why_not(COMMAND_VERSION) or None,
         "waits_for": None if group.is_removed() else runtime.bootstrap.waits_for(group.leader),
         "group": runtime.configuration.group or None,
         "folder": journal.folder_id,

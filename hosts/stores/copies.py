@@ -86,8 +86,8 @@ def _diagnose(
     what = f"some keys of {names} have no reachable copy without host {host}{cause}"
     if is_moving and up and not down:  # a move waits for every member
         return Shortage("keys_moving", what, "Wait until the keys have reached their new owners.")
-    remedy = "Start the hosts that are down. With `replicas=1`, keys are unavailable during a stop."
-    return Shortage("only_copy", what, remedy)
+    remedy = "With `replicas=1`, keys are unavailable during a stop."
+    return Shortage("only_copy", what, f"Start {down}. {remedy}" if down else remedy)
 
 
 def _held_by(runtime: Runtime, host: str) -> Mapping[int, int]:

@@ -270,3 +270,8 @@ def test_a_label_cannot_publish_a_token_of_the_host() -> None:
                 await host.request("hosts.set_labels", id="a", labels={"note": TOKEN})
 
     run_real(scenario())
+
+
+def test_an_empty_table_of_tokens_does_not_open_the_admin_api() -> None:
+    with pytest.raises(ConfigError, match="admin_tokens is empty"):
+        host_from('admin = "127.0.0.1:0"\n[admin_tokens]')
