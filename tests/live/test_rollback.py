@@ -100,11 +100,18 @@ def test_a_damaged_member_is_reported_and_copies_the_others(trees, tmp_path, rol
     def start(name, **more):
         return quorate.Host(name, data=tmp_path / name, peers=peers, secret=SECRET, **more)
 
-    async def run_all(check, **more):
+    async def run_all(check, late="", **more):
         hosts = {name: start(name, **more) for name in peers}
         try:
-            await asyncio.gather(*(host.start() for host in hosts.values()))
+            await asyncio.gather(*(hosts[name].start() for name in hosts if name != late))
             await hosts["a"].ready(60)
+            if late:
+                await hosts[late].start()
+            for _ in range(600):  # finalizing needs a connection to every member
+                members = [one for host in hosts.values() for one in host.status()["members"]]
+                if len(members) == 9 and all(member["version"] for member in members):
+                    break
+                await asyncio.sleep(0.1)
             await check(hosts)
         finally:
             await asyncio.gather(*(host.stop() for host in hosts.values()))
@@ -127,7 +134,8 @@ def test_a_damaged_member_is_reported_and_copies_the_others(trees, tmp_path, rol
         damaged = run_python(trees["c28c9a2"], "-c", FLUSH, tmp_path / name, name)
         assert damaged.returncode == 0, damaged.stderr
     if rolled_back == "c":
-        asyncio.run(asyncio.wait_for(run_all(is_reported), 120))
+        # As the leader, it would record its lost version again, and so have the others' state.
+        asyncio.run(asyncio.wait_for(run_all(is_reported, late="c"), 120))
     asyncio.run(asyncio.wait_for(run_all(is_consistent), 120))
 
 
