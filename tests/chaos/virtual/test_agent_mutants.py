@@ -22,7 +22,7 @@ KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "lease-ignored": (3, ("after it had acted under", "lease had ended")),
     "commit-unfenced": (0, ("its current epoch is",)),
     "timer-unfenced": (3, ("lease had ended", "had reassigned the agent to")),
-    "message-unfenced": (30, ("from superseded sender",)),
+    "message-unfenced": (156, ("from superseded sender",)),
     "old-cache-served": (0, ("but its state machine has",)),
     "loser-erases-winner": (50, ("ended at",)),
     "reminder-not-settled": (0, ("was written to strong state",)),
