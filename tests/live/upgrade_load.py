@@ -59,7 +59,10 @@ class Worker(quorate.Agent):
         await self.state.put(item, await self.state.get(item, default=0) + 1)
 
     async def tallies(self) -> dict[str, int]:
-        return {key: await self.state.get(key) for key in await self.state.keys("")}
+        counts = {}
+        while keys := await self.state.keys("", after=max(counts, default="")):
+            counts |= {key: await self.state.get(key) for key in keys}
+        return counts
 
     @quorate.durable
     async def process(self, item: str) -> str:
