@@ -1,4 +1,4 @@
-"""The refusal of something that a host does not support, and its texts in the old releases.
+"""The refusal of something that a host does not support, and its messages in the old releases.
 
 From 0.2.0 on, hosts announce their release and mark such a refusal on the wire. The releases before
 it do neither: they send a plain `UsageError`, and recognize this release's refusals by their text.
@@ -17,7 +17,7 @@ OLD_RELEASE: Final = "0.1.0"
 UNSUPPORTED: Final = "unsupported"
 """The field that marks an `Unsupported` error on the wire. The old releases ignore it."""
 
-# The old releases look for these texts in the errors of this release. Do not reword them.
+# The old releases look for these phrases in the errors of this release. Do not reword them.
 NO_METHOD: Final = "has no method"
 NO_CALL: Final = "knows no call"
 NO_READ: Final = "a client cannot read"

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import os
 import shutil
 import subprocess
 import time
@@ -18,6 +17,7 @@ from typing import Any
 
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems.base import LEADER_POLL_S, Missing, System, Work
+from quorate.bench.systems.peer_python import cache_folder
 from quorate.bench.systems.processes import HOSTS, run_load
 from quorate.chaos.process.errors import ChildFailed
 from quorate.core.wire.ports import free_addresses
@@ -31,7 +31,7 @@ def client_binary() -> Path:
     """The built load client; built if its source changed. Raises `Missing`."""
     sources = [CLIENT / name for name in ("main.go", "go.mod", "go.sum")]
     digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()[:12]
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "quorate-bench"
+    cache = cache_folder()
     binary = cache / f"etcd_load-{digest}"
     if binary.exists():
         return binary

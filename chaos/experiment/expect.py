@@ -3,7 +3,7 @@
 A host is excused while it is down or paused. For operations that need a majority, it is also
 excused while it cannot reach one, or reaches one only over narrow links. A host whose disk is slow
 or stalled is excused too. Nobody is excused while that would leave no host to serve the operations,
-or if the expectation names its hosts. An expectation with nothing to judge is unknown.
+or if the expectation names its hosts. An expectation with nothing to check is unknown.
 """
 
 from __future__ import annotations

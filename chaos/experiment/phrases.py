@@ -105,7 +105,7 @@ def sentence(value: object, what: str) -> str:
 def targets(text: str, known: Sequence[str], usage: str = "") -> tuple[str, ...]:
     """Parse a list such as "the leader, b and a follower" into names from `known`.
 
-    `usage` is the error message for a phrase such as "a by 3 s", which is no misspelled name.
+    `usage` is the error message for a phrase such as "a by 3 s", which is not a misspelled name.
     """
     found: list[str] = []
     for part in re.split(r" ?, ?(?:and )?| and ", text):

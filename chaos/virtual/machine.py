@@ -32,6 +32,7 @@ WAKE_STEPS_S = 0.5
 """After a longer pause, the host is notified that it was suspended, as by `hosts.waking`."""
 
 AHEAD_S_MAX = 1.0
+"""A wall clock that is ahead by more than this is reset when a host or its stores start."""
 
 
 class MachineListener(Protocol):

@@ -73,7 +73,7 @@ class _RelayedRoute:
 
 
 @dataclass(slots=True)
-class _Trials:
+class _RouteTrials:
     """The padded probes that compare the direct link to one target with a relayed route."""
 
     count: int = 0
@@ -125,7 +125,7 @@ class Relay:
         """By target. A target without a relayed route is reached by its direct link."""
         self._offers: dict[str, str] = {}
         """By target, a host through which a probe has returned since the last check."""
-        self._trials: dict[str, _Trials] = {}
+        self._trials: dict[str, _RouteTrials] = {}
         self._route_numbers: dict[str, int] = {}
         self._newest_routes: dict[tuple[str, object], int] = {}
         """The highest route number received, by (sender, incarnation)."""
@@ -248,7 +248,7 @@ class Relay:
 
     def _send_trial(self, peer: str, first_hops: list[str], now: float) -> None:
         """Send a padded probe through each host, with backoff because it loads the links."""
-        trials = self._trials.setdefault(peer, _Trials())
+        trials = self._trials.setdefault(peer, _RouteTrials())
         if now >= trials.due_at:
             trials.count += 1
             trials.due_at, trials.gap_s = now + trials.gap_s, min(2 * trials.gap_s, TRIAL_GAP_MAX_S)

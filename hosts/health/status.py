@@ -13,6 +13,8 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
     """Return the Raft status and the members as plain values."""
     group, machine = runtime.group, runtime.folder.state.machine
     engine, journal = runtime.raft.engine, runtime.raft.journal
+    is_removed = group.is_removed()
+    upgrade_waits_for = None if is_removed else group.versions.why_not(COMMAND_VERSION)
     return {
         "address": address,
         "ready": in_service
@@ -20,10 +22,10 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         and group.submitter.proposer.quorum_reachable
         and not engine.storage_full
         and not group.stalled
-        and not group.is_removed(),
+        and not is_removed,
         "stalled": group.stalled or None,
         "storage_full": engine.storage_full,
-        "role": "removed" if group.is_removed() else engine.statistics().get("role"),
+        "role": "removed" if is_removed else engine.statistics().get("role"),
         "leader": group.leader,
         "term": group.term,
         "commit_index": engine.commit_index,
@@ -32,10 +34,8 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         "revision": machine.revision,
         "version": VERSION,
         "command_version": machine.command_version,
-        "upgrade_waits_for": None
-        if group.is_removed()
-        else group.versions.why_not(COMMAND_VERSION) or None,
-        "waits_for": None if group.is_removed() else runtime.bootstrap.waits_for(group.leader),
+        "upgrade_waits_for": upgrade_waits_for or None,
+        "waits_for": None if is_removed else runtime.bootstrap.waits_for(group.leader),
         "group": runtime.configuration.group or None,
         "folder": journal.folder_id,
         "digest": machine.digest.hex(),

@@ -82,7 +82,7 @@ class Jobs:
         if group.time.is_stale:
             await group.sync_time(left_s)
         elif not group.time.has_begun and not group.versions.why_not(JOBS_VERSION):
-            # a new cluster
+            # The cluster is new.
             await group.sync_time(left_s)
             await group.read_point("linearizable", left())
         if self.writes is self._old:

@@ -274,9 +274,9 @@ class Settings:
 def check_labels(settings: Settings, labels: Mapping[str, str]) -> None:
     """Raise `ConfigError` for a label that would publish a host's secret or one of its tokens."""
     secrets = (settings.secret or "", settings.admin_token or "", *settings.admin_tokens.values())
-    texts = (*labels, *labels.values())
+    public = (*labels, *labels.values())
     if any(
-        len(secret) >= TOKEN_CHARS_MIN and secret in text for secret in secrets for text in texts
+        len(secret) >= TOKEN_CHARS_MIN and secret in text for secret in secrets for text in public
     ):
         raise ConfigError("a label holds this host's secret or a token, and labels are public")
 
@@ -300,8 +300,8 @@ def make_settings(values: Mapping[str, Any], *, where: str = "settings") -> Sett
             raise ConfigError(f"{where}: unknown setting {key!r}{suggestion(key, hints)}")
         known[key] = _checked(f"{where}: {key}", value, hints[key])
         if key not in (*SHARED, "labels"):  # `Host` checks the former, and a label is any text.
-            texts = known[key].values() if isinstance(known[key], dict) else [known[key]]
-            for text in (one for one in texts if isinstance(one, str)):
+            entries = known[key].values() if isinstance(known[key], dict) else [known[key]]
+            for text in (one for one in entries if isinstance(one, str)):
                 check_placeholder(text, f"{where}: {key}")
     return Settings(**known)
 

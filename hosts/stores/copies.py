@@ -20,7 +20,7 @@ IDLE_MAX_S: Final = 2.0
 STORES_SHOWN: Final = 5
 
 
-class Shortage(NamedTuple):
+class CopyShortage(NamedTuple):
     """What depends on one host, as a clause, and the remedy."""
 
     kind: str
@@ -30,7 +30,7 @@ class Shortage(NamedTuple):
 
 async def find_shortage(
     runtime: Runtime, host: str, others: Collection[str], timeout_s: float
-) -> Shortage | None:
+) -> CopyShortage | None:
     """Return None once every key has an owner among `others` with all that `host` has now.
 
     Waits up to `timeout_s` while replication or a move of keys advances. A kill ends the wait.
@@ -68,11 +68,11 @@ async def find_shortage(
 
 def _diagnose(
     runtime: Runtime, host: str, stores: list[str], up: set[str], is_moving: bool
-) -> Shortage:
+) -> CopyShortage:
     """Say why `stores` have no current copy among `up`. Without `stores`, `host` did not answer."""
     if not stores:
         what = f"host {host} does not answer, and may have store updates that no other host has"
-        return Shortage("unknown", what, "If it still runs, repair its connections first.")
+        return CopyShortage("unknown", what, "If it still runs, repair its connections first.")
     more = " and others" if stores[STORES_SHOWN:] else ""
     names = f"{'stores' if stores[1:] else 'store'} {', '.join(stores[:STORES_SHOWN])}{more}"
     down = ", ".join(sorted(runtime.configuration.ids - up - {host}))
@@ -82,12 +82,14 @@ def _diagnose(
     if not _stores_without_owner(runtime, holders):
         what = f"host {host} has updates that the other owners of {names} may lack{cause}"
         remedy = "Wait. If the host that made the updates is down, start it or remove it."
-        return Shortage("updates_pending", what, remedy)
+        return CopyShortage("updates_pending", what, remedy)
     what = f"some keys of {names} have no reachable copy without host {host}{cause}"
     if is_moving and up and not down:  # a move waits for every member
-        return Shortage("keys_moving", what, "Wait until the keys have reached their new owners.")
+        return CopyShortage(
+            "keys_moving", what, "Wait until the keys have reached their new owners."
+        )
     remedy = "With `replicas=1`, keys are unavailable during a stop."
-    return Shortage("only_copy", what, f"Start {down}. {remedy}" if down else remedy)
+    return CopyShortage("only_copy", what, f"Start {down}. {remedy}" if down else remedy)
 
 
 def _held_by(runtime: Runtime, host: str) -> Mapping[int, int]:

@@ -147,7 +147,7 @@ class StoresSubject(Subject):
         leader = self.world.leader()
         if leader is None or leader.host is None:
             return "nobody leads"
-        members = {member.id for member in leader.host.configuration.members}
+        members = set(leader.host.configuration.ids)
         return endings.differs(self.watch, members)
 
     def _differs(self) -> str:
@@ -159,7 +159,7 @@ class StoresSubject(Subject):
                 continue
             if machine.host.stores.cut_off():
                 return f"{machine.id} has not heard from the leader"
-            members = {member.id for member in machine.host.configuration.members}
+            members = set(machine.host.configuration.ids)
             for peer in self.world.running() if machine.id in members else ():
                 if peer.id in members - {machine.id} and not machine.host.mesh.is_up(peer.id):
                     return f"{machine.id} has not reconnected to {peer.id}"
