@@ -187,7 +187,12 @@ class Machine:
 
         def begin() -> None:
             del self._unbegun[work]
-            loop.create_task(work)
+            loop.create_task(work).add_done_callback(report)
+
+        def report(task: asyncio.Task[Any]) -> None:
+            # asyncio would report the error only if the garbage collector happened to run.
+            if not task.cancelled():
+                loop.call_exception_handler({"exception": task.exception()})
 
         life.run(begin)
 

@@ -46,11 +46,11 @@ class Scene(Farm):
         while host.state != "running":
             await real_wait(0.05)
         await host.agents.ready(30)
-        if self.kind == "job":
-            with suppress(quorate.Stopped):
+        with suppress(quorate.Stopped):
+            if self.kind == "job":
                 await host.queue("q").work(act, timeout=LIMIT_S, ttl=2, grace=1)
-        elif self.kind == "consumer group":
-            await host.topic("g").watch(group="all", retry=RETRY, timeout=LIMIT_S).work(act)
+            elif self.kind == "consumer group":
+                await host.topic("g").watch(group="all", retry=RETRY, timeout=LIMIT_S).work(act)
 
     async def restart_c(self):
         await self.c.host.stop()
