@@ -306,10 +306,25 @@ class StaleReplica(NotCommitted):
 
 
 class Overloaded(NotCommitted):
-    """A bounded queue is full, or a rate limit is exhausted. Back off and retry."""
+    """The call would have waited past its deadline, or a queue or a rate limit has no room.
+
+    Attributes:
+        retry_after: Seconds to wait before retrying. None if waiting may not help.
+    """
 
     retry_after: float | None = None
-    """For a rate limit, the expected seconds until enough is available. Otherwise None."""
+
+    def __init__(
+        self,
+        text: str,
+        *,
+        outcome: Outcome = "not_applied",
+        leader: str | None = None,
+        retry_after: float | None = None,
+    ) -> None:
+        super().__init__(text, outcome=outcome, leader=leader)
+        if retry_after is not None:
+            self.retry_after = retry_after
 
 
 class MailboxFull(Overloaded):

@@ -19,6 +19,7 @@ from quorate.core.errors import (
     CircularAsk,
     InvariantBroken,
     OutcomeUnknown,
+    Overloaded,
     QuorateError,
     Unavailable,
     UsageError,
@@ -35,7 +36,8 @@ class Retry:
     """A retry policy with exponential backoff.
 
     The wait starts at `delay` seconds and doubles up to `delay_max`. Jitter shortens each wait by
-    up to 50%. Two errors are never retried: a `UsageError`, and an update that may have happened
+    up to 50%. After `Overloaded`, the wait is at least the error's `retry_after`, up to
+    `delay_max`. Two errors are never retried: a `UsageError`, and an update that may have happened
     and has no request ID.
 
     Args:
@@ -216,7 +218,10 @@ async def _repeated(
         try:
             return await attempt(until - now())
         except Exception as error:
-            wait_s = backoff_s(retry.tries - left, retry.delay, retry.delay_max, chance())
+            jitter = chance()
+            wait_s = backoff_s(retry.tries - left, retry.delay, retry.delay_max, jitter)
+            if isinstance(error, Overloaded) and error.retry_after:
+                wait_s = max(wait_s, min(error.retry_after * (1 + jitter / 2), retry.delay_max))
             if not left or not repeats(error) or now() + wait_s >= until:
                 if perhaps is None or not _is_certain(error):
                     raise

@@ -23,6 +23,7 @@ from quorate.consistency.events.event import (
 )
 from quorate.consistency.events.port import LogPort
 from quorate.core import codec
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded, QuorateError, Stopped, Timeout
 from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
@@ -125,7 +126,8 @@ class StrongStrand:
             raise LimitExceeded(f"the event has over {limits.VALUE_BYTES_MAX} bytes")
         if len(self._queue) >= WAITING_EVENTS_MAX:
             raise Overloaded(
-                f"{WAITING_EVENTS_MAX} events are waiting to be appended here; slow down"
+                f"{WAITING_EVENTS_MAX} events are waiting to be appended here; slow down",
+                retry_after=FULL_RETRY_AFTER_S,
             )
         until = group.clock.monotonic() + group.seconds(timeout)
         loop = group.own_loop

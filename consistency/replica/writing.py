@@ -30,6 +30,7 @@ from quorate.consistency.replica.states import (
     new_entry,
 )
 from quorate.consistency.versions.hlc import HybridClock
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     LimitExceeded,
     Overloaded,
@@ -142,15 +143,19 @@ class Writer:
         if self._log.full:
             raise StorageFull("this host's disk is full; nothing was written")
         if self.unsynced_bytes > self._config.unsynced_bytes_max:
-            raise Overloaded(
-                f"{self.unsynced_bytes} bytes are waiting for this host's disk; slow down"
-            )
+            raise self._disk_is_behind()
         if size_bytes > VALUE_BYTES_MAX:
             raise LimitExceeded(
                 f"key {key!r}: {size_bytes} bytes; at most {VALUE_BYTES_MAX} are allowed"
             )
         if self.before_first_update is not None:
             self.before_first_update()
+
+    def _disk_is_behind(self) -> Overloaded:
+        return Overloaded(
+            f"{self.unsynced_bytes} bytes are waiting for this host's disk; slow down",
+            retry_after=FULL_RETRY_AFTER_S,
+        )
 
     def put(
         self,
@@ -284,9 +289,7 @@ class Writer:
         config = self._config
         self._check("", 0)
         if self.unsynced_bytes + size_bytes > config.unsynced_bytes_max:
-            raise Overloaded(
-                f"{self.unsynced_bytes} bytes are waiting for this host's disk; slow down"
-            )
+            raise self._disk_is_behind()
         if self._rows and (
             len(self._rows) + updates >= config.batch_updates_max
             or self._batch_bytes + size_bytes >= config.batch_bytes_max

@@ -63,6 +63,8 @@ class Pending:
     copies: int = 0
     sends: int = 0
     sent_at: float = 0.0
+    ahead_bytes: int = 0
+    """The bytes in flight when it was sent, including its own."""
     refused: Row | None = None
     """Why the last copy was refused."""
 

@@ -12,8 +12,8 @@ Invariants:
 - `ack_low` is the lowest sequence that is still waiting for its result. The state machine discards
   results below it and never applies a command below it, so a cancelled or timed-out call leaks
   nothing on either side.
-- At most `inflight_*_max` is in flight. Further commands wait here in order, up to `waiting_*_max`,
-  and the rest are rejected.
+- At most a window is in flight (`flow_control.py`). Further commands wait here, each flow in order,
+  if they can meet their deadlines and `waiting_*_max` has room. The rest are refused.
 - Nothing is sent while no leader is known, so those calls keep a definite outcome.
 """
 
@@ -21,9 +21,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
 from typing import Any
 
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError
+from quorate.core.group.flow_control import Window, WriteBacklog, flow_of
 from quorate.core.group.outcomes import Ending, Retry, ending_error, refusal_error, row_of
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,
@@ -41,6 +45,8 @@ BACKOFF_FIRST_S = 0.005
 BACKOFF_MAX_S = 0.1
 SILENCE_CHECK_S = 0.1
 SILENCE_MAX_S = 5.0
+EVICTION_SCAN_MAX = 1024
+"""How many of the newest commands are searched for those of the longest flow."""
 
 
 @dataclass(slots=True)
@@ -82,12 +88,18 @@ class Proposer:
     answered_sequence: int = -1
     queued_at: float = 0.0
     """When the commands after `answered_sequence` were last known to be waiting for their turn."""
+    sent_at: float = 0.0
     counters: Counters = field(default_factory=Counters)
+    backlog: WriteBacklog = field(default_factory=WriteBacklog)
+    window: Window = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.window = Window(self.limits.inflight_bytes_max)
 
     # --- events from callers ---------------------------------------------------------------------
 
-    def add(self, pending: Pending) -> None:
-        """Queue a command.
+    def add(self, pending: Pending, now: float) -> Ended:
+        """Queue a command, and return the commands that had to make room for it.
 
         Raises the error for `closed`, `LimitExceeded` if the command can never fit, or
         `Overloaded`. The command is then not queued.
@@ -97,18 +109,56 @@ class Proposer:
         limits = self.limits
         if pending.size_bytes > limits.command_bytes_max:
             raise limits.too_large(pending.size_bytes)
+        if self.backlog.is_standing and (refusal := self.backlog.admit(pending, now)):
+            raise refusal
+        ended: Ended = []
         if (
             len(self.waiting) >= limits.waiting_ops_max
             or self.waiting_bytes + pending.size_bytes > limits.waiting_bytes_max
         ):
-            raise Overloaded(
-                f"{len(self.waiting)} calls with {self.waiting_bytes} bytes are already waiting "
-                "on this host; slow down, or raise waiting_ops_max",
-                leader=self.leader,
-            )
+            ended = self._make_room(pending)
         self.counters.submitted += 1
         self.waiting[pending] = None
         self.waiting_bytes += pending.size_bytes
+        return ended
+
+    def _make_room(self, pending: Pending) -> Ended:
+        """Refuse the newest commands of the longest flow, so that it cannot lock out the others."""
+        text = (
+            f"{len(self.waiting)} calls with {self.waiting_bytes} bytes are already waiting on "
+            "this host; slow down, or raise waiting_ops_max"
+        )
+        refusal = partial(Overloaded, text, leader=self.leader, retry_after=FULL_RETRY_AFTER_S)
+        longest = self.backlog.longest
+        if self.backlog.is_standing and flow_of(pending.command) != longest:
+            lacking_bytes = self.waiting_bytes + pending.size_bytes - self.limits.waiting_bytes_max
+            evicted: Ended = []
+            for other in islice(reversed(self.waiting), EVICTION_SCAN_MAX):
+                if flow_of(other.command) == longest:
+                    evicted.append((other, refusal()))
+                    lacking_bytes -= other.size_bytes
+                    if lacking_bytes <= 0:
+                        self.backlog.statistics.refused += len(evicted)
+                        return self._refuse(evicted)
+        self.backlog.statistics.refused += 1
+        raise refusal()
+
+    def _refuse(self, ended: Ended) -> Ended:
+        for pending, _ in ended:
+            self.abandon(pending)
+        self.counters.ended_without_answer += len(ended)
+        return ended
+
+    def review(self, now: float) -> Ended:
+        """Let the flows take turns, and refuse the waiting commands that would be too late."""
+        if not self.waiting or now < self.backlog.admission.review_at:
+            return []
+        inflight_bytes = self.inflight_bytes + self.window.abandoned_bytes
+        ordered, refused = self.backlog.review(
+            self.waiting, len(self.inflight), inflight_bytes, now
+        )
+        self.waiting = dict.fromkeys(ordered)
+        return self._refuse([*refused])
 
     def abandon(self, pending: Pending) -> None:
         """Drop a command whose caller has left. The next batch acknowledges its sequence, after
@@ -117,8 +167,12 @@ class Proposer:
         if pending in self.waiting:
             del self.waiting[pending]
             self.waiting_bytes -= pending.size_bytes
+            if not self.waiting:
+                self.backlog.on_empty()
         elif self.inflight.get(pending.sequence) is pending:
             self._forget(pending)
+            if pending.copies:
+                self.window.on_abandoned(pending)
 
     def on_deadline(self, pending: Pending) -> QuorateError:
         """Drop a command that has timed out, and return the error for its caller."""
@@ -131,7 +185,9 @@ class Proposer:
         if pending.refused is not None:
             error = pending.refused.error
             if issubclass(error, Overloaded):
-                return Overloaded(pending.refused.text, leader=self.leader)
+                return Overloaded(
+                    pending.refused.text, leader=self.leader, retry_after=FULL_RETRY_AFTER_S
+                )
         return ending_error(Ending.TIMEOUT_UNSENT, leader=self.leader, detail=self.why_slow())
 
     # --- sending ----------------------------------------------------------------------------------
@@ -149,7 +205,7 @@ class Proposer:
             self.again.clear()
             self.counters.resent += sum(pending.sends > 0 for pending in chosen)
         if self.waiting:
-            chosen.extend(self._admit(session))
+            chosen.extend(self._admit(session, now))
         for pending in chosen:
             pending.copies += 1
             pending.sends += 1
@@ -180,32 +236,41 @@ class Proposer:
             size_bytes += pending.size_bytes
         return batches
 
-    def _admit(self, session: Session) -> list[Pending]:
+    def _admit(self, session: Session, now: float) -> list[Pending]:
         """Move the commands that fit the window from `waiting` to `inflight`, and number them."""
         limits = self.limits
         room_ops = limits.inflight_ops_max - len(self.inflight)
-        room_bytes = limits.inflight_bytes_max - self.inflight_bytes
+        ahead_bytes = self.inflight_bytes + self.window.abandoned_bytes
+        room_bytes = self.window.size_bytes - ahead_bytes
         inflight = self.inflight
+        # One command of any size may go, also now and then in case the abandoned ones were lost.
+        is_free = not inflight and (not ahead_bytes or now >= self.sent_at + limits.silence_s)
         sequence = session.next_sequence
         admitted: list[Pending] = []
         moved_bytes = 0
         for pending in self.waiting:
             size_bytes = pending.size_bytes
-            if room_ops <= 0 or (room_bytes < size_bytes and (inflight or admitted)):
+            if room_ops <= 0 or (room_bytes < size_bytes and (admitted or not is_free)):
                 break
             room_ops -= 1
             room_bytes -= size_bytes
             moved_bytes += size_bytes
             pending.sequence = sequence
+            pending.ahead_bytes = ahead_bytes + moved_bytes
             inflight[sequence] = pending
             sequence += 1
             admitted.append(pending)
         session.next_sequence = sequence
         self.inflight_bytes += moved_bytes
+        if admitted:
+            self.sent_at = now
         if len(admitted) == len(self.waiting):
             self.waiting.clear()
             self.waiting_bytes = 0
+            if self.backlog.is_standing:
+                self.backlog.on_empty()
         else:
+            self.backlog.on_blocked(now)
             for pending in admitted:
                 del self.waiting[pending]
             self.waiting_bytes -= moved_bytes
@@ -256,6 +321,7 @@ class Proposer:
                 continue
             pending = inflight.pop(sequence, None)
             if pending is None:
+                self.window.on_passed(sequence)
                 continue
             freed_bytes += pending.size_bytes
             settled.append((pending, result))
@@ -266,6 +332,9 @@ class Proposer:
             self.answered_sequence, self.queued_at = settled[-1][0].sequence, now
             latency = now - settled[0][0].sent_at
             self.silence_s += 0.1 * (4 * latency - self.silence_s)
+            is_opening = self.window.on_result(settled[-1][0], now)
+            if self.backlog.is_standing:
+                self.backlog.on_served(len(settled), freed_bytes, now, is_opening=is_opening)
             if self.again:
                 for pending, _ in settled:
                     self.again.pop(pending.sequence, None)
@@ -301,6 +370,7 @@ class Proposer:
         self.inflight.clear()
         self.again.clear()
         self.inflight_bytes = 0
+        self.window.forget_abandoned()
         self.session = None
         self.waiting_bytes += sum(pending.size_bytes for pending in renewed)
         self.waiting = {**renewed, **self.waiting}
@@ -340,6 +410,7 @@ class Proposer:
         if leader is not None:
             self.hold_until = 0.0
             self.backoffs = 0
+            self.window.forget_abandoned()
             self.resend_all()
 
     def resend_all(self) -> None:
@@ -425,5 +496,6 @@ class Proposer:
             "waiting_bytes": self.waiting_bytes,
             "inflight_ops": len(self.inflight),
             "inflight_bytes": self.inflight_bytes,
+            "window_bytes": self.window.size_bytes,
             **self.counters.totals(),
         }

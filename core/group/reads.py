@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group.deadlines import Deadlines
@@ -106,7 +107,8 @@ class Reads:
             raise ending_error(self._closed)
         if len(self._waiting) >= READS_WAITING_MAX:
             raise Overloaded(
-                f"{READS_WAITING_MAX} reads are already waiting on this host; slow down"
+                f"{READS_WAITING_MAX} reads are already waiting on this host; slow down",
+                retry_after=FULL_RETRY_AFTER_S,
             )
         now = self._clock.monotonic()
         read = Read(self, self._make_future(), now)

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Protocol, cast
 
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.clock import Clock
 from quorate.core.errors import (
     LimitExceeded,
@@ -34,6 +35,8 @@ from quorate.core.old_releases import MALFORMED, NO_METHOD, UNSUPPORTED, Unsuppo
 
 URGENT = "urgent"
 """The field that marks a message which must not wait behind data."""
+RETRY_AFTER = "retry_after"
+"""The field that marks an error as `Overloaded`. Earlier releases ignore it."""
 HEDGE = "keepalive.hedge"
 PING, COMPARE = "leader.ping", "leader.compare"
 SURVEY, REPLACE = "leader.survey", "leader.replace"
@@ -214,7 +217,10 @@ class Requests:
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
         if len(self._asked) >= PENDING_REQUESTS_MAX:
-            raise Overloaded(f"{PENDING_REQUESTS_MAX} requests to other hosts are already pending")
+            raise Overloaded(
+                f"{PENDING_REQUESTS_MAX} requests to other hosts are already pending",
+                retry_after=FULL_RETRY_AFTER_S,
+            )
         asked = _PendingRequest(self, self._next_id, peer, method, self._make_future())
         self._next_id += 1
         self._asked[asked.id] = asked
@@ -279,7 +285,8 @@ class Requests:
             self._counts["refused"] += 1
             reply(
                 Overloaded(
-                    f"host {self._host_id!r} is already handling {waiting} requests from this host"
+                    f"host {self._host_id!r} is already handling {waiting} requests from this host",
+                    retry_after=FULL_RETRY_AFTER_S,
                 )
             )
         else:
@@ -327,6 +334,8 @@ class Requests:
             message["error"] = [kind, str(answer)[:ERROR_TEXT_CHARS_MAX]]
             if isinstance(answer, Unsupported):
                 message[UNSUPPORTED] = True
+            if isinstance(answer, Overloaded) and answer.retry_after is not None:
+                message[RETRY_AFTER] = float(answer.retry_after)
         else:
             message["ok"] = answer
         if peer == self._host_id:
@@ -362,7 +371,7 @@ class Requests:
             return
         self._counts["answered"] += 1
         if message.get("error") is not None:
-            error = _error_of(message["error"], is_unsupported=UNSUPPORTED in message)
+            error = _error_of(message)
             self.end(asked, from_old_host(error) if self.is_old(peer) else error)
             return
         self._drop(asked)
@@ -398,11 +407,14 @@ class Requests:
         }
 
 
-def _error_of(error: object, *, is_unsupported: bool) -> QuorateError:
+def _error_of(message: dict[str, Any]) -> QuorateError:
+    error, retry_after = message["error"], message.get(RETRY_AFTER)
     parts = cast(list[object], error) if isinstance(error, list) else []
     kind, text = (str(parts[0]), str(parts[1])) if len(parts) == 2 else ("unknown", "no text")
     if kind == "usage":
-        return Unsupported(text) if is_unsupported else UsageError(text)
+        return Unsupported(text) if UNSUPPORTED in message else UsageError(text)
     if kind == "refused":
         return Refused(text)
+    if kind == "not_applied" and type(retry_after) is float:
+        return Overloaded(text, retry_after=retry_after)
     return NotCommitted(text) if kind == "not_applied" else OutcomeUnknown(text)

@@ -110,7 +110,8 @@ class Submitter:
         pending = Pending(
             command, size_bytes + COMMAND_OVERHEAD_BYTES, self._make_future(), deadline, self, now
         )
-        self.proposer.add(pending)
+        if evicted := self.proposer.add(pending, now):
+            self._end(evicted)
         pending.bucket = self._deadlines.add(deadline, pending)
         if not self._flush_planned:
             self._flush_planned = True
@@ -195,6 +196,8 @@ class Submitter:
             self._deadlines.wake()
 
     def _send(self, now: float) -> None:
+        if self.proposer.backlog.is_standing:
+            self._end(self.proposer.review(now))
         for batch in self.proposer.take(now):
             data = self._encode(batch.session, batch.ack_low, batch.commands())
             self._driver.submit(data, _Refused(self, batch))

@@ -1,7 +1,7 @@
-"""The send queues of one link: three bounded priority lanes.
+"""The send queues of one link: four bounded priority lanes.
 
-URGENT is sent before NORMAL, and NORMAL before BULK. Each lane keeps its order. A long message is
-chunked as it is sent, so an urgent message waits for one chunk at most.
+URGENT is sent first and BULK last. NORMAL and CALLS share the rest. Each lane keeps its order. A
+long message is chunked as it is sent, so an urgent message waits for one chunk at most.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from quorate.core.wire.limits import Lane, WireLimits
 CONTROL_FRAMES_MAX: Final = 64
 OVERHEAD_BYTES: Final = 64
 """The overhead counted for each queued message, so that many tiny ones also reach the limits."""
+_NORMAL_FIRST: Final = tuple(map(int, (Lane.URGENT, Lane.NORMAL, Lane.CALLS, Lane.BULK)))
+_CALLS_FIRST: Final = tuple(map(int, (Lane.URGENT, Lane.CALLS, Lane.NORMAL, Lane.BULK)))
 _MESSAGE: Final = int(Kind.MESSAGE)
 
 
@@ -36,13 +38,14 @@ class Lanes:
     def __init__(self, limits: WireLimits) -> None:
         self._limits = limits
         self._max = tuple(limits.queue_bytes_max(lane) for lane in Lane)
-        self._queues: tuple[deque[bytes | _Long], ...] = (deque(), deque(), deque())
+        self._queues = tuple(deque[bytes | _Long]() for _ in Lane)
+        self._order = _NORMAL_FIRST
         self._control: deque[bytes] = deque()
         self._next_id = 0
-        self._long_messages = [0, 0, 0]
-        self.queued_bytes = [0, 0, 0]
-        self.dropped_messages = [0, 0, 0]
-        self.refused_messages = [0, 0, 0]
+        self._long_messages = [0] * len(Lane)
+        self.queued_bytes = [0] * len(Lane)
+        self.dropped_messages = [0] * len(Lane)
+        self.refused_messages = [0] * len(Lane)
 
     def put(self, payload: bytes, lane: Lane) -> bool:
         """Queue an encoded message, or return False if its lane is full.
@@ -84,7 +87,8 @@ class Lanes:
             frames.append(control.popleft())
         taken = 0
         queued = self.queued_bytes
-        for lane, queue in enumerate(self._queues):
+        for lane in self._order:
+            queue = self._queues[lane]
             if not queue:
                 continue
             if not self._long_messages[lane] and taken + queued[lane] <= bytes_max:
@@ -110,6 +114,8 @@ class Lanes:
                 queued[lane] -= size
                 taken += size
                 if taken >= bytes_max:
+                    if lane != Lane.URGENT:
+                        self._order = _CALLS_FIRST if lane == Lane.NORMAL else _NORMAL_FIRST
                     return frames
         return frames
 
@@ -126,8 +132,7 @@ class Lanes:
         self._control.clear()
 
     def __bool__(self) -> bool:
-        urgent, normal, bulk = self._queues
-        return bool(urgent or normal or bulk or self._control)
+        return any(self._queues) or bool(self._control)
 
     def _piece(self, long: _Long) -> bytes:
         start = long.at

@@ -20,6 +20,8 @@ class Lane(IntEnum):
     URGENT = 0
     NORMAL = 1
     BULK = 2
+    CALLS = 3
+    """Agents' messages. They take turns with NORMAL, so that neither can starve the other."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,4 +71,5 @@ class WireLimits:
             self.urgent_queue_bytes_max,
             self.normal_queue_bytes_max,
             self.bulk_queue_bytes_max,
+            self.normal_queue_bytes_max,
         )[lane]

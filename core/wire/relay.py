@@ -68,7 +68,7 @@ class _RelayedRoute:
     arrived_bytes: list[int] = field(default_factory=lambda: [0] * len(Lane))
     is_draining: bool = False
     """Whether the route is being left. New messages are held until the others have arrived."""
-    held: list[bytes] = field(default_factory=list[bytes])
+    held: list[tuple[bytes, Lane]] = field(default_factory=list[tuple[bytes, Lane]])
     held_bytes: int = 0
 
 
@@ -178,7 +178,8 @@ class Relay:
             return sent
         if route.held_bytes + len(body) > HELD_BYTES_MAX:
             return False
-        route.held.append(body)
+        # Agents use two lanes, and what they send later must not overtake this in either.
+        route.held.append((body, Lane.CALLS if lane is Lane.BULK else lane))
         route.held_bytes += len(body)
         return True
 
@@ -289,8 +290,10 @@ class Relay:
                 self._on_trial(via, peer, now - sent_at)
             case _ if route is None:
                 self._offers.setdefault(peer, via)
-            case [route.opened_at, int(urgent), int(normal), int(bulk)] if route.via == via:
-                route.arrived_bytes = [urgent, normal, bulk]
+            case [route.opened_at, int(urgent), int(normal), int(bulk), int(calls)] if (
+                route.via == via
+            ):
+                route.arrived_bytes = [urgent, normal, bulk, calls]
                 if route.is_draining and route.arrived_bytes == route.sent_bytes:
                     self._return_to_link(peer, route)
             case _:
@@ -298,7 +301,7 @@ class Relay:
 
     def _return_to_link(self, peer: str, route: _RelayedRoute) -> None:
         """Leave a route whose messages have all arrived, without failing the calls under way."""
-        sent = all(self._links.send(peer, codec.loads(body)) for body in route.held)
+        sent = all(self._links.send(peer, codec.loads(body), lane) for body, lane in route.held)
         if sent and self._links.is_up(peer):
             del self._routes[peer], self._trials[peer]
         else:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Mapping
 from typing import Any
 
@@ -39,7 +40,7 @@ def refuse(problem: Mapping[str, Any], headers: Mapping[str, str] | None = None)
     """Return a problem object as a response."""
     more = dict(headers or {})
     if problem["status"] == 503:
-        more.setdefault("Retry-After", str(RETRY_AFTER_S))
+        more.setdefault("Retry-After", str(math.ceil(problem.get("retry_after") or RETRY_AFTER_S)))
     return web.Response(
         body=encoded(problem),
         charset="utf-8",

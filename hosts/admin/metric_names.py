@@ -17,7 +17,7 @@ Sample = tuple[str, Labels, float]
 
 LABELS: Final = {
     **dict.fromkeys(("peers", "links", "followers", "absent_s"), "peer"),
-    **{f"{thing}s": thing for thing in ("table", "queue", "pool", "cache")},
+    **{f"{thing}s": thing for thing in ("table", "queue", "pool", "cache", "line")},
 }
 """Dictionaries keyed by instance rather than by field. The key becomes a label of this name."""
 THINGS: Final = {

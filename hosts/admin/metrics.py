@@ -60,6 +60,9 @@ HELP = {
     "quorate_method_seconds": (
         "Latency of agent methods on this host, from the mailbox to the end of the turn"
     ),
+    "quorate_wait_seconds": "Expected wait of the work that was admitted behind a backlog",
+    "quorate_overload_lines_refused_total": "Calls that a waiting line refused with Overloaded",
+    "quorate_overload_breaker_refused_total": "Agent calls that an open circuit breaker refused",
     "quorate_build_info": "Always 1, labelled with the version of this host",
     "quorate_has_leader": "1 while this host knows a leader",
     "quorate_is_leader": "1 while this host is the leader",
@@ -162,6 +165,9 @@ class _Collector(Collector):
         yield from _families(samples, host)
         for name, row in statistics.get("latency", {}).items():
             yield _histogram(name, ("host",), {(host,): row})
+        if lines := statistics.get("overload", {}).get("lines"):
+            waits = {(host, name): line["latency"] for name, line in lines.items()}
+            yield _histogram("wait", ("host", "line"), waits)
         if methods:
             rows = {(host, row["kind"], row["method"]): row for row in methods}
             yield _histogram("method", ("host", "class", "method"), rows)

@@ -76,6 +76,8 @@ def problem(error: QuorateError, leader: Mapping[str, Any] | None = None) -> dic
         body["oldest_revision"] = error.oldest_revision
     if isinstance(error, errors.OutcomeUnknown) and error.request_id:
         body["request_id"] = error.request_id
+    if isinstance(error, errors.Overloaded | errors.BreakerOpen) and error.retry_after:
+        body["retry_after"] = round(error.retry_after, 3)
     if isinstance(error, errors.RunStarted):
         body["run"] = error.run
     if isinstance(error, errors.SessionLost) and error.session_token:

@@ -13,6 +13,7 @@ from itertools import count
 from typing import Any, NamedTuple, cast
 
 from quorate.core import tracing
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError, Unavailable
 from quorate.core.fitting import writable
 from quorate.core.old_releases import Unsupported
@@ -211,7 +212,8 @@ class RemoteCalls:
             raise Overloaded(
                 f"agent {target!r}, {method}: {self._held} messages of this client "
                 f"({self._held_bytes} bytes) are already waiting to be acknowledged; it was not "
-                "sent"
+                "sent",
+                retry_after=FULL_RETRY_AFTER_S,
             )
         sent: Named = {name: options[name] for name in SENT if name in options}
         sent[KNOWN] = Known(None, known.starts)

@@ -18,6 +18,7 @@ from contextvars import Context
 from typing import Any, Final
 
 from quorate.core import codec, tracing
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.clock import fresh_random
 from quorate.core.errors import (
     ConfigError,
@@ -36,6 +37,7 @@ from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.old_releases import Unsupported
 from quorate.core.retry import backoff_s
 from quorate.hosts.client import frames
+from quorate.hosts.client.backlog import SendBacklog, work_of
 from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
 from quorate.hosts.client.exchange import Exchange
 from quorate.hosts.client.values import pack, unpack
@@ -86,6 +88,7 @@ class Link:
         self._open: dict[int, Exchange] = {}
         self._open_bytes = self._number = self._connections = 0
         self._unsent: OrderedDict[int, bytes] = OrderedDict()
+        self._backlog = SendBacklog()
         self._sent_on: dict[int, Connection] = {}
         self._to_send = asyncio.Event()
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -126,7 +129,8 @@ class Link:
         self.check()
         if len(self._open) >= frames.CALLS_MAX and name not in VITAL:
             raise Overloaded(
-                f"{frames.CALLS_MAX} calls of this client are already in flight; it was not sent"
+                f"{frames.CALLS_MAX} calls of this client are already in flight; it was not sent",
+                retry_after=FULL_RETRY_AFTER_S,
             )
         self._number += 1
         made = self._open[self._number] = Exchange(
@@ -146,14 +150,18 @@ class Link:
                 exchange.carried = codec.dumps(carried)
             if self._open_bytes + len(body) > frames.CALLS_BYTES_MAX and not vital:
                 raise Overloaded(
-                    f"the open calls of this client have {self._open_bytes} bytes; it was not sent"
+                    f"the open calls of this client have {self._open_bytes} bytes; it was not sent",
+                    retry_after=FULL_RETRY_AFTER_S,
                 )
+            if self._unsent and not vital:
+                self._backlog.admit(exchange, len(body), self.loop.time())
         except QuorateError as error:
             exchange.fail(error)
             raise
         if exchange.id in self._open:
             exchange.size_bytes = len(body)
             self._open_bytes += len(body)
+            self._backlog.size_bytes += work_of(exchange)
             self._unsent[exchange.id] = body
             self._unsent.move_to_end(exchange.id, last=not vital)
             self._to_send.set()
@@ -167,8 +175,10 @@ class Link:
 
     def forget(self, id_: int) -> None:
         """Remove a call that has ended."""
-        self._open_bytes -= self._open.pop(id_).size_bytes
-        self._unsent.pop(id_, None)
+        exchange = self._open.pop(id_)
+        self._open_bytes -= exchange.size_bytes
+        if self._unsent.pop(id_, None) is not None:
+            self._backlog.size_bytes -= work_of(exchange)
         self._sent_on.pop(id_, None)
 
     def check(self) -> None:
@@ -316,6 +326,7 @@ class Link:
             elif self._unsent and not connection.leaving.is_set():
                 id_, body = self._unsent.popitem(last=False)
                 exchange = self._open[id_]
+                self._backlog.size_bytes -= work_of(exchange)
                 if connection.calls is not None and exchange.name not in connection.calls:
                     exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
                     continue
@@ -328,11 +339,15 @@ class Link:
                         )
                     )
                     continue
-                left_ms = int(1000 * min(max(0, exchange.until - self.loop.time()), TIMEOUT_MAX_S))
+                began = self.loop.time()
+                left_ms = int(1000 * min(max(0, exchange.until - began), TIMEOUT_MAX_S))
                 exchange.sent, self._sent_on[id_] = True, connection
                 await connection.send(
                     frames.Request(frames.CALL, id_, left_ms, exchange.name, body, exchange.carried)
                 )
+                if self._unsent:
+                    waiting = map(self._open.__getitem__, self._unsent)
+                    self._backlog.on_sent(exchange, began, self.loop.time(), waiting)
             else:
                 self._to_send.clear()
                 await self._to_send.wait()
@@ -396,6 +411,7 @@ class Link:
             "host": None if self.connection is None else self.connection.host_id,
             "calls": len(self._open),
             "calls_bytes": self._open_bytes,
+            "refused_total": self._backlog.statistics.refused,
             "connections_total": self._connections,
             "group_changes_total": self.group_changes,
         }

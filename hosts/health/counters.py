@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.histogram import Histogram
+from quorate.hosts.health.history import waiting_lines
 from quorate.hosts.runtime import Runtime
 
 
@@ -23,6 +24,7 @@ def latencies_of(runtime: Runtime) -> dict[str, Histogram]:
 
 def statistics_of(runtime: Runtime) -> dict[str, Any]:
     """Return the counters of every component."""
+    lines = waiting_lines(runtime.group, runtime.agents)
     return {
         "raft": {} if runtime.driver is None else runtime.driver.statistics(),
         "group": runtime.group.statistics(),
@@ -37,6 +39,10 @@ def statistics_of(runtime: Runtime) -> dict[str, Any]:
         "partition": runtime.partition.statistics(),
         "replication": {"peers": runtime.replication.lag()},
         "lasting": runtime.group.lasting.statistics(),
+        "overload": {
+            "lines": {name: line.statistics() for name, line in lines.items()},
+            "breaker_refused_total": runtime.agents.parts.calls.breakers.refused,
+        },
         "leaders_total": runtime.reporter.leaders_total,
         "latency": {name: one.statistics() for name, one in latencies_of(runtime).items()},
     }

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.errors import QuorateError
 
 if TYPE_CHECKING:
+    from quorate.core.admission import LineStatistics
     from quorate.core.group.group import Group
     from quorate.hosts.agents.engine import AgentEngine
     from quorate.hosts.stores.stores import Stores
@@ -111,6 +112,17 @@ def _overlap(interval: int, begin: float, end: float) -> float:
     return max(0.0, min(end, (interval + 1) * STEP_S) - max(begin, interval * STEP_S))
 
 
+def waiting_lines(group: Group, agents: AgentEngine) -> dict[str, LineStatistics]:
+    """Return the refusals and waits of a host's waiting lines, by kind."""
+    parts = agents.parts
+    return {
+        "writes": group.submitter.proposer.backlog.statistics,
+        "mailboxes": parts.activations.mailboxes,
+        "turns": parts.activations.pace.statistics,
+        "links": parts.outbox.links,
+    }
+
+
 def _counters(group: Group, stores: Stores, agents: AgentEngine) -> dict[str, float]:
     parts = agents.parts
     reported = parts.jobs.writes.reported
@@ -127,4 +139,12 @@ def _counters(group: Group, stores: Stores, agents: AgentEngine) -> dict[str, fl
         ("asks", parts.calls.latency),
     ):
         found[name], found[f"{name}_s"] = latency.calls, latency.sum_s
+    for kind, line in waiting_lines(group, agents).items():
+        name = "writes" if kind == "writes" else "asks"
+        for key, total in (
+            (f"refused_{name}", line.refused),
+            (f"waiting_{name}", line.calls),
+            (f"waiting_{name}_s", line.sum_s),
+        ):
+            found[key] = found.get(key, 0) + total
     return found

@@ -20,6 +20,7 @@ class _Batch(Generic[T]):
         self.left_s = left_s
         self.size_bytes = 0
         self.calls: dict[asyncio.Future[bool], T] = {}
+        self.task: asyncio.Task[None] | None = None
 
 
 class Batches(Generic[T]):
@@ -38,8 +39,8 @@ class Batches(Generic[T]):
         self._open: dict[tuple[str, int], _Batch[T]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def add(self, left_s: float, queue: str, item: T, size_bytes: int) -> asyncio.Future[bool]:
-        """Add an item, which must be valid. The future tells whether it was accepted."""
+    async def add(self, left_s: float, queue: str, item: T, size_bytes: int) -> bool:
+        """Commit an item, which must be valid, and return whether it was accepted."""
         answer, key = self._loop.create_future(), (queue, round(left_s / TIMEOUT_STEP_S))
         batch = self._open.get(key)
         if (
@@ -55,11 +56,18 @@ class Batches(Generic[T]):
             batch.left_s = left_s
         batch.calls[answer] = item
         batch.size_bytes += size_bytes
-        return answer
+        try:
+            return await answer
+        except asyncio.CancelledError:
+            del batch.calls[answer]
+            if batch.task is not None and not batch.calls:
+                batch.task.cancel()  # which withdraws a command that was not sent yet
+            raise
 
     async def _run(self, key: tuple[str, int], batch: _Batch[T]) -> None:
         if self._open.get(key) is batch:
             del self._open[key]
+        batch.task = asyncio.current_task()
         answers = [answer for answer in batch.calls if not answer.done()]
         if not answers:
             return

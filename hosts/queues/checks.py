@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, UsageError
 from quorate.core.machine.job_rows import ERROR_CHARS_MAX, PRIORITIES, STATUSES
 from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
@@ -74,7 +75,8 @@ def full(queue: str, what: str = "the job was not put") -> Overloaded:
     """Return the error for a job that exceeds `jobs_max`."""
     return Overloaded(
         f"queue {queue!r} is full (jobs_max), and {what}: add workers, or retry or "
-        "cancel the jobs that failed"
+        "cancel the jobs that failed",
+        retry_after=FULL_RETRY_AFTER_S,
     )
 
 

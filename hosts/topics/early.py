@@ -16,6 +16,7 @@ from typing import Final
 
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.replica.writing import Update
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded
 from quorate.core.group.signal import Advance
 from quorate.hosts.topics import rows
@@ -78,7 +79,8 @@ class Early:
         ):
             raise Overloaded(
                 f"topic {row.topic!r}: {own.messages} messages of this host ({own.size_bytes} "
-                "bytes) are already waiting for a majority; nothing was published"
+                "bytes) are already waiting for a majority; nothing was published",
+                retry_after=FULL_RETRY_AFTER_S,
             )
         row = row._replace(strand=name, number=number)
         replica, data = self._request_handler().plane.replica, row.encode()

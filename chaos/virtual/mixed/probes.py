@@ -62,9 +62,9 @@ def probes(world: World) -> tuple[Change, ...]:
             world.reached("write kept for unreachable owners")
         return receipt
 
-    def counted_add(proposer: Proposer, *args: Any) -> None:
+    def counted_add(proposer: Proposer, *args: Any) -> Any:
         try:
-            add(proposer, *args)
+            return add(proposer, *args)
         except Overloaded:
             world.reached("proposal limit reached")
             raise

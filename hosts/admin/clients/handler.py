@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.core import codec, tracing
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.codec import Malformed
 from quorate.core.errors import (
     Forbidden,
@@ -141,7 +142,13 @@ class CallHandler:
             len(self._open) >= frames.CALLS_MAX * SPARE_RATIO
             or self._open_bytes + len(request.body) > frames.CALLS_BYTES_MAX * SPARE_RATIO
         ):
-            self._send(frames.ERROR, request, Overloaded("too many calls of this client are open"))
+            self._send(
+                frames.ERROR,
+                request,
+                Overloaded(
+                    "too many calls of this client are open", retry_after=FULL_RETRY_AFTER_S
+                ),
+            )
             return
         send_piece = partial(self._send, frames.PIECE, request)
         call = Call(self._host, self._role, request, send_piece, self.client)
@@ -199,7 +206,8 @@ class CallHandler:
             body = pack(value, f"the answer to {request.name}", is_for_old_client=self.is_old)
             if self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always:
                 raise Overloaded(
-                    f"{self._unsent_bytes} bytes of responses are waiting for this client"
+                    f"{self._unsent_bytes} bytes of responses are waiting for this client",
+                    retry_after=FULL_RETRY_AFTER_S,
                 )
         except QuorateError as error:
             if _changes(request):

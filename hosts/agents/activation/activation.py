@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from quorate.core.admission import FULL_RETRY_AFTER_S, LineStatistics
 from quorate.core.codec import Malformed
 from quorate.core.errors import (
     Cancelled,
@@ -32,6 +33,7 @@ from quorate.core.errors import (
 from quorate.core.fitting import is_simple
 from quorate.core.tracing import CARRIED, in_use
 from quorate.hosts.agents.activation.attempts import RESENT, counts, label_error
+from quorate.hosts.agents.activation.backlog import STANDING_S, Backlog, deadline_of
 from quorate.hosts.agents.activation.meter import Meter
 from quorate.hosts.agents.activation.pace import Pace
 from quorate.hosts.agents.activation.pools import Pools
@@ -73,6 +75,7 @@ class ActivationHost(Protocol):
     pace: Pace
     pools: Pools
     crashes: Crashes
+    mailboxes: LineStatistics
     running: dict[Activation, None]
     """The activations that are currently running an exclusive turn."""
     services: Any
@@ -115,6 +118,7 @@ class Activation:
 
     __slots__ = (
         "_at_gate",
+        "_backlog",
         "_may_act",
         "_pace",
         "_pump",
@@ -203,6 +207,7 @@ class Activation:
         self._pace = host.pace
         self._at_gate = 0
         """The number of shared turns that are waiting to start. They start in order."""
+        self._backlog: Backlog | None = None
         self._pump: asyncio.Task[None] | None = None
         self._wake: asyncio.Future[None] | None = None
         self._still: asyncio.Future[None] | None = None
@@ -250,7 +255,10 @@ class Activation:
     # --- messages ---------------------------------------------------------------------------------
 
     def accept(self, message: Message) -> None:
-        """Put a message into the mailbox. Raises `MailboxFull`, `CircularAsk`, `Fenced`."""
+        """Put a message into the mailbox, or fail an ask that would miss its deadline there.
+
+        Raises `MailboxFull`, `CircularAsk`, `Fenced`.
+        """
         if self.status not in TAKES:
             raise Fenced(f"agent {self.name!r} is {self.status.value} on this host")
         message.came_at = self.host.now()
@@ -261,6 +269,8 @@ class Activation:
         says = message.options or self.cls.terms
         if says and message.kind == "ask" and not self.host.on_asked(self, message):
             return
+        if (self._backlog is not None or self._pace.closed) and not self._admit(message):
+            return
         if self.queue is EMPTY:
             self.queue = deque[Message]()
         if message.options is not None and "priority" in message.options:
@@ -269,6 +279,16 @@ class Activation:
         wake = self._wake
         if wake is not None and not wake.done():
             wake.set_result(None)
+
+    def _admit(self, message: Message) -> bool:
+        """Fail a message that would wait too long for the host or the agent, or return True."""
+        now = message.came_at
+        refusal = self._pace.admit(message.method, deadline_of(message), now)
+        if refusal is None and self._backlog is not None:
+            refusal = self._backlog.admit(message, now)
+        if refusal is not None:
+            message.fail(refusal)
+        return refusal is None
 
     def _rank(self) -> None:
         """Switch to a priority mailbox until the mailbox is next empty."""
@@ -279,9 +299,11 @@ class Activation:
         parked_max = self.host.world.settings.parked_messages_max
         waits = self.cls.cls.mailbox_full == "wait" and message.kind == "ask"
         if not waits or len(self.queue) >= self.queue_max + parked_max:
+            self.host.mailboxes.refused += 1
             raise MailboxFull(
                 f"the mailbox of agent {self.name!r} is full ({len(self.queue)} messages waiting, "
-                f"mailbox_messages_max is {self.queue_max}); retry later"
+                f"mailbox_messages_max is {self.queue_max}); retry later",
+                retry_after=FULL_RETRY_AFTER_S,
             )
 
     def _reenter(self, message: Message) -> bool:
@@ -382,6 +404,8 @@ class Activation:
             if not queue or self.paused or not self.holds:
                 if not queue:
                     queue = self.queue = EMPTY
+                if self._backlog is not None and not self._backlog.on_idle(now()):
+                    self._backlog = None
                 self._wake = host.world.loop.create_future()
                 await self._wake
                 self._wake = None
@@ -393,7 +417,12 @@ class Activation:
                 continue
             message = queue.popleft()
             method = None if message.work is not None else self.cls.methods.get(message.method)
-            if message.ended or self._is_late(message, at):
+            has_backlog = self._backlog is not None or at - message.came_at > STANDING_S
+            if (
+                message.ended
+                or self._is_late(message, at)
+                or (has_backlog and self._sheds(message, at))
+            ):
                 if method is not None and method.durable is None:
                     method.timing.add(at - message.came_at, False)
                 continue
@@ -413,6 +442,13 @@ class Activation:
                 return
             if self.throttle_s:
                 await asyncio.sleep(self.throttle_s)
+
+    def _sheds(self, message: Message, at: float) -> bool:
+        """Refuse the waiting asks that would be late, and return whether `message` is one."""
+        if self._backlog is None:
+            self._backlog = Backlog(self.name, self.host.mailboxes)
+        self._backlog.on_turn(message, self.queue, at)
+        return message.ended
 
     def _is_late(self, message: Message, at: float) -> bool:
         """Fail a remote message whose deadline has passed, and return whether it had."""

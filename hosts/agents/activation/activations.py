@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.admission import LineStatistics
 from quorate.core.clock import SystemClock
 from quorate.core.endings import end_tasks
 from quorate.core.errors import (
@@ -89,6 +90,7 @@ class Activations:
         self.world = world
         self.now = world.group.clock.monotonic
         self.pace = Pace(world.loop, self.now)
+        self.mailboxes = LineStatistics()
         has_threads = isinstance(world.group.clock, SystemClock)  # the simulator has none
         self.pools = Pools(world.loop, classes.pools, threads=has_threads)
         self.crashes = Crashes(world, bindings, lease)

@@ -13,6 +13,9 @@ from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Final
 
+from quorate.core.admission import Admission, LineStatistics, ServiceTime
+from quorate.core.errors import Overloaded
+
 ROUND_S: Final = 0.02
 """How long turns may run back to back. A single turn may take longer."""
 ASK_S: Final = 0.001
@@ -29,16 +32,20 @@ class Pace:
     """
 
     __slots__ = (
+        "_admission",
         "_is_first",
         "_loop",
         "_now",
         "_round_at",
         "_round_turns",
+        "_service",
+        "_started",
         "_tickets",
         "_waiting",
         "ask_at",
         "asked",
         "closed",
+        "statistics",
         "until",
     )
 
@@ -57,6 +64,16 @@ class Pace:
         self.asked = False
         """Whether a probe is waiting for the next loop iteration."""
         self.closed = False
+        self.statistics = LineStatistics()
+        self._admission = Admission("the host of the agent", self.statistics)
+        self._service = ServiceTime()
+        self._started = 0
+        """How many turns have left the queue in this round."""
+
+    def admit(self, method: str, deadline: float, now: float) -> Overloaded | None:
+        """Return the error for an ask that would wait past its deadline at the gate, or None."""
+        turn_s = self._service.unit_s(now)
+        return self._admission.check(now, method, len(self._waiting) * turn_s, turn_s, deadline)
 
     async def enter(self, at: float, *, behind: bool = False) -> None:
         """Wait until the next turn may start. `behind` forces it to queue after earlier turns."""
@@ -75,6 +92,7 @@ class Pace:
             at = self._now()
             if self._is_first or not self.asked or at <= self.until:
                 self._is_first = False
+                self._started += 1
                 return  # otherwise earlier turns took longer than expected
 
     def _ask(self, at: float) -> None:
@@ -88,9 +106,12 @@ class Pace:
     def _on_round(self) -> None:
         """Admit the next round of turns, now that all ready callbacks have run."""
         self.asked = self.closed = False
+        started, self._started = self._started, 0
         if not self._waiting:
             return
         now = self._now()
+        if started:
+            self._service.observe(self._round_at, now, started)
         expected = self._round_turns * ROUND_S / max(now - self._round_at, ROUND_S / 100)
         self._round_turns = min(ROUND_TURNS_MAX, max(1.0, expected))
         self._round_at = now

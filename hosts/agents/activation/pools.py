@@ -15,6 +15,7 @@ from contextvars import copy_context
 from queue import SimpleQueue
 from typing import Any, Final, Protocol
 
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded
 from quorate.hosts.model.blocking import THREADS, PoolOptions
 from quorate.hosts.model.failures import as_agent_error
@@ -64,7 +65,8 @@ class Pool:
             self._counts["refused"] += 1
             raise Overloaded(
                 f"the thread pool {self.name!r} is full ({self.concurrency} calls running, "
-                f"{WAITING_CALLS_MAX} waiting); the call was not started"
+                f"{WAITING_CALLS_MAX} waiting); the call was not started",
+                retry_after=FULL_RETRY_AFTER_S,
             )
         context = copy_context()
         job = _Job(lambda: context.run(body), self._loop.create_future())

@@ -18,6 +18,11 @@ IN_A_ROW: Final = 8
 RANKS: Final = {"high": 0, "normal": 1, "low": 2}
 
 
+def rank_of(message: Message) -> int:
+    """Return a message's priority as a number. The lowest is served first."""
+    return RANKS.get(message.options.get("priority", "normal"), 1) if message.options else 1
+
+
 class RankedMailbox(deque[Message]):
     """Replaces the plain mailbox when the first message with a priority arrives."""
 
@@ -31,9 +36,8 @@ class RankedMailbox(deque[Message]):
             self.append(message)
 
     def append(self, message: Message) -> None:
-        priority = (message.options or {}).get("priority", "normal")
         self._came += 1
-        self._ranks[RANKS.get(priority, 1)].append((self._came, message))
+        self._ranks[rank_of(message)].append((self._came, message))
 
     def popleft(self) -> Message:
         waiting = [rank for rank, row in enumerate(self._ranks) if row]

@@ -14,6 +14,7 @@ from quorate.core.errors import OutcomeUnknown
 from quorate.core.fitting import are_simple
 from quorate.core.histogram import Histogram
 from quorate.hosts.agents.activation.attempts import was_attempt
+from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.known import Known
 from quorate.hosts.agents.messaging.routes import Route
 from quorate.hosts.model.envelope import encode_call
@@ -28,6 +29,7 @@ class Caller(Protocol):
     """The number of asks that are waiting for a reply."""
     latency: Histogram
     """The time from sending an ask to its outcome, excluding streams."""
+    breakers: Breakers
     now: Callable[[], float]
 
     def on_late(self, message: Sent, /) -> None:
@@ -132,6 +134,15 @@ class Sent(Message):
             self.end(True, None)
             self.future = future
 
+    def _tell_breaker(self, ok: bool, asked_at: float, now: float) -> None:
+        breakers, destination = self.caller.breakers, (self.target, self.method)
+        if self.future is None:  # it was abandoned, which says nothing about the agent
+            return
+        if ok or now < self.deadline:
+            breakers.on_answer(destination)
+        else:
+            breakers.on_timeout(destination, self.deadline - asked_at, now)
+
     def end(self, ok: bool, value: object) -> None:
         if self.bucket is not None:
             self.bucket.pop(self, None)
@@ -140,7 +151,10 @@ class Sent(Message):
             caller = self.caller
             caller.asks -= 1
             if self.asked_at is not None:
-                caller.latency.observe(caller.now() - self.asked_at)
+                now = caller.now()
+                caller.latency.observe(now - self.asked_at)
+                if not ok or caller.breakers.failing:
+                    self._tell_breaker(ok, self.asked_at, now)
         turn = self.turn
         if turn is not None:
             self.turn = None

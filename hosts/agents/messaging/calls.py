@@ -7,10 +7,13 @@ have been handled. A message that certainly did not arrive is resent automatical
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
+    BreakerOpen,
     CircularAsk,
     Fenced,
     MailboxFull,
@@ -21,6 +24,8 @@ from quorate.core.errors import (
 )
 from quorate.core.histogram import Histogram
 from quorate.core.tracing import along, in_use
+from quorate.hosts.agents.activation.backlog import deadline_of
+from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.giving_up import GivingUp, end_asks, nobody_heard
@@ -80,6 +85,7 @@ class Calls:
         self.asks_max = world.settings.calls_pending_max
         self.asks = 0
         self.latency = Histogram()
+        self.breakers = Breakers()
         self._left: dict[tuple[str, int], int] = {}
         """(agent, epoch) that moved away from this host -> the epoch of its next placement."""
         self._stopped: QuorateError | None = None
@@ -138,14 +144,24 @@ class Calls:
             timeout_s = said_s or self._said_s(target, method, message.known) or timeout_s
         message.asked_at = self.now()
         message.deadline = message.asked_at + timeout_s
+        if self.breakers.failing and (refusal := self._check_breaker(message, timeout_s)):
+            message.asked_at = None  # so that this counts as no answer
+            message.fail(refusal)
+            return message
         message.bucket = self._deadlines.add(message.deadline, message)
         self._send(target, message)
         return message
 
+    def _check_breaker(self, message: Sent, timeout_s: float) -> BreakerOpen | None:
+        if deadline_of(message) == math.inf:
+            return None
+        return self.breakers.check((message.target, message.method), timeout_s, self.now())
+
     def _too_many(self, target: str, method: str) -> Overloaded:
         return Overloaded(
             f"agent {target!r}, {method}: this host already has {self.asks} unanswered calls "
-            "(calls_pending_max); the call was not sent"
+            "(calls_pending_max); the call was not sent",
+            retry_after=FULL_RETRY_AFTER_S,
         )
 
     def ask_pieces(
@@ -370,6 +386,7 @@ class Calls:
     def sweep(self) -> None:
         """Discard old routing information."""
         self.finder.sweep()
+        self.breakers.sweep(self.now())
         while len(self._left) > LEFT_KEPT:
             del self._left[next(iter(self._left))]
 

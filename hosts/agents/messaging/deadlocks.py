@@ -160,7 +160,7 @@ class Circles:
                 continue
             record = self._directory.look(target)
             if record is not None and record.host and record.host != self._host_id:
-                self._send_to(record.host, to_there, Lane.NORMAL)
+                self._send_to(record.host, to_there, Lane.CALLS)
 
     def _follow(self) -> None:
         while self._arriving:
@@ -219,7 +219,7 @@ class Circles:
         askers = cast("list[str]", probe["askers"])
         if max(askers) == askers[0]:
             back = {**probe, "at": probe["agent"], "back": True}
-            self._send_to(str(probe["host"]), back, Lane.NORMAL)
+            self._send_to(str(probe["host"]), back, Lane.CALLS)
 
     def _break(self, activation: Activation, probe: dict[str, Any]) -> None:
         """Fail the chosen ask, after a probe returned to its origin from that ask's sender."""

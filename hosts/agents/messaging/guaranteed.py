@@ -19,6 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec, tracing
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     NoQuorum,
     Overloaded,
@@ -202,7 +203,8 @@ class Guaranteed:
                 self._told[line] = count - 1  # the next message checks again
                 raise Overloaded(
                     f"agent {target!r} already has {messages} pending messages from agent "
-                    f"{sender!r}; the message was not sent"
+                    f"{sender!r}; the message was not sent",
+                    retry_after=FULL_RETRY_AFTER_S,
                 )
             start = page[-1].key + "\0"
 
@@ -214,7 +216,8 @@ class Guaranteed:
         if self._waiting >= HELD_MESSAGES_MAX:
             raise Overloaded(
                 f"agent {letter.target!r}, {letter.method}: this host already has "
-                f"{HELD_MESSAGES_MAX} unacknowledged messages; the message was not sent"
+                f"{HELD_MESSAGES_MAX} unacknowledged messages; the message was not sent",
+                retry_after=FULL_RETRY_AFTER_S,
             )
         self._waiting += 1
         letter = letter._replace(told_at=self._group.clock.monotonic())

@@ -197,7 +197,11 @@ class Incoming:
                     f"agent {target!r} has already received later messages from host {origin!r}"
                 )
             activation.heard[sent_by] = parts[1]
-            activation.accept(self._message(origin, parts, hops))
+            message, outbox = self._message(origin, parts, hops), self._outbox
+            if outbox.congested and (refusal := outbox.admit(origin, message, 0)):
+                outbox.fail_urgently(origin, message.id, refusal)  # the reply would be late
+                return
+            activation.accept(message)
             self._counts["taken"] += 1
         except QuorateError as error:
             self._give_back(origin, parts, error)

@@ -9,15 +9,20 @@ travels in the bulk lane, so that it does not delay Raft heartbeats and appends.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
-from quorate.core.errors import OutcomeUnknown, QuorateError
+from quorate.core.admission import LineStatistics
+from quorate.core.errors import OutcomeUnknown, Overloaded, QuorateError
 from quorate.core.wire.limits import Lane
+from quorate.hosts.agents.activation.backlog import deadline_of
+from quorate.hosts.agents.messaging.congestion import Congestion
 from quorate.hosts.agents.messaging.packing import FAR_S, is_worth_packing, packed
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.environment import AgentWorld
+from quorate.hosts.model.message import Message
 
 Unsent = Callable[[], object]
 Row = tuple[wire.Envelope, Unsent]
@@ -57,6 +62,9 @@ class Outbox:
         self._kept_bytes: dict[str, int] = {}
         self._in_bulk: set[str] = set()
         """The peers whose last batch went into the bulk lane."""
+        self.congested: dict[str, Congestion] = {}
+        """The links that could not take the last batch at once."""
+        self.links = LineStatistics()
         self._planned = False
         self.envelopes = self.batches = self.unsent = self.packed = 0
         self.far: set[str] = set()
@@ -91,9 +99,29 @@ class Outbox:
         """Send all pending batches."""
         self._planned = False
         everything, self._waiting = self._waiting, {}
+        if self.congested:
+            self._measure(everything)
         for peer, rows in everything.items():
             self._send_all(peer, rows)
         self._world.flush()
+        for peer in everything:
+            if peer not in self.congested and self._queued_bytes(peer):
+                self.congested[peer] = Congestion(
+                    peer, partial(self._queued_bytes, peer), self.links
+                )
+        if self.congested:
+            self._measure(everything)
+
+    def _measure(self, peers: Iterable[str]) -> None:
+        now = self._world.group.clock.monotonic()
+        for peer in peers:
+            if peer in self.congested and not self.congested[peer].measure(now):
+                del self.congested[peer]
+
+    def _queued_bytes(self, peer: str) -> int:
+        queued_bytes = self._world.queued_bytes
+        bulk_bytes = queued_bytes(peer, Lane.BULK) if peer in self._in_bulk else 0
+        return queued_bytes(peer, Lane.CALLS) + bulk_bytes
 
     def _send_all(self, peer: str, rows: list[Row]) -> None:
         for start, stop in _cuts(rows):
@@ -129,7 +157,7 @@ class Outbox:
             if self._world.queued_bytes(peer, Lane.BULK):
                 return Lane.BULK
             self._in_bulk.remove(peer)
-        return Lane.NORMAL
+        return Lane.CALLS
 
     # --- full connections -------------------------------------------------------------------------
 
@@ -154,14 +182,25 @@ class Outbox:
             kept.append(row)
 
     def _say_unsent(self, peer: str, id_: int) -> None:
-        """Tell the caller that its reply was dropped, with a small message on the urgent lane."""
+        """Tell the caller that its reply was dropped."""
         text = (
             "the method has finished, but its reply was dropped because the connection from its "
             "host was full"
         )
-        error = [wire.ERROR, id_, wire.error_parts(OutcomeUnknown(text))]
+        self.fail_urgently(peer, id_, OutcomeUnknown(text))
+
+    def fail_urgently(self, peer: str, id_: int, error: QuorateError) -> None:
+        """Fail a peer's ask with a small message that overtakes the backlog, if possible."""
+        envelope = [wire.ERROR, id_, wire.error_parts(error)]
         with suppress(QuorateError):
-            self._send(peer, {"type": wire.TYPE, "b": [error]}, Lane.URGENT)
+            self._send(peer, {"type": wire.TYPE, "b": [envelope]}, Lane.URGENT)
+
+    def admit(self, peer: str, message: Message, size_bytes: int) -> Overloaded | None:
+        """Return the error for an ask that a congested link would make late, or None."""
+        if (congestion := self.congested.get(peer)) is None:
+            return None
+        now = self._world.group.clock.monotonic()
+        return congestion.admit(message.method, size_bytes, deadline_of(message), now)
 
     def _send_kept(self, peer: str) -> None:
         del self._kept_bytes[peer]

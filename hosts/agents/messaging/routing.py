@@ -14,6 +14,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     AgentNotFound,
     Fenced,
@@ -144,6 +145,9 @@ class Finder:
             is_special = message.options or len(parts[5]) > wire.ORDINARY_BODY_BYTES_MAX
             if is_special and self._directory.speaks(route.host) < wire.needs(parts[10], parts[5]):
                 raise wire.too_new(target, message.method, route.host)
+            outbox = self._outbox
+            if outbox.congested and (refusal := outbox.admit(route.host, message, len(parts[5]))):
+                raise refusal
         except QuorateError as error:
             self.end_badly(target, message, error)
             return
@@ -229,7 +233,7 @@ class Finder:
     def _put(self, hold: Hold, target: str, message: Message) -> None:
         if len(hold) >= HELD_MESSAGES_MAX:
             text = f"{HELD_MESSAGES_MAX} messages are already waiting for agent {target!r}"
-            self.end_badly(target, message, Overloaded(text))
+            self.end_badly(target, message, Overloaded(text, retry_after=FULL_RETRY_AFTER_S))
             return
         hold.fresh.append(message)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded
 from quorate.hosts.agents.state.applying import LocalPart, as_redo
 from quorate.hosts.agents.state.marks import (
@@ -57,7 +58,8 @@ async def plan_redo(progress: Progress, local: LocalPart, until: float) -> RedoP
         if now >= until:
             raise Overloaded(
                 f"agent {keys.agent!r}: the other replicas have not acknowledged its "
-                "earlier turns; the turn was rolled back"
+                "earlier turns; the turn was rolled back",
+                retry_after=FULL_RETRY_AFTER_S,
             )
         await plane.notification.wait(min(until, now + RECHECK_S))
         plane.check()

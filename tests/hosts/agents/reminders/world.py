@@ -12,6 +12,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from quorate.core import codec
+from quorate.core.admission import LineStatistics
 from quorate.core.errors import AgentNotFound, Fenced, Moved, QuorateError, StartFailed
 from quorate.core.group.bindings import Bindings
 from quorate.core.machine import commands
@@ -124,6 +125,7 @@ class MiniEngine:
         self.problems: list[str] = []
         loop: Any = world.mini.loop
         self.pace = Pace(loop, self.now)
+        self.mailboxes = LineStatistics()
         self.world = SimpleNamespace(
             group=host.group,
             loop=loop,

@@ -1,0 +1,89 @@
+"""Applies the admission rule to a mailbox in which messages have to wait.
+
+Only asks are refused. Tells, guaranteed messages and the host's own work have no caller that gives
+up, so they only count as work ahead.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict, deque
+from typing import Final
+
+from quorate.core.admission import FORGET_S, Admission, LineStatistics, ServiceTime
+from quorate.core.errors import Overloaded
+from quorate.hosts.agents.activation.attempts import GUARANTEED
+from quorate.hosts.agents.activation.ranked_mailbox import RankedMailbox, rank_of
+from quorate.hosts.model.message import Message
+
+STANDING_S: Final = 0.05
+"""A mailbox has a backlog once a message has waited this long. Until then nothing is measured."""
+
+
+def deadline_of(message: Message) -> float:
+    """Return by when a message must be handled to be of use, which may be never."""
+    is_guaranteed = message.options is not None and GUARANTEED in message.options
+    return message.deadline if message.kind == "ask" and not is_guaranteed else math.inf
+
+
+class Backlog:
+    """The turn times and the admission of one agent's mailbox."""
+
+    __slots__ = ("_admission", "_turn", "_turn_times", "_used_until")
+
+    def __init__(self, name: str, statistics: LineStatistics) -> None:
+        self._admission = Admission(f"agent {name!r}", statistics)
+        self._turn_times: defaultdict[str, ServiceTime] = defaultdict(ServiceTime)
+        self._turn: tuple[str, float] | None = None
+        """The method of the last turn, and when it began."""
+        self._used_until = 0.0
+
+    def admit(self, message: Message, now: float) -> Overloaded | None:
+        """Return the error for a message that would miss its deadline, or None."""
+        if not (cost_s := self._cost_s(message, now)):
+            return None
+        return self._admission.admit(now, rank_of(message), cost_s, deadline_of(message))
+
+    def on_turn(self, message: Message, mailbox: deque[Message], now: float) -> None:
+        """Record that `message` has left the mailbox, and fail it and others if it is too late."""
+        self._end_turn(now)
+        if now - message.came_at > STANDING_S:
+            self._used_until = now + FORGET_S + 2 * (now - message.came_at)
+        if now >= self._admission.review_at:
+            self._review(message, mailbox, now)
+        if not message.ended:
+            self._turn = message.method if message.work is None else "", now
+
+    def on_idle(self, now: float) -> bool:
+        """Record that no turn follows for now. Return whether the backlog is still of use."""
+        self._end_turn(now)
+        self._admission.on_empty()
+        return now < self._used_until
+
+    def _end_turn(self, now: float) -> None:
+        if self._turn is not None:
+            method, began = self._turn
+            self._turn_times[method].observe(began, now, 1)
+            self._turn = None
+
+    def _cost_s(self, message: Message, now: float) -> float:
+        turn_time = self._turn_times.get(message.method if message.work is None else "")
+        return 0.0 if turn_time is None else turn_time.unit_s(now)
+
+    def _review(self, first: Message, mailbox: deque[Message], now: float) -> None:
+        waiting = [message for message in mailbox if not message.ended]
+        ordered = sorted(waiting, key=rank_of) if isinstance(mailbox, RankedMailbox) else waiting
+        line = (
+            # A message with none behind it delays no other, and its turn renews the estimate.
+            (one, rank_of(one), self._cost_s(one, now), deadline_of(one) if waiting else math.inf)
+            for one in (first, *ordered)
+        )
+        refused = self._admission.review(now, line)
+        if refused or len(waiting) < len(mailbox):
+            gone = {message for message, _ in refused}
+            mailbox.clear()
+            for message in waiting:
+                if message not in gone:
+                    mailbox.append(message)
+        for message, error in refused:
+            message.fail(error)

@@ -1,0 +1,79 @@
+"""Circuit breakers for the asks of one host: calls to a method that keeps timing out fail at once.
+
+A breaker belongs to one method of one agent, because a shared method may answer while another
+hangs. It stays open only while calls keep timing out, so old failures never refuse a call.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.core.errors import BreakerOpen
+
+TIMEOUTS_MIN: Final = 5
+FAILING_S: Final = 1.0
+"""A breaker opens after this many timeouts in a row, spread over at least this long."""
+PROBE_S: Final = 0.5
+OPEN_S: Final = 1.0
+"""A breaker closes if no call has timed out for this long."""
+
+Destination = tuple[str, str]
+"""(agent, method)"""
+
+
+@dataclass(slots=True)
+class _Failures:
+    first_at: float
+    last_at: float = 0.0
+    count: int = 0
+    timeout_s: float = 0.0
+    """The longest timeout that was too short."""
+    probe_at: float = 0.0
+
+
+class Breakers:
+    """The destinations whose last calls have timed out."""
+
+    def __init__(self) -> None:
+        self.failing: dict[Destination, _Failures] = {}
+        self.refused = 0
+
+    def check(self, destination: Destination, timeout_s: float, now: float) -> BreakerOpen | None:
+        """Return the error for a call that must not be sent, or None."""
+        failures = self.failing.get(destination)
+        if (
+            failures is None
+            or failures.count < TIMEOUTS_MIN
+            or failures.last_at - failures.first_at < FAILING_S
+            or now > failures.last_at + OPEN_S
+            or timeout_s > failures.timeout_s  # a more patient caller may still be answered
+        ):
+            return None
+        if now >= failures.probe_at:
+            failures.probe_at = now + min(PROBE_S, timeout_s)
+            return None
+        self.refused += 1
+        return BreakerOpen(
+            f"agent {destination[0]!r}, {destination[1]}: the last {failures.count} calls from "
+            "this host timed out, so this one was not sent; retry later",
+            retry_after=failures.probe_at - now,
+        )
+
+    def on_timeout(self, destination: Destination, timeout_s: float, now: float) -> None:
+        """Record a call that got no answer within `timeout_s`."""
+        failures = self.failing.get(destination)
+        if failures is None:
+            failures = self.failing[destination] = _Failures(now)
+        failures.last_at, failures.count = now, failures.count + 1
+        failures.timeout_s = max(failures.timeout_s, round(timeout_s, 6))
+
+    def on_answer(self, destination: Destination) -> None:
+        """Close the breaker of a destination that has answered, even with an error."""
+        self.failing.pop(destination, None)
+
+    def sweep(self, now: float) -> None:
+        """Forget the destinations that are no longer called."""
+        for destination, failures in list(self.failing.items()):
+            if now > failures.last_at + failures.timeout_s + OPEN_S:
+                del self.failing[destination]

@@ -1,0 +1,51 @@
+"""Applies the admission rule to the calls that wait for a client's connection."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable
+from typing import Final
+
+from quorate.core.admission import Admission, LineStatistics, ServiceTime
+from quorate.hosts.client.exchange import Exchange
+
+CALL_WORK_BYTES: Final = 256
+"""What a call costs apart from its size, for estimating waits."""
+
+
+def work_of(exchange: Exchange) -> int:
+    """Return what a call adds to the backlog, in bytes."""
+    return exchange.size_bytes + CALL_WORK_BYTES
+
+
+def _flow(name: str, size_bytes: int) -> Hashable:
+    return name, size_bytes.bit_length()  # small calls pass while large ones are refused
+
+
+class SendBacklog:
+    """The calls of one client that have not been sent. They leave in the order of their arrival."""
+
+    def __init__(self) -> None:
+        self.statistics = LineStatistics()
+        self.size_bytes = 0
+        self._admission = Admission("the connection of this client", self.statistics)
+        self._service = ServiceTime()
+
+    def admit(self, exchange: Exchange, size_bytes: int, now: float) -> None:
+        """Raise `Overloaded` if a call of this size would not be sent by its deadline."""
+        unit_s, flow = self._service.unit_s(now), _flow(exchange.name, size_bytes)
+        wait_s, cost_s = self.size_bytes * unit_s, size_bytes * unit_s
+        if refusal := self._admission.check(now, flow, wait_s, cost_s, exchange.until):
+            raise refusal
+
+    def on_sent(
+        self, sent: Exchange, began: float, now: float, waiting: Iterable[Exchange]
+    ) -> None:
+        """Record how long a call took to send, and fail the waiting calls that would be late."""
+        self._service.observe(began, now, work_of(sent))
+        if (unit_s := self._service.unit_s(now)) and now >= self._admission.review_at:
+            line = (
+                (one, _flow(one.name, one.size_bytes), work_of(one) * unit_s, one.until)
+                for one in waiting
+            )
+            for exchange, refusal in self._admission.review(now, line):
+                exchange.fail(refusal)
