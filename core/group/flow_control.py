@@ -37,7 +37,7 @@ def flow_of(command: tuple[Any, ...]) -> Hashable:
         return writes[0][1] if writes else None
     if op == ops.PUT and command[1].startswith("quorate."):
         return command[1], command[2].rpartition("*")[0]  # such as the messages of one topic
-    if ops.PUT <= op <= ops.PUT_STAMPED:
+    if op in (ops.PUT, ops.PUT_STAMPED, ops.COMPARE_AND_SET, ops.DELETE, ops.DELETE_PREFIX):
         return command[1]
     if op in (ops.JOBS_PUT, ops.JOBS_EXCHANGE, ops.AGENT_COMMIT):
         return op, command[1]  # workers do not wait behind the producers of their queue

@@ -45,7 +45,7 @@ BACKOFF_FIRST_S = 0.005
 BACKOFF_MAX_S = 0.1
 SILENCE_CHECK_S = 0.1
 SILENCE_MAX_S = 5.0
-EVICTION_SCAN_MAX = 1024
+EVICTION_OPS_MAX = 1024
 """How many of the newest commands are searched for those of the longest flow."""
 
 
@@ -133,7 +133,7 @@ class Proposer:
         if self.backlog.is_standing and flow_of(pending.command) != longest:
             lacking_bytes = self.waiting_bytes + pending.size_bytes - self.limits.waiting_bytes_max
             evicted: Ended = []
-            for other in islice(reversed(self.waiting), EVICTION_SCAN_MAX):
+            for other in islice(reversed(self.waiting), EVICTION_OPS_MAX):
                 if flow_of(other.command) == longest:
                     evicted.append((other, refusal()))
                     lacking_bytes -= other.size_bytes

@@ -39,6 +39,7 @@ RANKS = {
     "core/fitting": 0,
     "core/tuples": 0,
     "core/histogram": 0,
+    "core/admission": 0.5,
     "core/pages": 0,
     "core/prefixes": 0,
     "core/old_releases": 0.5,

@@ -60,7 +60,7 @@ def test_any_cut_of_the_stream_gives_the_same_messages(
     stream = b""
     while lanes:
         stream += b"".join(lanes.take(budget))
-    assert lanes.queued_bytes == [0, 0, 0]
+    assert lanes.queued_bytes == [0, 0, 0, 0]
     whole = plain(decoder().feed(stream))
     assert whole[0] == (Kind.PING, struct.pack(">Q", 7))
     in_order = [p for lane in Lane for at, p in messages if at is lane]

@@ -1,0 +1,151 @@
+"""Strong writes beyond the capacity are refused at once, and harm no other work."""
+
+import asyncio
+import os
+from itertools import count
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import run
+from quorate.core.group import flow_control
+from quorate.core.group.flow_control import Window
+from tests.combined.overload.load import (
+    at_once,
+    cluster_of,
+    counted,
+    follower_of,
+    offer,
+    outcome,
+    slowest_s,
+)
+
+VALUE = os.urandom(50_000)
+WRITES = {
+    "kv": lambda host, name, value: host.kv.namespace(name).put("key", value),
+    "store": lambda host, name, value: host.store(name).put("key", value, consistency="strong"),
+    "job": lambda host, name, value: host.queue(name).put(value),
+    "topic": lambda host, name, value: host.topic(name).publish("a", value, consistency="strong"),
+}
+
+
+def on_follower(scenario, hosts=3, bytes_per_s=1e6, **conditions):
+    async def main():
+        async with cluster_of(hosts, bytes_per_s, **conditions) as cluster:
+            return await scenario(await follower_of(cluster), cluster)
+
+    return run(main())
+
+
+def beside_a_light_flow(write, factor):
+    async def scenario(host, cluster):
+        def heavy():
+            return write(host, "heavy", VALUE)
+
+        await heavy()
+        await write(host, "light", 1)
+        term, lease = host.group.term, await host.leases.grant(ttl=2)
+        light = asyncio.create_task(offer(lambda: write(host, "light", 1), 5, 8))
+        burst = await offer(heavy, factor * 20, 8)
+        await offer(heavy, 12, 3)
+        after = await offer(heavy, 12, 3)
+        assert host.group.term == term and host.group.machine.lease(lease.id) is not None
+        return counted(await burst), counted(await after), await (await light)
+
+    return scenario
+
+
+@pytest.mark.parametrize(("kind", "factor"), [*((kind, 10) for kind in WRITES), ("kv", 2)])
+def test_goodput_holds_and_other_flows_stay_quick(kind, factor):
+    burst, after, light = on_follower(beside_a_light_flow(WRITES[kind], factor))
+    assert burst["ok"] >= 0.9 * 160
+    assert burst["Overloaded"] >= 0.95 * (burst.total() - burst["ok"])
+    assert after.keys() == counted(light).keys() == {"ok"}
+    assert slowest_s(light, "ok") < 1.5
+
+
+def test_injected_bug_one_line_for_all_delays_other_namespaces(monkeypatch):
+    monkeypatch.setattr(flow_control, "flow_of", lambda command: None)
+    _, _, light = on_follower(beside_a_light_flow(WRITES["kv"], 10))
+    assert counted(light).keys() != {"ok"}
+
+
+@pytest.mark.parametrize(
+    ("hosts", "conditions", "calls"),
+    [(3, {}, 80), (5, {}, 80), (1, {"sync_s": 0.5}, 200), (3, {"bytes_per_s": None, "sync_s": 0.4}, 200)],
+)
+def test_a_burst_that_fits_its_deadline_is_not_refused(hosts, conditions, calls):
+    def scenario(host, cluster):
+        return at_once(lambda: host.kv.put("key", VALUE), calls)
+
+    assert counted(on_follower(scenario, hosts, **conditions)) == {"ok": calls}
+
+
+def test_refused_writes_are_not_applied_and_the_others_keep_their_order():
+    async def scenario(host, cluster):
+        keys = count()
+        outcomes = await at_once(lambda: host.kv.put(f"{next(keys):03}", VALUE), 400)
+        await asyncio.sleep(2)  # tidy-ok: virtual time
+        rows = sorted(host.machine.kv_range(), key=lambda row: row.mod_revision)
+        return outcomes, [int(row.key) for row in rows]
+
+    outcomes, written = on_follower(scenario)
+    assert written == [key for key, (name, _) in enumerate(outcomes) if name != "Overloaded"]
+    assert len(written) >= 85
+    assert slowest_s(outcomes[150:], "Overloaded") < 1
+
+
+def impatient(write):
+    async def scenario(host, cluster):
+        async def call():
+            try:
+                await asyncio.wait_for(write(host, "heavy", VALUE), 0.02)
+            except TimeoutError:
+                return
+
+        await write(host, "heavy", 1)
+        await (await offer(call, 200, 3))
+        return await outcome(lambda: host.kv.put("next", 1))
+
+    return scenario
+
+
+@pytest.mark.parametrize("kind", WRITES)
+def test_abandoned_writes_do_not_fill_the_link(kind):
+    name, seconds = on_follower(impatient(WRITES[kind]))
+    assert name == "ok" and seconds < 1
+
+
+def test_injected_bug_abandoned_bytes_are_forgotten(monkeypatch):
+    monkeypatch.setattr(Window, "on_abandoned", lambda *_: None)
+    assert on_follower(impatient(WRITES["kv"]))[0] != "ok"
+
+
+def test_a_flow_that_fills_the_limit_makes_room_for_others():
+    async def scenario(host, cluster):
+        patient = host.kv.namespace("heavy")
+        load = asyncio.create_task(offer(lambda: patient.put("key", VALUE, timeout=60), 500, 2))
+        await asyncio.sleep(0.5)  # tidy-ok: virtual time
+        light = await offer(lambda: host.kv.put("key", 1), 20, 1)
+        assert len(host.group.submitter.proposer.waiting) <= 20
+        return counted(await light), counted(await (await load))
+
+    light, heavy = on_follower(scenario, waiting_ops_max=20)
+    assert light == {"ok": 20}
+    assert heavy.keys() == {"ok", "Overloaded"}
+
+
+def test_retry_waits_as_long_as_the_refusal_asks():
+    async def main():
+        times = []
+
+        async def attempt():
+            times.append(asyncio.get_running_loop().time())
+            raise quorate.Overloaded("busy", retry_after=2)
+
+        async with cluster_of(1):
+            with pytest.raises(quorate.Overloaded):
+                await quorate.Retry(2, delay=0.01).call(attempt)
+        return times[1] - times[0]
+
+    assert 2 <= run(main()) <= 3
