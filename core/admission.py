@@ -27,6 +27,8 @@ RESERVE_MAX_S: Final = 2.0
 RESERVE_STEPS: Final = 20
 """A flow has its whole reserve after this many refusals, so a light flow has hardly any."""
 REVIEW_S: Final = 0.1
+REVIEW_RESERVE_RATIO: Final = 0.1
+"""The share of its flow's reserve that work must still have once it is waiting."""
 REVIEW_ITEM_S: Final = 20e-6
 """A long line is reviewed less often, so that reviews take a small share of the processor."""
 RETRY_AFTER_MIN_S: Final = 0.1
@@ -148,11 +150,16 @@ class Admission:
             The items that must leave the line, each with the error for its caller.
         """
         self._free_at.clear()
+        margins_s = {
+            flow: reserve_s * REVIEW_RESERVE_RATIO
+            for flow, (reserve_s, until) in self._reserves.items()
+            if now < until
+        }
         refused: list[tuple[T, Overloaded]] = []
         free_at, count = now + ahead_s, 0
         for item, flow, cost_s, deadline in line:
             count += 1
-            if cost_s and free_at + cost_s > deadline:
+            if cost_s and free_at + cost_s + margins_s.get(flow, 0.0) > deadline:
                 refused.append((item, self._refuse(now, flow, free_at - now, deadline)))
             else:
                 self._free_at[flow] = free_at = free_at + cost_s

@@ -21,6 +21,8 @@ QUEUEING_S: Final = 0.25
 LATENCY_RATIO: Final = 3
 """The window also covers this multiple of the latency, so that it can grow on slow disks."""
 WINDOW_MAX_S: Final = 2.5
+PIPELINE_COMMANDS: Final = 3.5
+"""Large commands must be on both links and on the disks at the same time."""
 LIGHT_LOAD_BYTES: Final = 16 * 1024
 """With at most this much in flight, a command's latency includes no queueing of this host."""
 COMMAND_WORK_BYTES: Final = 1024
@@ -62,8 +64,10 @@ class Window:
         latency_s, before = max(now - pending.sent_at, 1e-6), self.size_bytes
         if pending.ahead_bytes <= LIGHT_LOAD_BYTES or latency_s < self._latency_s:
             self._latency_s = latency_s
-        window_s = min(QUEUEING_S + LATENCY_RATIO * self._latency_s, WINDOW_MAX_S)
-        size_bytes = int(pending.ahead_bytes / latency_s * window_s)  # Little's law
+        bytes_per_s = pending.ahead_bytes / latency_s  # Little's law
+        size_bytes = bytes_per_s * (QUEUEING_S + LATENCY_RATIO * self._latency_s)
+        size_bytes = max(size_bytes, PIPELINE_COMMANDS * pending.size_bytes)
+        size_bytes = int(min(size_bytes, bytes_per_s * WINDOW_MAX_S))
         self.size_bytes = min(max(size_bytes, WINDOW_BYTES_MIN), self._bytes_max)
         return self.size_bytes > 2 * before
 

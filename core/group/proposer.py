@@ -45,6 +45,7 @@ BACKOFF_FIRST_S = 0.005
 BACKOFF_MAX_S = 0.1
 SILENCE_CHECK_S = 0.1
 SILENCE_MAX_S = 5.0
+WINDOW_BATCHES = 8
 EVICTION_OPS_MAX = 1024
 """How many of the newest commands are searched for those of the longest flow."""
 
@@ -221,13 +222,15 @@ class Proposer:
         batch cannot leave the next one without a session. That command is applied only once.
         """
         limits, ack_low, opening = self.limits, self.ack_low, session.opening
+        # A whole window in one batch would cross the links one after another, and not in parallel.
+        batch_bytes_max = min(limits.batch_bytes_max, self.window.size_bytes // WINDOW_BATCHES)
         batches: list[Batch] = []
         members: list[Pending] = []
         size_bytes = 0
         for pending in chosen:
             if not members or (
                 len(members) >= limits.batch_ops_max
-                or size_bytes + pending.size_bytes > limits.batch_bytes_max
+                or size_bytes + pending.size_bytes > batch_bytes_max
             ):
                 members = [] if opening is None or pending is opening else [opening]
                 batches.append(Batch(session.id, ack_low, members))

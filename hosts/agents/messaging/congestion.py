@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from quorate.core.admission import Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
+
+SOCKET_BYTES: Final = 384 * 1024
+"""About what the buffers of a full connection hold, ahead of the backlog."""
 
 
 class Congestion:
@@ -29,7 +33,8 @@ class Congestion:
 
     def admit(self, method: str, size_bytes: int, deadline: float, now: float) -> Overloaded | None:
         """Return the error for a call that would miss its deadline, or None."""
-        backlog_bytes, unit_s = self.measure(now), self._service.unit_s(now)
+        queued_bytes, unit_s = self.measure(now), self._service.unit_s(now)
+        backlog_bytes = queued_bytes and queued_bytes + SOCKET_BYTES
         flow = method, size_bytes.bit_length()  # small calls pass while large ones are refused
         return self._admission.check(
             now, flow, backlog_bytes * unit_s, size_bytes * unit_s, deadline

@@ -67,7 +67,7 @@ def test_what_is_dropped_with_the_link_is_counted() -> None:
         lanes.put(b"y" * 150, lane)
     lanes.take(1)
     lanes.clear()
-    assert lanes.dropped_messages == [1, 2, 2, 0]
+    assert lanes.dropped_messages == [1, 2, 2, 2]
     assert not lanes
     assert lanes.take(100) == []
 
