@@ -7,13 +7,22 @@ that has sent no request yet. A connection with a running request is never evict
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import math
+from collections import Counter
+from collections.abc import Callable, Generator, Hashable
+from contextlib import contextmanager
 from typing import Final, Protocol
+
+from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.errors import Overloaded
 
 SILENT_S: Final = 1.0
 """A legitimate client sends a request within this time."""
 WATCHES_RATIO: Final = 0.75
 """The share of connections that watches may hold, so that other requests still get through."""
+TARGET_RATIO, OPERATION_RATIO = 0.8, 0.9
+"""With these shares of connections busy, a target or an operation that holds many gets no more."""
+MANY_RATIO: Final = 0.1
 
 Line = dict["ClientConnection", None]
 """Connections, in the order in which they entered a state."""
@@ -46,7 +55,9 @@ class ClientConnections:
         self._known: Line = {}
         """Idle connections whose last request was authenticated."""
         self._busy: Line = {}
-        self._closed = self._turned_away = 0
+        self._writes: Counter[Hashable] = Counter()
+        """The running write requests, by operation and by (operation, target)."""
+        self._closed = self._turned_away = self._refused = 0
         self.is_closing = False
         """The host is stopping: each connection ends after its current request."""
 
@@ -111,10 +122,40 @@ class ClientConnections:
             del self._busy[client_connection]
             (self._known if known else self._strangers)[client_connection] = None
 
+    @contextmanager
+    def writing(self, operation: str, target: Hashable) -> Generator[None]:
+        """Count a write request while it runs.
+
+        At the limit a caller gets no response at all, so the writes that fill the connections are
+        refused earlier. That leaves room for refusals, probes, lease renewals and other targets.
+
+        Raises:
+            Overloaded: Most connections are busy, and many of them with such requests.
+        """
+        flows = {(operation, target): TARGET_RATIO, operation: OPERATION_RATIO}
+        for flow, ratio in flows.items():
+            is_crowded = len(self._busy) > math.ceil(ratio * self.connections_max)
+            if is_crowded and self._writes[flow] > MANY_RATIO * self.connections_max:
+                self._refused += 1
+                raise Overloaded(
+                    f"{self._writes[flow]} such requests are already waiting on this host "
+                    f"(admin_connections_max is {self.connections_max}); retry later",
+                    retry_after=FULL_RETRY_AFTER_S,
+                )
+        self._writes.update(flows.keys())
+        try:
+            yield
+        finally:
+            for flow in flows:
+                self._writes[flow] -= 1
+                if not self._writes[flow]:
+                    del self._writes[flow]
+
     def statistics(self) -> dict[str, int]:
         return {
             "connections": len(self),
             "connections_max": self.connections_max,
             "connections_closed_for_others_total": self._closed,
             "connections_turned_away_total": self._turned_away,
+            "writes_overloaded_total": self._refused,
         }

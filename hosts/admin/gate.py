@@ -13,6 +13,7 @@ import hmac
 import ipaddress
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 from urllib.parse import unquote
 
@@ -113,8 +114,9 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
                 return await handler(request)
             if operation.stream or (operation.events and wants_events(request)):
                 return await idempotency.checked(request, operation, handler)
-            async with asyncio.timeout(timeout_s(request) + GRACE_S):
-                return await idempotency.checked(request, operation, handler)
+            with _counted(request, operation):
+                async with asyncio.timeout(timeout_s(request) + GRACE_S):
+                    return await idempotency.checked(request, operation, handler)
         except web.HTTPException as error:
             return _http_problem(error)
         except QuorateError as error:
@@ -128,6 +130,15 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
             return refuse({**plain(500, "InternalError", detail), "outcome": outcome})
 
     return gate
+
+
+def _counted(request: web.Request, operation: Operation) -> AbstractContextManager[None]:
+    """Return the context of a request, which may refuse a write with `Overloaded`."""
+    if request.method in SAFE:
+        return nullcontext()
+    path = request.match_info
+    target = path.get("name") or path.get("store") or request.query.get("namespace")
+    return request.app[CLIENT_CONNECTIONS].writing(operation.name, target)
 
 
 def _stranger(

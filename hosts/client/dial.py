@@ -31,6 +31,7 @@ from quorate.core.forks import keep_from_children
 from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
+from quorate.core.wire.dial import prepare
 from quorate.hosts.client import frames
 from quorate.hosts.client.refusals import Refusals
 from quorate.hosts.client.values import pack, unpack
@@ -373,6 +374,7 @@ class Dialler:
 def _socket(found: tuple[Any, ...]) -> socket.socket:
     made = socket.socket(*found[:3])
     keep_from_children(made)
+    prepare(made)  # calls then wait in the client, where they can be refused or dropped
     return made
 
 

@@ -151,7 +151,9 @@ def test_a_job_that_calls_an_overloaded_agent_uses_no_attempt():
 def test_large_calls_on_a_narrow_link_leave_room_for_other_work(direction, factor):
     async def scenario(agent, cluster):
         def call():
-            return agent.quick(bytes(50_000)) if direction == "arguments" else agent.download(50_000)
+            return (
+                agent.quick(bytes(50_000)) if direction == "arguments" else agent.download(50_000)
+            )
 
         host = cluster.hosts["a"]
         term = host.group.term

@@ -72,7 +72,12 @@ def test_injected_bug_one_line_for_all_delays_other_namespaces(monkeypatch):
 
 @pytest.mark.parametrize(
     ("hosts", "conditions", "calls"),
-    [(3, {}, 80), (5, {}, 80), (1, {"sync_s": 0.5}, 200), (3, {"bytes_per_s": None, "sync_s": 0.4}, 200)],
+    [
+        (3, {}, 80),
+        (5, {}, 80),
+        (1, {"sync_s": 0.5}, 200),
+        (3, {"bytes_per_s": None, "sync_s": 0.4}, 200),
+    ],
 )
 def test_a_burst_that_fits_its_deadline_is_not_refused(hosts, conditions, calls):
     def scenario(host, cluster):
