@@ -9,6 +9,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, cast
 
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
@@ -47,6 +48,7 @@ NO_PAST = Past({})
 VERSION_TIMEOUT_S = 1.0
 GATHER_ATTEMPT_S = 2.0
 """After this time an owner is asked again, unless its link is found to be down."""
+RELEASE = "store.release"
 GATHER_BACKOFF_S = 0.05
 PLAIN_LEVELS_MAX = 16
 """A message may be nested 32 levels deep, including the levels of the request itself."""
@@ -67,6 +69,10 @@ class Forward:
         self._counts: dict[str, int] = dict.fromkeys((*METHODS, "answered", "hinted"), 0)
         for method in METHODS:
             plane.group.requests.handle(method, self._handler(method))
+        self._releases: dict[str, Callable[[list[str]], None]] = {}
+        """One callback per owner, so that each owner gets its released IDs in one message."""
+        release = plane.group.once.tracker.release
+        plane.group.requests.handle(RELEASE, lambda _, ids, reply: reply(release(ids)))
         plane.group.requests.handle(LONG, self._on_long)
         plane.group.requests.handle(
             REST, lambda _, args, reply: reply(self._large_messages.part(args))
@@ -184,6 +190,9 @@ class Forward:
             options = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
             if wanted.request_id:
                 options.append(wanted.request_id)
+                release = partial(plane.group.requests.notify, peer, RELEASE)
+                release = self._releases.setdefault(peer, release)
+                plane.group.once.tracker.add_record(wanted.request_id, release, wanted.request_id)
             args = [
                 core.name,
                 key,

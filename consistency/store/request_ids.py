@@ -3,14 +3,16 @@
 An ID is a register in an internal store. It is written in the same batch as its update and has the
 same owners as the updated key. A host therefore has both or neither, and replication, rebalancing,
 repair and backups carry the ID along. A host that has not yet received the update applies a retry
-as a second update.
+as a second update. The host that made an update deletes its ID when the caller releases it
+(`core/group/request_tracker.py`), or else after an hour.
 """
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from functools import lru_cache, partial
-from typing import Final, cast
+from typing import Final
 
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.replica.writing import Update
@@ -23,7 +25,7 @@ from quorate.consistency.strong import thing_of
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, OutcomeUnknown, Overloaded
 from quorate.core.group.once import key_of
-from quorate.core.retry import Retry
+from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO, REQUESTS_SHARE_RATIO
 
 STORE: Final = TOGETHER + "requests."
 """The name prefix of the ID stores. There is one such store for each replica count."""
@@ -34,6 +36,8 @@ STEP_S: Final = 0.1
 STEP_KEYS: Final = 500
 REQUESTS_MAX: Final = 1_000_000
 """The limit per host and replica count, checked against an approximate count."""
+SWEEP_SHARE_RATIO: Final = REQUESTS_SHARE_RATIO / 7
+"""A share, spread over the sweeps during which an ID is kept."""
 ROUTES_TRIED: Final = 8192
 ID_BYTES: Final = 256
 
@@ -66,25 +70,27 @@ class RequestIds:
         self._ready = ready
         self._counts: dict[str, int] = {}
         """The approximate number of IDs in each ID store on this host."""
+        self._added = defaultdict[str, Counter[str]](Counter)
+        """The IDs that each store or topic has added to each ID store since its last sweep."""
+
+    @property
+    def used_ratio(self) -> float:
+        """The part of the limit that the fullest ID store uses."""
+        return max(self._counts.values(), default=0) / REQUESTS_MAX
 
     async def request(
         self, wanted: Wanted, attempt: Callable[[Wanted], Awaitable[Receipt]]
     ) -> Receipt:
         """Run `attempt` under the retry policy, with the same request ID each time."""
         group, clock = self._plane.group, self._plane.clock
-        request_id = wanted.request_id or f"{group.new_id():016x}"
+        request_id = group.once.name(wanted.request_id or None, wanted.retry) or ""
 
         def once(left_s: float) -> Awaitable[Receipt]:
             until = clock.monotonic() + left_s
             return attempt(wanted._replace(until=until, request_id=request_id, retry=None))
 
-        retry = cast("Retry", wanted.retry)
-        return await retry.request(
-            once,
-            request_id=request_id,
-            timeout_s=self._plane.left(wanted.until),
-            chance=group.rng.random,
-        )
+        timeout_s, retry = self._plane.left(wanted.until), wanted.retry
+        return await group.once.again(once, timeout=timeout_s, request_id=request_id, retry=retry)
 
     async def find(self, core: Keyspace, key: str, wanted: Wanted) -> Version | None:
         """Return the version of the update with this request ID, if this host has it."""
@@ -108,13 +114,28 @@ class RequestIds:
         exists = f"{STORE}{core.definition.replicas}" in self._plane.replica.key_states.stores
         return exists and self.peek(core, key, request_id) is not None
 
-    def admit(self, core: Keyspace) -> None:
+    def admit(self, core: Keyspace, key: str, request_id: str) -> None:
         """Check that an update and its ID fit in one batch, and raise an error if not."""
         name = f"{STORE}{core.definition.replicas}"
         if self._counts[name] >= REQUESTS_MAX:
             raise Overloaded("this host has reached its hourly limit of request IDs; retry later")
-        self._counts[name] += 1
+        scope = f"topic {key!r}" if core.called == "topic" else f"store {core.name!r}"
+        if self._counts[name] >= REQUESTS_MAX * REQUESTS_CROWDED_RATIO:
+            # Every owner admits its part of the share, and receives the others by replication.
+            used = self._added[name][scope] * len(core.homes(key))
+            if used >= REQUESTS_MAX * SWEEP_SHARE_RATIO:
+                raise Overloaded(f"{scope} has used its share of request IDs; retry later")
         self._plane.replica.admit(2, ID_BYTES)
+        self._counts[name] += 1
+        self._added[name][scope] += 1
+        record = (*self._place(core, key, request_id), scope)
+        self._plane.group.once.tracker.add_record(request_id, self._forget, record)
+
+    def _forget(self, records: list[tuple[str, str, str]]) -> None:
+        for name, key, scope in records:
+            self._plane.replica.put(name, key, None)
+            self._counts[name] -= 1
+            self._added[name][scope] -= 1
 
     def keep(self, core: Keyspace, key: str, request_id: str, version: Version) -> None:
         """Store the ID. Call it in the same event loop iteration as the update."""
@@ -169,6 +190,7 @@ class RequestIds:
                 pause_s = STEP_S
             else:
                 self._counts[name], left, kept = kept, None, 0
+                self._added[name].clear()
         plane.group.scheduler.call_later(pause_s, partial(self._sweep, name, left, kept))
 
     def _look_at(self, name: str, key: str, now_ms: int) -> bool:

@@ -50,7 +50,7 @@ class HostStores:
         self._parts: dict[str, Parts] = {}
         self._refused: dict[str, ConfigError] = {}
         self._asking: set[str] = set()
-        self._requests = RequestIds(plane, self._of_the_system)
+        self.request_ids = RequestIds(plane, self._of_the_system)
         plane.on_placement.append(self._on_placement)
 
     # --- local callers ----------------------------------------------------------------------------
@@ -132,7 +132,7 @@ class HostStores:
         parts = self._parts.get(name)
         if parts is None:
             core = Keyspace(self.plane, definition)
-            writes, reads = Writes(core, self.forward, self._requests), Reads(core, self.forward)
+            writes, reads = Writes(core, self.forward, self.request_ids), Reads(core, self.forward)
             parts = self._parts[name] = Parts(
                 core, writes, reads, Listing(core, self.forward), StorePort
             )

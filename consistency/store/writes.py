@@ -238,6 +238,7 @@ class Writes:
                 f"{core.what(key)}: host {self._plane.host_id!r} is not an owner in ring epoch "
                 f"{self._plane.epoch}"
             )
+        self._plane.group.once.tracker.track(wanted.request_id, is_remote=True)
         if call[0] == "op":
             _, kind, op, args = call
             return await self.operate(key, kind, op, unpacked(args), wanted)
@@ -311,7 +312,7 @@ class Writes:
         again = done is not None
         if done is None:
             if request_id:
-                self._requests.admit(self._core)
+                self._requests.admit(self._core, key, request_id)
             update = make(deps or None, past.stamp)
             done = Version(own, update.seq, update.stamp)
             if request_id:

@@ -135,13 +135,7 @@ class Group:
             storage_full=storage_full,
         )
         self.versions = CommandVersions(self)
-        self.once = Once(
-            self,
-            clock=clock,
-            new_id=self.new_id,
-            chance=rng.random,
-            versions=self.versions,
-        )
+        self.once = Once(self, self.versions)
         self.large = LargeOnMember(self)
         self.reads = Reads(
             driver=self,

@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 from hashlib import blake2b
+from operator import methodcaller
+from random import Random
 from typing import Any, Final, Protocol, TypedDict, TypeVar
 
 from quorate.core import codec
-from quorate.core.clock import Clock
+from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import (
     NotCommitted,
     OutcomeUnknown,
@@ -20,7 +22,8 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.fitting import check_text
-from quorate.core.group.submitter import Applied
+from quorate.core.group.request_tracker import FORGET_TIMEOUT_S, Forget, RequestTracker
+from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.versions import CommandVersions
 from quorate.core.machine import commands, ops, results
 from quorate.core.machine.commands import Command
@@ -55,8 +58,20 @@ class Proposing(Protocol):
     ) -> Applied: ...
 
 
-class OnceGroup(Proposing, Protocol):
+class RequestTransport(Proposing, Protocol):
+    """What a member and a client provide for calls under request IDs."""
+
+    clock: Clock
+    scheduler: Scheduler
+    rng: Random
+
+    def new_id(self) -> int: ...
+
+
+class OnceGroup(RequestTransport, Protocol):
     """The part of `Group` that this module uses."""
+
+    submitter: Submitter
 
     @property
     def machine(self) -> Machine: ...
@@ -88,20 +103,15 @@ def _first_value(answer: Any, request_id: str) -> Any:
 
 
 class Named:
-    """Proposes commands under request IDs, on a member or a client."""
+    """Proposes commands under request IDs, on a member or a client.
 
-    def __init__(
-        self,
-        way: Proposing,
-        *,
-        clock: Clock,
-        new_id: Callable[[], int],
-        chance: Callable[[], float],
-    ) -> None:
+    `forget` deletes the group's records of released IDs, given their keys.
+    """
+
+    def __init__(self, way: RequestTransport, forget: Forget) -> None:
         self._way = way
-        self._clock = clock
-        self._new_id = new_id
-        self._chance = chance
+        self._forget = forget
+        self.tracker = RequestTracker(way.scheduler)
 
     async def propose(
         self,
@@ -120,21 +130,23 @@ class Named:
         first application. `shape` (see `commands.once`) defaults to the command's operation. Raises
         `NotCommitted` while a member's release lacks request IDs.
         """
-        again = retry_of(retry)
-        name = f"{self._new_id():016x}" if request_id is None else check_request_id(request_id)
+        name = self.name(request_id, 1) or ""
         op = command[2][0] if command[0] == ops.WITH_UPLOADS else command[0]
         once = commands.once(key_of(thing, name), op if shape is None else shape, command)
         attempt = partial(self._attempt, once, size_bytes + ONCE_OVERHEAD_BYTES, name)
-        seconds = self._way.seconds(timeout)
-        if again is None:
-            return await attempt(seconds)
-        return await again.request(attempt, request_id=name, timeout_s=seconds, chance=self._chance)
+        return await self.again(attempt, timeout=timeout, request_id=name, retry=retry)
 
     def name(self, request_id: str | None, retry: Retry | int | None) -> str | None:
-        """Return the ID for all attempts of a call, or None if it has no ID and no retries."""
-        if request_id is None:
-            return None if retry is None else f"{self._new_id():016x}"
-        return check_request_id(request_id)
+        """Return the ID for all attempts of a call, or None if it has no ID and no retries.
+
+        A generated ID is released when the first `again`, `propose` or `tracker.using` with it
+        ends, so all of the call's commands must be inside that one.
+        """
+        if request_id is not None:
+            return check_request_id(request_id)
+        if retry is not None:
+            self.tracker.track(request_id := f"{self._way.new_id():016x}")
+        return request_id
 
     async def again(
         self,
@@ -146,14 +158,22 @@ class Named:
     ) -> R:
         """Retry `attempt(seconds left)`, which must be idempotent by itself.
 
-        The request ID is used only in an `OutcomeUnknown`.
+        The request ID is reported in an `OutcomeUnknown`. A generated one is released at the end.
         """
         seconds = self._way.seconds(timeout)
         name = self.name(request_id, retry)
         if name is None:
             return await attempt(seconds)
         again = retry_of(retry) or Retry(1)
-        return await again.request(attempt, request_id=name, timeout_s=seconds, chance=self._chance)
+
+        async def tracked(left_s: float) -> R:
+            with self.tracker.using(name):  # an unknown outcome counts even if a retry succeeds
+                return await attempt(left_s)
+
+        with self.tracker.using(name):
+            return await again.request(
+                tracked, request_id=name, timeout_s=seconds, chance=self._way.rng.random
+            )
 
     async def first(self, thing: str, request_id: str, value: Any, timeout: float | None) -> Any:
         """Record `value` under the request ID, and return the value that its first call
@@ -173,25 +193,21 @@ class Named:
     async def _attempt(
         self, once: Command, size_bytes: int, request_id: str, left_s: float
     ) -> Applied:
-        until = self._clock.monotonic() + left_s
-        await self.begin(left_s)
-        left_s = max(0.0, until - self._clock.monotonic())
+        left_s = await self.prepare(max(0.0, left_s))
         try:
             _, _, answer = await self._way.propose(once, size_bytes, left_s)
             _, index, term, first = results.raise_for(answer, f"request {request_id!r}")
-        except OutcomeUnknown as error:
-            error.request_id = request_id
-            raise
         except SessionExpired as error:
             raise OutcomeUnknown(str(error), request_id=request_id) from error
+        self.tracker.add_record(request_id, self._forget, once[1])
         return index, term, first
 
     async def prepare(self, timeout: float | None) -> float:
-        """Call `begin` for a newer command without a request ID, and return the seconds left."""
+        """Call `begin` before a command that needs it, and return the seconds left."""
         seconds = self._way.seconds(timeout)
-        until = self._clock.monotonic() + seconds
+        until = self._way.clock.monotonic() + seconds
         await self.begin(seconds)
-        return max(0.0, until - self._clock.monotonic())
+        return max(0.0, until - self._way.clock.monotonic())
 
     async def begin(self, left_s: float) -> None:
         """Prepare the group for request IDs. On a client this does nothing, because its host does
@@ -202,19 +218,19 @@ class Named:
 class Once(Named):
     """Proposes commands under request IDs on a member, and enables them in the group."""
 
-    def __init__(
-        self,
-        group: OnceGroup,
-        *,
-        clock: Clock,
-        new_id: Callable[[], int],
-        chance: Callable[[], float],
-        versions: CommandVersions,
-    ) -> None:
-        super().__init__(group, clock=clock, new_id=new_id, chance=chance)
+    def __init__(self, group: OnceGroup, versions: CommandVersions) -> None:
+        super().__init__(group, self.forget)
         self._group = group
         self._versions = versions
         self._may = False
+
+    def forget(self, keys: list[bytes]) -> None:
+        """Start to delete the records of requests, if the group has the command for that."""
+        if keys and self._versions.may_use(commands.FORGET_VERSION):
+            command, size_bytes = commands.forget_requests(keys), len(keys) * ONCE_OVERHEAD_BYTES
+            sent: Any = self._group.submitter.submit_nowait(command, size_bytes, FORGET_TIMEOUT_S)
+            # Ignore a failure, because the records then expire with their generation.
+            sent.waiter.add_done_callback(methodcaller("exception"))
 
     def is_done(self, thing: str, request_id: str) -> bool:
         """Return whether this host has applied the request."""

@@ -263,11 +263,15 @@ def _close_session(command: Sequence[Any]) -> None:
     _, _ = command
 
 
+def _request_key(request: object) -> None:
+    if type(request) is not bytes or len(request) != limits.REQUEST_KEY_BYTES:
+        raise UsageError(f"a request key must have {limits.REQUEST_KEY_BYTES} bytes")
+
+
 def _once(command: Sequence[Any]) -> None:
     sequence, _, request, shape, inner = command
     _int("shape", shape)
-    if type(request) is not bytes or len(request) != limits.REQUEST_KEY_BYTES:
-        raise UsageError(f"a request key must have {limits.REQUEST_KEY_BYTES} bytes")
+    _request_key(request)
     if not isinstance(inner, list | tuple) or not inner or type(inner[0]) is not int:  # pyright: ignore[reportUnknownArgumentType]
         raise UsageError("a request ID must be attached to a command")
     if inner[0] in _NEVER_ONCE or inner[0] not in CHECKS:
@@ -278,6 +282,13 @@ def _once(command: Sequence[Any]) -> None:
 def _turn_requests(command: Sequence[Any]) -> None:
     _, _, generation = command
     _int("generation", generation)
+
+
+def _forget_requests(command: Sequence[Any]) -> None:
+    _, _, requests = command
+    _int("number of requests", len(requests), 0, limits.REQUESTS_SWEPT_ROWS)
+    for request in requests:
+        _request_key(request)
 
 
 def _tick(command: Sequence[Any]) -> None:
@@ -316,7 +327,7 @@ def _with_uploads(command: Sequence[Any]) -> None:
 
 _NEVER_ONCE: Final = frozenset(
     (ops.OPEN_SESSION, ops.CLOSE_SESSION, ops.LEASE_EXPIRE, ops.ONCE, ops.TURN_REQUESTS, ops.TICK)
-)
+) | {ops.FORGET_REQUESTS}
 
 CHECKS: Final[dict[int, Check]] = {
     ops.OPEN_SESSION: _open_session,
@@ -340,6 +351,7 @@ CHECKS: Final[dict[int, Check]] = {
     ops.NAME_UPDATE_META: _update_meta,
     ops.ONCE: _once,
     ops.TURN_REQUESTS: _turn_requests,
+    ops.FORGET_REQUESTS: _forget_requests,
     ops.TICK: _tick,
     ops.PUT_CHUNK: _put_chunk,
     ops.WITH_UPLOADS: _with_uploads,

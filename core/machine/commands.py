@@ -28,6 +28,7 @@ REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
 LARGE_VERSION: Final = 7
+FORGET_VERSION: Final = 8
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 
@@ -226,6 +227,11 @@ def turn_requests(generation: int) -> Command:
     The command also deletes a batch of the IDs that are older than the previous generation.
     """
     return (ops.TURN_REQUESTS, generation)
+
+
+def forget_requests(requests: Sequence[bytes]) -> Command:
+    """Delete the records of requests that will never be repeated."""
+    return (ops.FORGET_REQUESTS, list(requests))
 
 
 # --- large values ---------------------------------------------------------------------------------

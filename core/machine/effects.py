@@ -19,6 +19,8 @@ TOLD: Final = "quorate.told"
 """The namespace of durable messages to agents. The agent runtime is notified of writes to it."""
 OPEN_RUNS: Final = "quorate.runs.open"
 """The namespace of unfinished runs. The agent runtime is notified of writes to it."""
+TOPICS: Final = "quorate.topics"
+"""The namespace of all topics. The key of a message is `m*topic*unique`."""
 CLOSED: Final = -1
 
 _PUT_TAGS: Final = {table: b"+" + table.encode() for table in TABLES}

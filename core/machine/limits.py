@@ -84,6 +84,10 @@ rest, because the end of a lease cannot be rejected as too large.
 REQUEST_KEY_BYTES: Final = 16
 REQUESTS_BYTES_MAX: Final = 256 * 1024 * 1024
 """The size of the request IDs and results of the last one to two hours: two million writes."""
+REQUESTS_CROWDED_RATIO: Final = 0.5
+"""From this part of the budget on, health warns, and new request IDs count towards a share."""
+REQUESTS_SHARE_RATIO: Final = 0.25
+"""The part of the budget that one namespace, store or topic can add while it is crowded."""
 REQUEST_OVERHEAD_BYTES: Final = 64
 REQUESTS_SWEPT_ROWS: Final = 1000
 """The number of old request IDs that one command deletes."""

@@ -137,7 +137,7 @@ class Machine(MachineReads):
         self._digest = RollingDigest(
             meta.get("digest", NOTHING), store.get(META, DIGESTS_KEY) or b""
         )
-        self._request_ids = RequestIds(fx, meta.get("requests", ()))
+        self._request_ids = RequestIds(fx, meta.get("requests", ()), lambda: self.command_version)
         self._time = Timekeeping(
             fx, self._kv, self._request_ids, meta.get("time", ()), meta.get("log_version", 0)
         )
@@ -192,6 +192,7 @@ class Machine(MachineReads):
             ops.AGENT_SWEEP: self._agent_deaths.sweep,
             ops.ONCE: self._request_ids.once,
             ops.TURN_REQUESTS: self._request_ids.turn,
+            ops.FORGET_REQUESTS: self._request_ids.forget,
             ops.TICK: self._tick,
             ops.PUT_CHUNK: self._kv.large.put_chunk,
             ops.WITH_UPLOADS: self._kv.large.with_uploads,

@@ -47,6 +47,8 @@ AGENT_SWEEP: Final = 68
 ONCE: Final = 80
 """The two request ID operations were added in version 4."""
 TURN_REQUESTS: Final = 81
+FORGET_REQUESTS: Final = 82
+"""Since version 8."""
 
 TICK: Final = 90
 """Since version 5."""

@@ -288,7 +288,7 @@ class MachineReads(AgentReads):
     def request_answer(self, request: bytes) -> Any | None:
         """Return the answer that is stored under a request ID, or None if the ID is unknown."""
         found = self._request_ids.find(request)
-        return None if found is None else codec.loads(found)[-1]
+        return None if found is None else codec.loads(found)[3]
 
     @property
     def requests_size_bytes(self) -> int:

@@ -3,19 +3,28 @@
 The ID and the result are stored in the same entry that applies the command, so every host and
 snapshot has both or neither. A rejection is stored too, unless it is transient. The leader starts a
 new generation every hour, and IDs older than the previous generation are deleted in batches. An ID
-is therefore kept for one to two hours.
+is therefore kept for one to two hours, unless its caller has it forgotten earlier.
+
+While the budget is crowded, each new record is also charged to its scope, such as a namespace, and
+names that scope in a fifth field. A scope's total is a row of the generation, and expires with it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from hashlib import blake2b
+from itertools import product
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.machine.effects import Effects
+from quorate.core.machine import ops
+from quorate.core.machine.commands import FORGET_VERSION
+from quorate.core.machine.effects import TOPICS, Effects
 from quorate.core.machine.limits import (
     REQUEST_OVERHEAD_BYTES,
     REQUESTS_BYTES_MAX,
+    REQUESTS_CROWDED_RATIO,
+    REQUESTS_SHARE_RATIO,
     REQUESTS_SWEPT_ROWS,
 )
 from quorate.core.machine.results import FAILED, REQUEST_REUSED, REQUESTS_FULL, Result
@@ -23,15 +32,21 @@ from quorate.core.machine.store import REQUESTS
 
 NOT_NOW: Final = frozenset(("queue_full", "jobs_moved", "upload_gone"))
 """Transient failures, which map to `Unavailable` and are not stored."""
+SCOPE_KEY_BYTES: Final = 12
+"""Shorter than a request key, so that the two kinds of row never collide."""
 
 
 class RequestIds:
-    """The stored request IDs. `kept` is the result of `meta()` when the state was last saved."""
+    """The stored request IDs. `kept` is the result of `meta()` when the state was last saved.
 
-    __slots__ = ("_fx", "_sizes_bytes", "generation", "handlers")
+    `version` returns the command version of the group.
+    """
 
-    def __init__(self, fx: Effects, kept: Sequence[int]) -> None:
+    __slots__ = ("_fx", "_sizes_bytes", "_version", "generation", "handlers")
+
+    def __init__(self, fx: Effects, kept: Sequence[int], version: Callable[[], int]) -> None:
         self._fx = fx
+        self._version = version
         self.generation, *sizes_bytes = kept or (0, 0, 0, 0)
         self._sizes_bytes = sizes_bytes
         """The sizes of the current generation, the previous one, and all older ones."""
@@ -52,11 +67,26 @@ class RequestIds:
 
     def find(self, request: bytes) -> bytes | None:
         """Return a request's stored record from the current or previous generation."""
-        get, generation = self._fx.get, self.generation
-        found = get(REQUESTS, generation.to_bytes(4, "big") + request)
-        if found is None and generation:
-            found = get(REQUESTS, (generation - 1).to_bytes(4, "big") + request)
-        return found
+        return self._get(0, request) or self._get(1, request)
+
+    def _get(self, age: int, key: bytes) -> bytes | None:
+        """Return a row of the current generation (age 0) or of the previous one (age 1)."""
+        return self._fx.get(REQUESTS, self._row(age, key)) if age <= self.generation else None
+
+    def _row(self, age: int, key: bytes) -> bytes:
+        return (self.generation - age).to_bytes(4, "big") + key
+
+    def _used_bytes(self, age: int, scope: bytes) -> int:
+        return int.from_bytes(self._get(age, scope) or b"", "big")
+
+    def _charge(self, age: int, size_bytes: int, scope: bytes | None = None) -> None:
+        """Add the size of a record, which is negative for a deleted one, to the totals."""
+        self._sizes_bytes[age] += size_bytes
+        if scope is not None:
+            row, total = self._row(age, scope), self._used_bytes(age, scope) + size_bytes
+            if self._get(age, scope) is None:
+                self._sizes_bytes[age] += _size_bytes(row, bytes(8))
+            self._fx.put(REQUESTS, row, total.to_bytes(8, "big"))
 
     def once(self, command: list[Any]) -> Result:
         """Return `[revision, index, term, result]`, with the position and result of the first
@@ -66,21 +96,37 @@ class RequestIds:
         fx = self._fx
         found = self.find(request)
         if found is not None:
-            shape_then, index, term, answer = codec.loads(found)
+            shape_then, index, term, answer = codec.loads(found)[:4]
             if shape_then != shape:
                 return REQUEST_REUSED
             fx.carried_bytes = len(found)
             return [fx.revision, index, term, answer]
         if self.size_bytes >= REQUESTS_BYTES_MAX:
             return REQUESTS_FULL
+        scopes: list[bytes] = []
+        is_crowded = self.size_bytes >= REQUESTS_BYTES_MAX * REQUESTS_CROWDED_RATIO
+        if is_crowded and self._version() >= FORGET_VERSION:
+            scopes = [blake2b(_scope_of(inner).encode(), digest_size=SCOPE_KEY_BYTES).digest()]
+            used_bytes = self._used_bytes(0, *scopes) + self._used_bytes(1, *scopes)
+            if used_bytes >= REQUESTS_BYTES_MAX * REQUESTS_SHARE_RATIO:
+                return REQUESTS_FULL
         answer = self.handlers[inner[0]]([sequence, *inner])
         if answer[0] == FAILED and answer[1] in NOT_NOW:
             return answer
-        here = self.generation.to_bytes(4, "big") + request
-        kept = codec.dumps([shape, fx.index, fx.term, answer])
+        here = self._row(0, request)
+        kept = codec.dumps([shape, fx.index, fx.term, answer, *scopes])
         fx.put(REQUESTS, here, kept)
-        self._sizes_bytes[0] += _size_bytes(here, kept)
+        self._charge(0, _size_bytes(here, kept), *scopes)
         return [fx.revision, fx.index, fx.term, answer]
+
+    def forget(self, command: list[Any]) -> Result:
+        """Delete the records of these requests, if they exist. Return `[revision]`."""
+        for request, age in product(command[2], (0, 1)):
+            if (record := self._get(age, request)) is not None:
+                row = self._row(age, request)
+                self._fx.delete(REQUESTS, row)
+                self._charge(age, -_size_bytes(row, record), *codec.loads(record)[4:])
+        return [self._fx.revision]
 
     def turn(self, command: list[Any]) -> Result:
         """[revision, generation, whether more IDs remain to be deleted]"""
@@ -96,6 +142,19 @@ class RequestIds:
                 fx.delete(REQUESTS, key)
                 self._sizes_bytes[2] -= _size_bytes(key, kept)
         return [fx.revision, self.generation, self._sizes_bytes[2] > 0]
+
+
+def _scope_of(command: Sequence[Any]) -> str:
+    """Return the namespace or topic of a valid command. Each store has a namespace of its own."""
+    op = command[0]
+    if op == ops.WITH_UPLOADS:
+        return _scope_of(command[2])
+    if op == ops.TXN:
+        steps = [*command[2], *command[3]]
+        return _scope_of(steps[0]) if steps else command[1][0][0] if command[1] else ""
+    if not ops.PUT <= op <= ops.PUT_STAMPED:
+        return f"\0{op}"  # leases, names and agents have no namespace
+    return "\0" + command[2].rpartition("*")[0] if command[1] == TOPICS else command[1]
 
 
 def _size_bytes(key: bytes, kept: bytes) -> int:

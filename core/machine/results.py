@@ -113,7 +113,7 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
     ),
     "requests_full": (
         Overloaded,
-        "too many request IDs were used recently, and the group has no room to store more",
+        "too many request IDs were used recently, in this namespace, store or topic or in total",
     ),
     "jobs_moved": (NotCommitted, "the group has just switched to its job commands: try again"),
     "upload_gone": (NotCommitted, "the upload of a large value expired before it was used"),

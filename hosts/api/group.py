@@ -14,6 +14,7 @@ CLIENT_CALLS = (
     ClientCall("health"),
     ClientCall("group.identity", handler="identity:identity"),
     ClientCall("group.propose", writes=True),
+    ClientCall("group.forget", role="operate"),
     ClientCall("group.time", handler="group:read_time"),
     ClientCall("group.read"),
     ClientCall("group.ready"),

@@ -16,6 +16,7 @@ from quorate.core.group.group import ID_BITS
 from quorate.core.group.large import Large
 from quorate.core.group.lines import Losable, Place
 from quorate.core.group.once import Change, Named
+from quorate.core.group.request_tracker import FORGET_TIMEOUT_S
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import check_timeout
 from quorate.core.group.watch import Watch
@@ -44,7 +45,7 @@ class RemoteTransport:
         self.scheduler = cast(Scheduler, link.loop)
         self.rng = link.rng
         self.own_loop = link.own_loop
-        self.once = Named(self, clock=self.clock, new_id=self.new_id, chance=self.rng.random)
+        self.once = Named(self, self._forget)
         self.lasting = LastingErrors(self.clock.monotonic, lambda: True)
         self.lasting.report = partial(log.warning, "%s")
         self.large = Large(self)
@@ -138,9 +139,14 @@ class RemoteTransport:
         if unknown := change.keys() - Change.__annotations__:
             raise UsageError(f"{name}: there is no option {min(unknown)!r}")
         named = change["request_id"] = self.once.name(change.get("request_id"), change.get("retry"))
+        self.once.tracker.add_record(named, self._forget, named)
         return await self.once.again(
             lambda left_s: self.link.change(name, left_s, named, *args), **change
         )
+
+    def _forget(self, records: list[bytes | str]) -> None:
+        """Release request keys and IDs. Nobody awaits the answer, since an old host refuses."""
+        self.link.send(self.link.make("group.forget", FORGET_TIMEOUT_S), (records,))
 
 
 class RemoteWatch(Watch):

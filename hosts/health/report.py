@@ -10,6 +10,7 @@ import shutil
 from contextlib import suppress
 from typing import Any, Final
 
+from quorate.core.machine.limits import REQUESTS_BYTES_MAX
 from quorate.core.raft.lag import SLOW_DISK
 from quorate.hosts.runtime import Runtime
 
@@ -33,6 +34,10 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "disk_hangs": runtime.raft.disk_hangs,
         "stalled_by_disk": runtime.raft.lag.stalled == SLOW_DISK,
         "stores_full": stores.is_open and stores.replica.log.full,
+        "request_ids_ratio": max(
+            runtime.group.machine.requests_size_bytes / REQUESTS_BYTES_MAX,
+            stores.request_handler.request_ids.used_ratio if stores.is_open else 0.0,
+        ),
         "store_peers": peers,
         "store_owners": _store_owners(runtime),
         "waits_for_copies": runtime.bootstrap.waits_for_copies(),

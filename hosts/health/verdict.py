@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
+from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO
 from quorate.core.raft.lag import SLOW_SYNC_S
 from quorate.hosts.health.findings import Findings, Report
 from quorate.hosts.partition.view import HEARD_S
@@ -47,6 +48,7 @@ STATES: Final = {
 KINDS: Final = (
     *dict.fromkeys((*CRITICAL, *STATES)),
     "keys_moving",
+    "request_ids",
     "agents_unplaced",
     "agents_failed",
     "runs_suspended",
@@ -93,6 +95,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
             problems += _of_lasting_errors(host, report)
         problems += _of_rollbacks(found)
         problems += _of_stores(found)
+        problems += _of_request_ids(found)
         problems += _of_agents(found)
         problems += _of_stalled_work(found.stalled or {})
         problems += _of_queues(found.unserved)
@@ -305,6 +308,13 @@ def _of_stores(found: Findings) -> Iterator[Found]:
         what = f"store keys have fewer copies since the removal of {_names(removed)}"
         remedy = "They are being copied to their new owners. Wait before you stop another host."
         yield Found("keys_moving", [], what, remedy)
+
+
+def _of_request_ids(found: Findings) -> Iterator[Found]:
+    ratio = max(report.get("request_ids_ratio", 0) for report in found.reports.values())
+    if ratio >= REQUESTS_CROWDED_RATIO:
+        remedy = "They expire within two hours. Where `retry=` is enough, omit `request_id=`."
+        yield Found("request_ids", [], f"the room for request IDs is {ratio:.0%} full", remedy)
 
 
 def _of_certificates(host: str, report: Report) -> Iterator[Found]:

@@ -151,6 +151,8 @@ class Publisher:
         if wanted.retry is None:
             return await write(row, wanted)
         id_ = wanted.request_id or row.id
+        if not wanted.request_id:
+            self._group.once.tracker.track(id_)
 
         def attempt(left_s: float) -> Awaitable[Receipt]:
             return self._once(row._replace(id=id_), wanted._replace(request_id=id_))

@@ -18,11 +18,12 @@ from quorate.core.errors import LimitExceeded
 from quorate.core.group.group import Group
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
+from quorate.core.machine.effects import TOPICS
 from quorate.core.machine.machine import Machine
 from quorate.core.tracing import Carried
 from quorate.hosts.model.published import Message, check_word
 
-NAMESPACE: Final = "quorate.topics"
+NAMESPACE: Final = TOPICS
 MESSAGE: Final = "m"
 """topic, a unique string -> a stamped `Row` or `Pack`"""
 OPTION: Final = "o"

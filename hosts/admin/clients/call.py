@@ -50,6 +50,7 @@ class Call:
 
     def change(self, request_id: str | None) -> Change:
         """Return the options for one attempt of a write. The client does the retries."""
+        self.host.group.once.tracker.track(request_id, is_remote=True)
         return {"timeout": self.left_s, "request_id": request_id}
 
     async def put(self, piece: object) -> None:

@@ -98,6 +98,12 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
     return await group.propose(command, call.size_bytes, call.left_s)
 
 
+async def forget(call: Call, records: list[Any]) -> None:
+    """Release the keys of a client's own commands, and the IDs under which this host acted."""
+    call.host.group.once.tracker.release(one for one in records if type(one) is str)
+    call.host.group.once.forget([one for one in records if type(one) is bytes])
+
+
 async def read_time(call: Call) -> int | None:
     return await call.host.group.read_time_ms(call.left_s)
 

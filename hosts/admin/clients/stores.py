@@ -50,6 +50,7 @@ async def _do(
 async def change(
     call: Call, id_: str | None, where: Where, method: Changes, args: list[Any], given: Options
 ) -> Any:
+    call.host.group.once.tracker.track(id_, is_remote=True)
     receipt, token = await _do(call, where, method, args, [*given, ("request_id", id_)])
     covering = b""
     with suppress(Unavailable):  # No session was ever used in this cluster.

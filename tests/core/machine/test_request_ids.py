@@ -160,3 +160,39 @@ def test_a_injected_fault_is_found(plant: type[Machine]) -> None:
     with pytest.raises(AssertionError):
         for seed in range(5):
             check_once(seed, plant)
+
+
+def test_forgetting_deletes_records_of_both_generations() -> None:
+    world = World()
+    world.do(put(ONE))
+    world.do(c.turn_requests(0))
+    world.do(put(TWO))
+    for _ in range(2):
+        assert world.do(c.forget_requests([ONE, TWO, ONE])) == [2]
+        assert world.machine.requests_size_bytes == 0 and not world.store.scan(REQUESTS)
+    assert world.do(c.forget_requests([b"short"])) == results.MALFORMED
+    assert world.do(c.once(ONE, 1, c.forget_requests([]))) == results.MALFORMED
+
+
+@pytest.mark.parametrize("version", [7, 8])
+def test_shares_begin_with_version_8_and_expire(
+    version: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(request_ids, "REQUESTS_BYTES_MAX", 4000)
+    world = World()
+    world.do(c.tick(1, 1, 1, None, version))
+    requests = [bytes((number,)) * 16 for number in range(60)]
+    for number, request in enumerate(requests):
+        world.do(put(request))
+        if number % 7 == 0:
+            world.restart()
+        if number == 25:
+            world.do(c.turn_requests(0))
+    other = world.do(c.once(ONE, ops.PUT, c.put("k", b"v", ns="other")))
+    assert (other == results.REQUESTS_FULL) == (version == 7)
+    assert world.do(put(requests[28]))[3] == world.machine.request_answer(requests[28]) == [29, 29]
+    world.do(c.forget_requests(requests[24:28]))
+    assert world.do(put(TWO)) != results.REQUESTS_FULL
+    assert replay(world.log).image() == world.image()
+    world.run(c.turn_requests(1), c.turn_requests(2))
+    assert world.machine.requests_size_bytes == 0 and not world.store.scan(REQUESTS)

@@ -1,0 +1,88 @@
+"""Finds out when a generated request ID is no longer needed, and has its records deleted.
+
+An ID that `retry=` generated is released when its call ends, provided that every attempt had a
+definite outcome. No copy of an attempt can be applied after that, and no `OutcomeUnknown` has
+shown the ID to the program. Every other ID keeps its full lifetime, as does one whose release is
+lost.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from quorate.core.clock import Scheduler
+from quorate.core.errors import QuorateError
+from quorate.core.machine.limits import REQUESTS_SWEPT_ROWS
+
+TRACKED_IDS_MAX: Final = 32_768
+"""Beyond this, the oldest ID is no longer tracked, and so keeps its full lifetime."""
+FORGET_DELAY_S: Final = 0.25
+"""Records are collected for this long, so that one command or message deletes many."""
+FORGET_TIMEOUT_S: Final = 60.0
+
+Forget = Callable[[list[Any]], object]
+"""Starts to delete a batch of records."""
+
+
+@dataclass(slots=True)
+class _Request:
+    users: int
+    """How many nested calls are using the ID."""
+    records: list[tuple[Forget, Any]]
+
+
+class RequestTracker:
+    """The request IDs that a host or a client may still release, each with its records."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        self._requests = OrderedDict[str, _Request]()
+        self._due: dict[Forget, list[Any]] = {}
+
+    def track(self, request_id: str | None, *, is_remote: bool = False) -> None:
+        """Track an ID that was just generated, or a remote caller's, which only `release` ends."""
+        if request_id and request_id not in self._requests:
+            self._requests[request_id] = _Request(int(is_remote), [])
+            if len(self._requests) > TRACKED_IDS_MAX:
+                self._requests.popitem(last=False)
+
+    def add_record(self, request_id: str | None, forget: Forget, record: object) -> None:
+        """Note something that is stored under the ID. Does nothing if the ID is not tracked."""
+        if request := self._requests.get(request_id or ""):
+            request.records.append((forget, record))
+
+    @contextmanager
+    def using(self, request_id: str | None) -> Generator[None]:
+        """Enclose a call or one of its attempts. The outermost block releases the ID."""
+        request = self._requests.get(request_id := request_id or "") or _Request(1, [])
+        request.users += 1
+        try:
+            yield
+        except BaseException as error:
+            if not isinstance(error, QuorateError) or error.outcome != "not_applied":
+                self._requests.pop(request_id, None)
+            raise
+        finally:
+            request.users -= 1
+            if not request.users:
+                self.release([request_id])
+
+    def release(self, request_ids: Iterable[str]) -> None:
+        """Delete the records of these IDs soon. IDs that are not tracked are ignored."""
+        for request_id in request_ids:
+            request = self._requests.pop(request_id, None)
+            for forget, record in request.records if request else ():
+                if not self._due:
+                    self._scheduler.call_later(FORGET_DELAY_S, self._forget_due)
+                self._due.setdefault(forget, []).append(record)
+
+    def _forget_due(self) -> None:
+        due, self._due = self._due, {}
+        for forget, records in due.items():
+            for start in range(0, len(records), REQUESTS_SWEPT_ROWS):
+                with suppress(QuorateError):  # the records then expire as those of any other ID
+                    forget(records[start : start + REQUESTS_SWEPT_ROWS])
