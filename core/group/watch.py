@@ -7,20 +7,18 @@ history raises `Compacted`.
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any, NamedTuple, Protocol
 
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Stopped, UsageError
 from quorate.core.fitting import check_text
+from quorate.core.group.history import History, cost_of
 from quorate.core.group.large import Large
 from quorate.core.group.subscriptions import Subscription, Subscriptions
 from quorate.core.machine import records
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space, WatchFilter
-
-PAGE_EVENTS = 256
 
 
 class Event(NamedTuple):
@@ -59,6 +57,7 @@ class Watched(Protocol):
     """The part of `Group` that this module uses."""
 
     subscriptions: Subscriptions
+    history: History
     broken: QuorateError | None
     stopped: bool
 
@@ -118,6 +117,7 @@ class Watch:
         self._next = now + 1 if from_revision is None else from_revision
         self._page: list[records.Event] = []
         self._at = 0
+        self._has_reached_end = False
 
     @property
     def cursor(self) -> int:
@@ -151,13 +151,12 @@ class Watch:
         if group.broken is not None:
             raise group.broken
         group.machine.check_cursor(self._first)
-        found, following = group.machine.read_events(self._next, PAGE_EVENTS)
-        matches = self._filter.matches
-        self._page, self._at = [event for event in found if matches(event)], 0
-        self._next = following
-        if found:
-            if not self._page:
-                await asyncio.sleep(0)  # do not block the loop on a long history of other keys
+        if self._next <= group.machine.revision:
+            await group.history.take_turn(self._read_page)
+            # Also read what was applied since that turn, or steady writes would keep the watch
+            # from ever subscribing.
+            if self._has_reached_end and not self._page:
+                self._read_page()
             return
         if group.stopped:
             raise Stopped("the host is stopped or stopping")
@@ -171,6 +170,17 @@ class Watch:
                     event for event in notification.events if event.revision >= self._next
                 ]
                 self._at, self._next = 0, max(self._next, notification.following)
+
+    def _read_page(self) -> int:
+        """Load the matching events of one page, and return the cost of delivering them."""
+        machine, first, matches = self._group.machine, self._next, self._filter.matches
+        page = self._group.history.page(machine, first)
+        events = page.under(self._filter.prefix or "")
+        self._page = self._page[self._at :]  # not empty if another task reads this watch too
+        self._page += [event for event in events if event.revision >= first and matches(event)]
+        self._at, self._next = 0, page.following
+        self._has_reached_end = page.following > machine.revision
+        return max(len(events), cost_of(self._page))
 
     def _seen(self, notification: Subscription) -> int:
         """Return the cursor while the watch is waiting on `notification`."""

@@ -25,6 +25,8 @@ from quorate.hosts.topics.rows import Row
 CURSOR: Final = re.compile(r"[0-9]{1,19}(\.[0-9a-f]{16}-[0-9]{1,19}){0,1000}")
 BEHIND_S: Final = 0.05
 BREATH_MESSAGES: Final = 256
+BATCH_COST_EVENTS: Final = 1024
+"""The cost of delivering that many messages, or of one search for a matching subject."""
 Place = tuple[int, dict[str, int]]
 
 
@@ -63,15 +65,15 @@ class Reader:
 
     async def next(self) -> Row:
         """Return the next message. Cancelling consumes nothing. Raises `Compacted`, `Stopped`."""
-        self._count += 1
         if not self._count % BREATH_MESSAGES:
-            await asyncio.sleep(0)
+            await self._group.history.take_turn(lambda: BATCH_COST_EVENTS)
+        self._count += 1
         while True:
             log = await self._logs.of(self._topic)
             if (row := self._next_placed(log)) is not None:
                 return row
             if self._position < log.last:
-                await asyncio.sleep(0)
+                await self._group.history.take_turn(lambda: BATCH_COST_EVENTS)
             elif self._position > rows.behind(self._group.machine.revision):
                 await self._catch_up()  # the cursor comes from a host that is ahead
             elif (row := self._next_early()) is not None:

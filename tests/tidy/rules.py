@@ -171,6 +171,7 @@ SHELLS: dict[str, str] = {
         )
     },
     **{f"core/group/{name}.py": _CALLERS for name in ("barriers", "followed", "rows", "sequences")},
+    "core/group/history.py": _CALLERS,
     **{
         f"core/group/guards/{name}.py": _CALLERS
         for name in ("breaker", "circuit", "guard_state", "guards", "limit", "local_quota")
