@@ -61,6 +61,7 @@ def seconds_of(plan: Plan, question: str, systems: int) -> float:
         "lag": plan.repetitions * (START_S + window_s),
         "repair": START_S + plan.repair_keys * REPAIR_S_PER_KEY,
         "heal": plan.heals * (START_S + plan.cut_s),
+        "overload": 2 * len(plan.overload_factors) * (plan.overload_warmup_s + 3 * window_s),
         "growth": GROWTH_HOSTS_S * len((*plan.growth_voters, *plan.growth_learners))
         + sum(plan.growth_sizes) * GROWTH_S_PER_ITEM,
         "agents_names": systems * (START_S + plan.named_agents * START_S_PER_AGENT),

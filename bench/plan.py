@@ -48,6 +48,10 @@ class Plan:
     cuts: int
     paced_percents: tuple[int, ...]
     """Open-loop rates, as percentages of the same call's closed-loop throughput."""
+    overload_factors: tuple[float, ...]
+    """Offered loads, as multiples of the capacity."""
+    overload_warmup_s: float
+    """At twice the capacity, an unbounded queue first misses a deadline after two deadlines."""
     versions_per_s: int
     counted_ops: int
     idle_clients: int
@@ -108,6 +112,8 @@ FULL = Plan(
     delays_ms=(0, 1, 5, 20, 80),
     cuts=4,
     paced_percents=(25, 50, 75, 90),
+    overload_factors=(0.5, 1, 2, 5, 10),
+    overload_warmup_s=10.0,
     versions_per_s=200,
     counted_ops=20_000,
     idle_clients=500,
@@ -145,6 +151,8 @@ QUICK = Plan(
     delays_ms=(20,),
     cuts=1,
     paced_percents=(50,),
+    overload_factors=(0.5, 10),
+    overload_warmup_s=0.2,
     versions_per_s=200,
     counted_ops=1_000,
     idle_clients=20,

@@ -113,13 +113,15 @@ def _possible(
     questions: list[str], result: dict[str, Any], say: Callable[[str], None]
 ) -> list[str]:
     """Return the benchmarks that can run here, and record in the result why another cannot."""
+    proxied = [question for question in questions if question in ("delays", "overload")]
     try:
-        if "delays" in questions:
+        if proxied:
             DelayedLinks.check()
     except Missing as missing:
-        result["results"]["delays"] = {"missing": str(missing), "rows": []}
-        say(f"delays are not measured: {missing}")
-        return [question for question in questions if question != "delays"]
+        for question in proxied:
+            result["results"][question] = {"missing": str(missing), "rows": []}
+            say(f"{question} is skipped: {missing}")
+        return [question for question in questions if question not in proxied]
     return questions
 
 

@@ -47,10 +47,11 @@ async def paced(
     per_s: float,
     warmup_s: float,
     seconds: float,
+    ops_max: int = IN_FLIGHT_MAX_OPS,
     clock_ns: Callable[[], int] = time.perf_counter_ns,
     sleep: Callable[[float], Awaitable[object]] = asyncio.sleep,
 ) -> Paced:
-    """Start `per_s` operations per second, each as a task.
+    """Start `per_s` operations per second, each as a task, with at most `ops_max` in flight.
 
     Wait for those due in the `seconds` after the warm-up, and return their results.
     """
@@ -83,7 +84,7 @@ async def paced(
             await sleep(early_ns / 1e9)
         tick += 1
         due = int(tick * TICK_S * per_s)
-        room = IN_FLIGHT_MAX_OPS - len(running)
+        room = ops_max - len(running)
         if due - begun > room and due_ns >= begin:
             missed += due - begun - room
         for number in range(begun, min(due, begun + room)):

@@ -1,4 +1,4 @@
-"""Plots of single benchmarks: growth, delays, partition, staleness, paced and sizes.
+"""Plots of single benchmarks: growth, delays, partition, staleness, paced, overload and sizes.
 
 Each function returns a figure, or None if the result has no data for it.
 """
@@ -148,6 +148,25 @@ def paced(found: Found) -> Figure | None:
         style.ticks_where_measured(one.xaxis, series)
     style.scaled(axes[0].yaxis, "latency from when it was due, ms (log)")
     style.legend_below(made, axes[:1], 3)
+    return made
+
+
+def overload(found: Found) -> Figure | None:
+    """Plot goodput and the p99 latency of successful calls against the offered load."""
+    rows = _rows(found, "overload")
+    if not rows:
+        return None
+    goodput = data.lines(rows, ("operation",), "offered_ratio", "goodput_percent")
+    latency = data.lines(rows, ("operation",), "offered_ratio", "p99_us", 1000)
+    made, axes = style.figure(1, 2, 3.8, sharex=True)
+    for panel, series in zip(axes, (goodput, latency), strict=True):
+        style.lines(panel, series, style.looks(goodput))
+        style.scaled(panel.xaxis, "offered load, times the capacity (log)")
+        panel.set_xticks(sorted({row["factor"] for row in rows}))
+    style.scaled(axes[0].yaxis, "goodput, % of the capacity", log=False)
+    style.scaled(axes[1].yaxis, "p99 of successful calls, ms (log)")
+    axes[0].set_ylim(bottom=0)
+    style.legend_below(made, axes[:1])
     return made
 
 

@@ -46,6 +46,7 @@ PICTURES = (
     Picture("partition", "During a network partition", more_pictures.partition, "partition"),
     Picture("staleness", "How stale reads are", more_pictures.staleness, "staleness"),
     Picture("paced", "At a fixed rate", more_pictures.paced, "paced"),
+    Picture("overload", "Under overload", more_pictures.overload, "overload"),
     Picture("growth", "Cost by number of items", more_pictures.growth, "growth"),
     Picture("hosts", "Strong writes by number of hosts", more_pictures.hosts, "growth"),
     Picture("sizes", "Cost by value size", more_pictures.sizes, "sizes"),

@@ -30,10 +30,10 @@ from quorate.bench.report.headline import (
 )
 from quorate.bench.report.lookup import OURS, at, find
 from quorate.bench.report.page import bullets, placed, version_of
+from quorate.bench.report.sections import overload_blocks
 
 ROOT = Path(__file__).resolve().parents[2]
 LINE_CHARACTERS = 100
-TRADEOFFS_PICTURE = "docs/images/tradeoffs.svg"
 INSTALLS = {"default": "Default install", "native": "With the native extension"}
 README_ROWS = (
     ("Strong `kv.put`", "default", "kv.put", 1024),
@@ -178,13 +178,20 @@ def _adapters(runs: Runs) -> list[Block]:
     return [*blocks, *_source(runs, "adapters", f"The run used {' and '.join(versions)}. ")]
 
 
-def _draw_tradeoffs(runs: Runs) -> None:
-    from quorate.bench.plots import style, tradeoff
+def _overload(runs: Runs) -> list[Block]:
+    plot = Prose(["![Goodput and p99 latency by offered load](images/overload.svg)"])
+    table = overload_blocks(runs["overload"]["results"]["overload"])
+    return [*table, plot, *_source(runs, "overload")]
 
-    figure = style.drawn(tradeoff.picture, runs["tradeoffs"]["results"])
-    assert figure is not None
-    (ROOT / TRADEOFFS_PICTURE).write_text(style.as_svg(figure, "tradeoffs"), encoding="utf-8")
-    print(TRADEOFFS_PICTURE)
+
+def _draw_plots(runs: Runs) -> None:
+    from quorate.bench.plots import more_pictures, style, tradeoff
+
+    for name, draw in (("tradeoffs", tradeoff.picture), ("overload", more_pictures.overload)):
+        if name in runs and (figure := style.drawn(draw, runs[name]["results"])):
+            path = f"docs/images/{name}.svg"
+            (ROOT / path).write_text(style.as_svg(figure, name), encoding="utf-8")
+            print(path)
 
 
 class Part(NamedTuple):
@@ -203,6 +210,7 @@ PARTS = (
     Part("docs/benchmarks.md", "COSTS", "default", _costs),
     Part("docs/benchmarks.md", "FAILOVER", "failover", _failover),
     Part("docs/benchmarks.md", "ADAPTERS", "adapters", _adapters),
+    Part("docs/benchmarks.md", "OVERLOAD", "overload", _overload),
     Part("docs/scaling.md", "SCALING", "scaling", _scaling),
     Part("docs/consistency.md", "TRADEOFFS", "tradeoffs", _tradeoffs),
 )
@@ -212,6 +220,7 @@ BENCHMARKS = {
     "failover": ("failover", "agents_failover"),
     "scaling": ("scaling",),
     "tradeoffs": ("tradeoffs",),
+    "overload": ("overload",),
     "adapters": ("langgraph", "celery"),
 }
 """The benchmarks that each result file must contain."""
@@ -229,7 +238,8 @@ def read_runs(folder: Path) -> Runs:
         if not path.exists():
             continue
         run = runs[name] = results_file.read(path)
-        if run["failed"] or run["interrupted"] or not set(benchmarks) <= set(run["results"]):
+        measured = {key for key, found in run["results"].items() if not at(found, "missing")}
+        if run["failed"] or run["interrupted"] or not set(benchmarks) <= measured:
             raise results_file.WrongResult(
                 f"{path} is not a complete run of {' and '.join(benchmarks)}: measure again"
             )
@@ -264,8 +274,7 @@ def main() -> int:
     for path, text in pages(ROOT, runs).items():
         path.write_text(text, encoding="utf-8")
         print(path.relative_to(ROOT))
-    if "tradeoffs" in runs:
-        _draw_tradeoffs(runs)
+    _draw_plots(runs)
     return 0
 
 

@@ -77,6 +77,7 @@ def sections(found: Results, systems: Systems) -> list[Block]:
         *section("partition", "Network partition that isolates one host of three", _partition),
         *section("staleness", "Staleness of reads", _staleness),
         *section("paced", "Calls at a fixed rate", _paced),
+        *section("overload", "Overload", overload_blocks),
         *section("bytes", "Bytes on disk and network", _bytes),
         *section("topics", "Topics and queues", lambda rows: iter([topics_table(rows)])),
         *calls,
@@ -352,6 +353,30 @@ def _paced(paced: Row) -> Blocks:
     yield _note(
         "All hosts make calls, and latency counts from each call's due time. missed: due but never",
         "started. late: completed after the window ended.",
+    )
+
+
+def overload_blocks(overload: Row) -> Blocks:
+    """Format the result of the `overload` benchmark.
+
+    Args:
+        overload: The result.
+
+    Yields:
+        The table, or the reason why the benchmark was skipped.
+    """
+    if "missing" in overload:
+        yield _note(f"skipped: {overload['missing']}")
+        return
+    yield Table.of(
+        overload["rows"],
+        label("Load", "{operation}, {factor:g} times"),
+        whole("Capacity/s", "capacity_per_s"),
+        whole("Offered/s", "offered_per_s"),
+        whole("Goodput (% of capacity)", "goodput_percent"),
+        figure("p99 (ms)", "p99_us", 1000),
+        ("Failures", lambda row: number(sum(row["failures"].values()))),
+        whole("Overloaded (% of failures)", "overloaded_percent"),
     )
 
 

@@ -1,4 +1,4 @@
-"""Adds network latency between hosts, with one Toxiproxy proxy per direction.
+"""Adds latency or a bandwidth limit between hosts, with one Toxiproxy proxy per direction.
 
 A host sends only on connections that it dialled, so each proxy delays one direction and a round
 trip takes twice the delay. A delay of 0 shows the overhead of the proxies. This module starts and
@@ -82,6 +82,19 @@ class DelayedLinks:
             elif one_way_ms:
                 await api.add_toxic(link.name, Toxic("latency", latency, name=TOXIC))
             link.delayed = one_way_ms > 0
+
+    async def limit_bandwidth(self, kb_per_s: int) -> None:
+        """Limit the bandwidth of every connection. Call this at most once.
+
+        Args:
+            kb_per_s: The limit, in units of 1,000 bytes per second.
+
+        Raises:
+            ToxiproxyError: The server refused the limit or did not answer.
+        """
+        assert self._server is not None
+        for link in self._links:
+            await self._server.api.add_toxic(link.name, Toxic("bandwidth", {"rate": kb_per_s}))
 
     async def close(self) -> None:
         """End the server. Safe to call twice."""

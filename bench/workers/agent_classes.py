@@ -17,18 +17,23 @@ VALUE_BYTES = 100
 VALUE = os.urandom(VALUE_BYTES)
 PIECE_BYTES = 64 * 1024
 TURN_BYTES = 512 * 1024
+SLOW_TURN_S = 0.05
+"""Longer than the granularity of deadlines, so that a turn that starts too late is wasted."""
 
 heard: dict[tuple[str, int], asyncio.Future[None]] = {}
 """Maps (agent, number) to a future that completes when that agent receives the number."""
 
 
 class Echo(quorate.Agent):
-    """Echoes its argument, optionally after a strong or eventual state write."""
+    """Echoes its argument, optionally after a delay or a strong or eventual state write."""
 
     kind = "bench.Echo"
 
     async def ask_number(self, n: int) -> int:
         return n
+
+    async def ask_slowly(self, n: int) -> int:
+        return await asyncio.sleep(SLOW_TURN_S, n)
 
     async def tell_other(self, to: str, n: int, delivery: Any) -> None:
         self.agents.get(to).options(delivery=delivery).tell.hear(n)

@@ -137,6 +137,7 @@ def test_a_report_without_matplotlib_says_what_to_install(
         (["topics"], ["redis"]),
         (["idle"], ["etcd", "redis"]),
         (["levels", "delays"], ["delays"]),
+        (["levels", "delays", "overload"], ["delays", "overload"]),
     ],
 )
 def test_a_run_names_only_what_it_needs_and_does_so_before_it_measures(

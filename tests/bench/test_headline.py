@@ -12,6 +12,7 @@ from quorate.bench import results_file
 from quorate.bench.questions.headline import OURS, PEERS
 from quorate.bench.report import publish
 from quorate.bench.report.targets import COST_TARGETS, verdicts
+from tests.bench import test_overload
 from tests.tidy.source import ROOT
 
 JOBS = "Jobs per second, 192 callers, relative to Redis streams"
@@ -46,6 +47,7 @@ def results() -> dict[str, Any]:
             for name, rate in {"celery": 500.0, "celery-quorate": 750.0}.items()
         ],
         "scaling": [{"operation": "ask", "hosts": 3, "leader_cpu_us": 12.0}],
+        **test_overload.results(),
         **results_file.read(ROOT / "bench/results/tradeoffs.json")["results"],
     }
 
@@ -108,6 +110,8 @@ def test_new_results_reach_every_page(tmp_path: Path) -> None:
     assert "| quorate, as a client of three hosts, 32 threads | 1.50 | 0.75, missed |" in manual
     assert "| quorate, three hosts | 192 | 750/s | 5.00 ms | 1.50 |" in manual
     assert "```sh\nquorate bench run --only headline\n```" in manual
+    assert "| kv.put, 2 times | 200 | 380 | 90 | 4,000 | 1,000 | 90 |" in manual
+    assert "(images/overload.svg)" in manual
     assert "| ask: leader | 12.0 |" in pages[ROOT / "docs/scaling.md"]
     performance = readme.partition("## Performance")[2].partition("\n## ")[0]
     figures = re.findall(r" \d[\d.,]*(?:/s| s\b| ms)", performance)
@@ -121,6 +125,7 @@ def test_new_results_reach_every_page(tmp_path: Path) -> None:
         ({"interrupted": True}, "not a complete run"),
         ({"failed": {"waiting": "TimeoutError"}}, "not a complete run"),
         ({"results": {"headline": []}}, "not a complete run of headline and waiting"),
+        ({"results": {"headline": [], "waiting": {"missing": "a program"}}}, "not a complete run"),
         ({"machine": {"libraries": {"quorate-native": "1.0.0"}}}, "with the native extension"),
     ],
 )

@@ -18,7 +18,6 @@ from quorate.bench import results_file, tradeoffs
 from quorate.bench.__main__ import main
 from quorate.bench.plots import style, tradeoff
 from quorate.bench.questions.tradeoffs import LEVELS, Settings
-from quorate.bench.report import publish
 from quorate.bench.report import tradeoffs as report
 from tests.bench.test_smoke import ENV, running_below
 from tests.tidy.source import ROOT
@@ -172,7 +171,7 @@ def test_the_picture_in_the_manual_shows_the_stored_result() -> None:
     found = results_file.read(STORED)["results"]
     figure = style.drawn(tradeoff.picture, found)
     assert figure is not None
-    shown = texts((ROOT / publish.TRADEOFFS_PICTURE).read_text(encoding="utf-8"))
+    shown = texts((ROOT / "docs/images/tradeoffs.svg").read_text(encoding="utf-8"))
     assert shown == texts(style.as_svg(figure, "")), "python -m quorate.bench.report.publish"
     for name, p50, p99, *cells in report.table(found["tradeoffs"]).rows:
         assert {name, f"{p50} ({p99})", *cells} <= set(shown)
