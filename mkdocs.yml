@@ -96,6 +96,7 @@ nav:
       - chat-web.md
       - partitions.md
       - slow-hosts.md
+      - overload.md
       - tracing.md
   - Reference:
       - Python API:

@@ -19,7 +19,9 @@ T = TypeVar("T")
 
 SAMPLE_S: Final = 0.05
 """The shortest time over which a rate is measured."""
-SAMPLES_MIN, SAMPLES_MAX = 3, 16
+SAMPLES_MIN, SAMPLES_MAX = 3, 32
+CONFIDENT_S: Final = 1.5
+"""An estimate from a shorter time is lowered by up to half, because a refusal is final."""
 FORGET_S: Final = 1.0
 """A rate or a reserve is forgotten after it has not been confirmed for this long."""
 RESERVE_MAX_S: Final = 2.0
@@ -37,11 +39,17 @@ FULL_RETRY_AFTER_S: Final = 0.5
 
 
 class ServiceTime:
-    """Estimates how long a busy line takes for its work, in any unit of work."""
+    """Estimates how long a busy line takes for its work, in any unit of work.
 
-    __slots__ = ("_known_until", "_samples", "_took_s", "_unit_s", "_work")
+    Args:
+        is_reviewed: Whether the line can still refuse work that it has admitted. Its estimate then
+            begins optimistic.
+    """
 
-    def __init__(self) -> None:
+    __slots__ = ("_is_reviewed", "_known_until", "_samples", "_took_s", "_unit_s", "_work")
+
+    def __init__(self, *, is_reviewed: bool = True) -> None:
+        self._is_reviewed = is_reviewed
         self._samples: deque[tuple[float, float]] = deque(maxlen=SAMPLES_MAX)
         self._took_s = self._work = self._unit_s = self._known_until = 0.0
 
@@ -60,7 +68,10 @@ class ServiceTime:
         if len(self._samples) >= SAMPLES_MIN:
             # The slowest sample is left out, because one stall says nothing about the future.
             *usual, _ = sorted(self._samples, key=lambda sample: sample[0] / sample[1])
-            self._unit_s = sum(took_s for took_s, _ in usual) / sum(done for _, done in usual)
+            took_s, done = map(sum, zip(*usual, strict=True))
+            self._unit_s = took_s / done
+            if self._is_reviewed and took_s < CONFIDENT_S:
+                self._unit_s *= 0.5 + 0.5 * took_s / CONFIDENT_S
 
     def unit_s(self, now: float) -> float:
         """Return the seconds for one unit of work, or 0 if that is unknown."""

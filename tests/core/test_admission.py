@@ -18,15 +18,22 @@ def measured(*took_s):
 
 
 def test_the_service_time_is_unknown_until_there_are_three_samples():
-    service, now = measured(0.1, 0.1)
+    service, now = measured(1, 1)
     assert service.unit_s(now) == 0
-    service.observe(now, now + 0.1, 1)
-    assert service.unit_s(now + 0.1) == pytest.approx(0.1)
+    service.observe(now, now + 1, 1)
+    assert service.unit_s(now + 1) == pytest.approx(1)
+
+
+def test_a_young_estimate_is_optimistic():
+    young, now = measured(*[0.1] * 3)
+    assert 0.05 < young.unit_s(now) < 0.06
+    settled, now = measured(*[0.1] * 17)
+    assert settled.unit_s(now) == pytest.approx(0.1)
 
 
 def test_one_stall_does_not_change_the_service_time():
-    service, now = measured(0.1, 3.0, 0.1)
-    assert service.unit_s(now) == pytest.approx(0.1)
+    service, now = measured(1, 30, 1)
+    assert service.unit_s(now) == pytest.approx(1)
 
 
 def test_an_old_service_time_is_forgotten():

@@ -83,7 +83,7 @@ def test_http_writes_are_refused_before_they_take_all_connections():
                     return answer.status, answer.headers.get("Retry-After")
 
             waiting = [asyncio.create_task(call("slow")) for _ in range(32)]
-            while (await host.agents.describe("slow"))["mailbox"] < 32:
+            while (await host.agents.describe("slow"))["mailbox"] < 32:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)  # tidy-ok: the scenario's deadline ends it
             answers = Counter([await call(agent) for agent in ("slow", "other") * 20])
             for task in waiting:

@@ -66,7 +66,7 @@ class Pace:
         self.closed = False
         self.statistics = LineStatistics()
         self._admission = Admission("the host of the agent", self.statistics)
-        self._service = ServiceTime()
+        self._service = ServiceTime(is_reviewed=False)
         self._started = 0
         """How many turns have left the queue in this round."""
 

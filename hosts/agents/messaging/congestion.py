@@ -20,7 +20,7 @@ class Congestion:
     ) -> None:
         self._queued_bytes = queued_bytes
         self._admission = Admission(f"the link to host {peer!r}", statistics)
-        self._service = ServiceTime()
+        self._service = ServiceTime(is_reviewed=False)
         self._size_bytes, self._measured_at = 0, 0.0
 
     def measure(self, now: float) -> int:

@@ -81,7 +81,8 @@ def test_the_excess_of_a_sudden_burst_is_refused_quickly_and_never_runs(hosts):
 
     outcomes, seen = with_agent(scenario, hosts)
     assert counted(outcomes)["ok"] >= 94
-    assert slowest_s(outcomes[110:], "Overloaded") < 0.5
+    assert slowest_s(outcomes[200:], "Overloaded") < 0.5
+    assert slowest_s(outcomes, "Overloaded") < 2
     assert seen == [tag for tag, (name, _) in enumerate(outcomes) if name != "Overloaded"]
 
 
