@@ -16,6 +16,7 @@ from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
+from quorate.consistency.store.backlog import StoreBacklog
 from quorate.consistency.store.catalog import NAMESPACE, Catalog
 from quorate.consistency.store.hidden import HiddenValues
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
@@ -89,6 +90,7 @@ class StoreContext(ReplicaHooks):
         kv = KV(group, NAMESPACE)
         self.strong = StrongPlane(group, self._new_stamp)
         self.hidden = HiddenValues(self)
+        self.backlog = StoreBacklog()
         # Each wait follows an update, for which the writer has checked the caller's loop.
         self.durable = DurableQueue(world.make_future, group.clock, group.deadlines)
         self.held = HeldQueue(loop.create_future, group.clock, group.deadlines)

@@ -25,10 +25,12 @@ from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.views import View
 from quorate.core import codec, errors
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     LimitExceeded,
     NotCommitted,
     OutcomeUnknown,
+    Overloaded,
     QuorateError,
     StaleReplica,
     Unavailable,
@@ -175,6 +177,7 @@ class Forward:
         """Forward an update to the nearest owner that answers.
 
         Returns None if no owner accepted the update, in which case it was certainly not applied.
+        Raises `Overloaded` instead if the last owner was overloaded.
         """
         plane = self._plane
         past = NO_PAST if wanted.session is None else wanted.session.past
@@ -183,8 +186,13 @@ class Forward:
             call = [*call[:3], packed(call[3])]
         owners = list(filter(plane.is_member, core.homes(key)))
         needed = _needs_owner(core, call, wanted)
+        refusal = None
         while peer := await answering_owner(plane, owners, wanted.until, needed=needed):
             owners.remove(peer)
+            now = plane.clock.monotonic()
+            wait_s = plane.backlog.forwarding_wait_s(peer, now)
+            if refusal := plane.backlog.check(core.name, wait_s, wanted.until, now):
+                continue
             plane.silence.on_update(peer)
             left_s = plane.left(wanted.until)
             options = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
@@ -204,7 +212,8 @@ class Forward:
                 int(left_s * 900),
             ]
             try:
-                answer = await self.ask(peer, WRITE, args, left_s)
+                with plane.backlog.forwarding(peer, call[-1]):
+                    answer = await self.ask(peer, WRITE, args, left_s)
             except UsageError as error:
                 is_old = plane.group.requests.is_old(peer)
                 if wanted.request_id and is_old and refuses_request_id(error):
@@ -213,12 +222,15 @@ class Forward:
             except NotCommitted as error:
                 if isinstance(error, StaleReplica) or not plane.left(wanted.until):
                     raise
+                refusal = error if isinstance(error, Overloaded) else None
                 continue
             except Unavailable as error:
                 if error.outcome == "not_applied":
                     continue
                 raise
             return self._receipt(answer, wanted)
+        if refusal is not None:
+            raise refusal
         self._counts["hinted"] += 1
         return None
 
@@ -353,6 +365,8 @@ def _needs_owner(core: Keyspace, call: list[Any], wanted: Wanted) -> bool:
 def error_of(name: str, text: str, outcome: str) -> QuorateError:
     """Rebuild another host's error. An unknown class is mapped by its outcome."""
     kind = getattr(errors, name, None)
+    if kind is Overloaded:
+        return Overloaded(text, retry_after=FULL_RETRY_AFTER_S)
     if isinstance(kind, type) and issubclass(kind, QuorateError):
         made = kind(text)
         if made.outcome == outcome or not isinstance(made, Unavailable):

@@ -311,6 +311,8 @@ class Writes:
         done = await self._requests.find(self._core, key, wanted) if request_id else None
         again = done is not None
         if done is None:
+            if wanted.wait_for > 1:
+                self._admit_replication(key, wanted)
             if request_id:
                 self._requests.admit(self._core, key, request_id)
             update = make(deps or None, past.stamp)
@@ -344,6 +346,16 @@ class Writes:
             Past(vector, 0, stamp),
             plane.keyring,
         )
+
+    def _admit_replication(self, key: str, wanted: Wanted) -> None:
+        """Raise `Overloaded` if enough owners would not have an update by its deadline."""
+        plane, replica, now = self._plane, self._plane.replica, self._plane.clock.monotonic()
+        owners = self._core.homes(key)
+        peers = [p for p in replica.outgoing.peers.values() if p.greeted and p.host in owners]
+        waits_s = plane.backlog.replication_waits_s(peers, replica.actor, replica.writer.head, now)
+        wait_s = max(waits_s[: wanted.wait_for - 1], default=0.0)
+        if refusal := plane.backlog.check(self._core.name, wait_s, wanted.until, now):
+            raise refusal
 
     async def _held(self, key: str, seq: int, wanted: Wanted) -> tuple[str, ...]:
         """Wait for other hosts' disks."""

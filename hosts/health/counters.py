@@ -24,7 +24,7 @@ def latencies_of(runtime: Runtime) -> dict[str, Histogram]:
 
 def statistics_of(runtime: Runtime) -> dict[str, Any]:
     """Return the counters of every component."""
-    lines = waiting_lines(runtime.group, runtime.agents)
+    lines = waiting_lines(runtime.group, runtime.stores, runtime.agents)
     return {
         "raft": {} if runtime.driver is None else runtime.driver.statistics(),
         "group": runtime.group.statistics(),

@@ -16,10 +16,10 @@ from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.admission import LineStatistics
 from quorate.core.errors import QuorateError
 
 if TYPE_CHECKING:
-    from quorate.core.admission import LineStatistics
     from quorate.core.group.group import Group
     from quorate.hosts.agents.engine import AgentEngine
     from quorate.hosts.stores.stores import Stores
@@ -112,11 +112,14 @@ def _overlap(interval: int, begin: float, end: float) -> float:
     return max(0.0, min(end, (interval + 1) * STEP_S) - max(begin, interval * STEP_S))
 
 
-def waiting_lines(group: Group, agents: AgentEngine) -> dict[str, LineStatistics]:
+def waiting_lines(group: Group, stores: Stores, agents: AgentEngine) -> dict[str, LineStatistics]:
     """Return the refusals and waits of a host's waiting lines, by kind."""
     parts = agents.parts
     return {
         "writes": group.submitter.proposer.backlog.statistics,
+        "stores": stores.request_handler.plane.backlog.statistics
+        if stores.is_open
+        else LineStatistics(),
         "mailboxes": parts.activations.mailboxes,
         "turns": parts.activations.pace.statistics,
         "links": parts.outbox.links,
@@ -139,8 +142,8 @@ def _counters(group: Group, stores: Stores, agents: AgentEngine) -> dict[str, fl
         ("asks", parts.calls.latency),
     ):
         found[name], found[f"{name}_s"] = latency.calls, latency.sum_s
-    for kind, line in waiting_lines(group, agents).items():
-        name = "writes" if kind == "writes" else "asks"
+    for kind, line in waiting_lines(group, stores, agents).items():
+        name = "writes" if kind in ("writes", "stores") else "asks"
         for key, total in (
             (f"refused_{name}", line.refused),
             (f"waiting_{name}", line.calls),

@@ -13,8 +13,8 @@ const CHARTS = {
   "Strong reads": [perSecond, [["reads", rateOf("reads")]]],
   "Agent calls": [perSecond, [["asks", rateOf("asks")]]],
   "Mean latency": [span, [["strong writes", meanOf("commits")], ["asks", meanOf("asks"), "ok"]]],
-  Refusals: [perSecond, [["strong writes", rateOf("refused_writes"), "critical"], ["asks", rateOf("refused_asks"), "critical"]]],
-  "Mean wait in a backlog": [span, [["strong writes", meanOf("waiting_writes")], ["asks", meanOf("waiting_asks"), "ok"]]],
+  Refusals: [perSecond, [["writes", rateOf("refused_writes"), "critical"], ["asks", rateOf("refused_asks"), "critical"]]],
+  "Mean wait in a backlog": [span, [["writes", meanOf("waiting_writes")], ["asks", meanOf("waiting_asks"), "ok"]]],
   Jobs: [perSecond, [["done", rateOf("jobs_done")], ["failed attempts", rateOf("jobs_failed"), "critical"]]],
   Runs: [perSecond, [["done", rateOf("runs_done")], ["failed", rateOf("runs_failed"), "critical"]]],
 };

@@ -1,0 +1,1 @@
+"""Overload of agents, links, stores and the Raft group, in virtual time."""

@@ -1,0 +1,52 @@
+"""Eventual updates that wait for other hosts are refused instead of timing out."""
+
+import asyncio
+from itertools import count
+
+import pytest
+
+from quorate.consistency.store.backlog import StoreBacklog
+from tests.combined.overload.load import counted, offer
+from tests.combined.overload.test_writes import VALUE, on_follower
+
+
+def burst_of(rate, **options):
+    async def scenario(host, cluster):
+        numbers, refused = count(), []
+        store = host.store("s")
+
+        async def put():
+            key = f"key {next(numbers)}"
+            refused.append(key)
+            await store.put(key, VALUE, consistency="eventual", **options)
+            refused.remove(key)
+
+        await put()
+        strong = asyncio.create_task(offer(lambda: host.kv.put("key", 1), 2, 6))
+        burst = await offer(put, rate, 6)
+        await offer(put, 5, 3)
+        after = await offer(put, 5, 2)
+        burst = counted(await burst)
+        if burst.keys() == {"ok", "Overloaded"}:
+            assert [await store.get(key, default=None) for key in refused[:20]] == [None] * 20
+        return burst, counted(await after), counted(await (await strong))
+
+    return scenario
+
+
+@pytest.mark.parametrize(
+    ("hosts", "rate", "options"),
+    [(3, 100, {"wait_for": 2}), (3, 50, {"wait_for": 3}), (5, 300, {})],
+    ids=["wait_for=2", "wait_for=3", "forwarded"],
+)
+def test_the_excess_is_refused_and_strong_writes_continue(hosts, rate, options):
+    burst, after, strong = on_follower(burst_of(rate, **options), hosts, bytes_per_s=0.7e6)
+    assert burst.keys() == {"ok", "Overloaded"}
+    assert burst["ok"] >= 6 * 14
+    assert after.keys() == strong.keys() == {"ok"}
+
+
+def test_injected_bug_without_admission_updates_time_out_after_the_burst(monkeypatch):
+    monkeypatch.setattr(StoreBacklog, "check", lambda *_: None)
+    _, after, _ = on_follower(burst_of(100, wait_for=2))
+    assert after.keys() == {"OutcomeUnknown"}
