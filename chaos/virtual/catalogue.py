@@ -15,6 +15,7 @@ from quorate.chaos.virtual.features import JobsSubject, MessagesSubject, RunsSub
 from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.liveness.subject import LivenessSubject
 from quorate.chaos.virtual.mixed.subject import MixedSubject
+from quorate.chaos.virtual.overload.subject import OverloadSubject
 from quorate.chaos.virtual.stores.subject import StoresSubject
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.workload import subject_for
@@ -36,6 +37,7 @@ SUBJECTS: dict[str, type[Subject]] = {
     AttemptsSubject.name: AttemptsSubject,
     DisastersSubject.name: DisastersSubject,
     LivenessSubject.name: LivenessSubject,
+    OverloadSubject.name: OverloadSubject,
 }
 """All subjects, by name."""
 MUTANTS = {mutant.name: mutant for mutant in virtual_mutants()}

@@ -26,6 +26,7 @@ from quorate.chaos.virtual.heap import collected_once
 from quorate.chaos.virtual.liveness import configuration as liveness
 from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration, draw_options
 from quorate.chaos.virtual.options import SECONDS, Options
+from quorate.chaos.virtual.overload import configuration as overload
 from quorate.chaos.virtual.run import Report, Run
 
 AHEAD = 4
@@ -68,6 +69,9 @@ class Task:
         elif subject == liveness.LIVENESS:
             more.setdefault("hosts", self.hosts)
             options = liveness.draw_options(seed, **more)
+        elif subject == overload.OVERLOAD:
+            del more["seconds"]  # the seed draws the length of the burst
+            options = overload.draw_options(seed, hosts=self.hosts, **more)
         else:
             kinds = subject_of(subject).kinds
             if self.hosts is not None:

@@ -87,17 +87,28 @@ def draw_options(
     return replace(
         draw(seed, (LIVENESS,), seconds=WARM_UP_S + AGENT_RECOVERY_S + seconds, hosts=hosts),
         troubles=(fault,),
-        weather=Weather(
-            delay_min_s=chosen.round_trip_s * 0.45,
-            delay_max_s=chosen.round_trip_s * 0.55,
-            bytes_per_s=math.inf,  # each link has its own bandwidth
-            socket_bytes_max=WireLimits().transport_buffer_bytes_max
-            + NOT_SENT_BYTES
-            + NETWORK_BYTES,
-            limits=WireLimits(),
-        ),
+        weather=default_weather(chosen.round_trip_s),
         more={"conditions": chosen},
         configuration=f"hosts={hosts}; fault {fault.kind}; {chosen}",
+    )
+
+
+def default_weather(round_trip_s: float) -> Weather:
+    """Describe links that have the product's own queue and buffer sizes.
+
+    Args:
+        round_trip_s: The average round-trip time.
+
+    Returns:
+        The value for `Options.weather`.
+    """
+    limits = WireLimits()
+    return Weather(
+        delay_min_s=round_trip_s * 0.45,
+        delay_max_s=round_trip_s * 0.55,
+        bytes_per_s=math.inf,  # each link has its own bandwidth
+        socket_bytes_max=limits.transport_buffer_bytes_max + NOT_SENT_BYTES + NETWORK_BYTES,
+        limits=limits,
     )
 
 
