@@ -43,6 +43,8 @@ class Checker:
     """The calls to the bystanders: another agent and another namespace."""
     applied: list[int] = field(default_factory=list[int])
     """The numbers of the calls that took effect. For agents and topics, they are in order."""
+    activations: list[str] = field(default_factory=list[str])
+    """The name of the agent of each activation."""
     backlog: float = 0.0
     """The most calls that one waiting line held."""
     tells_sent: int = 0

@@ -37,7 +37,6 @@ class OverloadSubject(Subject):
         self._workload = Workload(self._checker, self._rng)
         self._hosts: dict[str, quorate.Host] = {}
         self._clients: dict[str, Client] = {}
-        self._agents: list[str] = []
         self._owner = self._rng.choice(list(world.machines))
         # Calls to a local agent pass no link.
         is_remote = (self._scenario.work, self._scenario.bottleneck) == ("agent", "links")
@@ -63,7 +62,8 @@ class OverloadSubject(Subject):
     async def _start_client(self, machine: Machine) -> None:
         host, worker = machine.host, self._workload.agent_class
         assert host is not None
-        self._hosts[host.id], self._clients[host.id] = host, Client(host, self._agents.append)
+        self._hosts[host.id] = host
+        self._clients[host.id] = Client(host, self._checker.activations.append)
         host.agents.register(worker)
         await self._clients[host.id].set_up()
         if host.id == self._owner:
@@ -104,7 +104,8 @@ class OverloadSubject(Subject):
         self._enter(phase)
         for _ in range(count):
             self._start_call()
-        while any(call.ended == math.inf for call in self._checker.calls + self._checker.probes):
+        # Each host has its own event loop, so the callers cannot share an event.
+        while any(call.ended == math.inf for call in self._checker.calls):  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
 
     async def _offer(self, phase: str, load: float, seconds: float) -> None:
@@ -150,20 +151,22 @@ class OverloadSubject(Subject):
     # --- checks -----------------------------------------------------------------------------------
 
     def look(self) -> None:
-        if not self._checker.capacity:
+        if self._leader is None:
             return
-        agent = self._hosts[self._owner].runtime.agents.here.get(NAME)
-        if self.world.leader() is not self._leader:
-            self.world.find(self._describe(f"the leadership was lost in {self._phase!r}"))
-        elif agent is None or len(self._agents) > len(self._hosts):
-            self.world.find(self._describe(f"an agent was lost in {self._phase!r}"))
-        elif any(client.lock is None or client.lock.lost for client in self._clients.values()):
-            self.world.find(self._describe(f"a lock was lost in {self._phase!r}"))
-        else:
-            links, value_bytes = self.world.network.links.values(), self._scenario.value_bytes
-            lines = [sum(link.lanes.queued_bytes) / value_bytes for link in links]
-            lines += [len(host.group.submitter.proposer.waiting) for host in self._hosts.values()]
-            self._checker.backlog = max(self._checker.backlog, len(agent.queue), *lines)
+        checker, hosts = self._checker, self._hosts.values()
+        locks = [client.lock for client in self._clients.values()]
+        for what, is_lost in (
+            ("the leadership", self.world.leader() is not self._leader),
+            ("an agent", len(set(checker.activations)) < len(checker.activations)),
+            ("a lock", any(not lock or lock.lost for lock in locks)),
+        ):
+            if is_lost:
+                self.world.find(self._describe(f"{what} was lost in {self._phase!r}"))
+        links, value_bytes = self.world.network.links.values(), self._scenario.value_bytes
+        lines = [sum(link.lanes.queued_bytes) / value_bytes for link in links]
+        lines += [len(host.group.submitter.proposer.waiting) for host in hosts]
+        lines += [len(agent.queue) for host in hosts for agent in host.runtime.agents.here.values()]
+        checker.backlog = max(checker.backlog, *lines)
 
     def _describe(self, text: str) -> str:
         roles = f"leader {self._leader and self._leader.id}, agent on {self._owner}"

@@ -36,6 +36,9 @@ class Workload:
         class Worker(quorate.Agent):
             kind = "overload.Worker"
 
+            async def on_activate(self) -> None:
+                checker.activations.append(self.name)
+
             async def work(self, number: int, value: bytes) -> None:
                 checker.applied.append(number)
                 await asyncio.sleep(scenario.service_s * next(turn_factors))
@@ -92,7 +95,7 @@ class Workload:
         if work == "key":
             applied += [int(record.key) async for record in host.kv.namespace(NAME).range()]
         elif work.endswith("store"):
-            applied += [int(key) async for key in host.store(NAME).keys()]
+            applied += [int(key) async for key in host.store(NAME).keys("")]
         elif work == "job":
             applied += [job.value[0] async for job in host.queue(NAME).list()]
         elif work == "publish":
