@@ -70,6 +70,8 @@ class Weather:
     reset_notice_s: tuple[float, float] = (0.0005, 0.01)
     socket_bytes_max: int | None = None
     """The bytes that one connection can have in flight. Defaults to `SOCKET_BYTES_MAX`."""
+    segment_bytes: int | None = None
+    """About how many bytes arrive together. By default, all that the socket accepts at once."""
     limits: WireLimits | None = None
     """The sizes of chunks and queues. Defaults to `SIM_LIMITS`."""
 
@@ -139,7 +141,9 @@ class Link:
             return
         window_bytes = self._network.weather.socket_bytes_max or SOCKET_BYTES_MAX
         while self.lanes and connection.in_flight_bytes < window_bytes:
-            data = b"".join(self.lanes.take(window_bytes - connection.in_flight_bytes))
+            room_bytes = window_bytes - connection.in_flight_bytes
+            segment_bytes = self._network.weather.segment_bytes or room_bytes
+            data = b"".join(self.lanes.take(min(room_bytes, segment_bytes)))
             connection.in_flight_bytes += len(data)
             self._network.carry(self, connection, data)
 

@@ -14,6 +14,8 @@ OVERLOAD = "overload"
 WARM_UP_S = 2.0
 """The time before the load, in which the hosts start their agents and take their locks."""
 ROUND_TRIP_S = 0.002
+SEGMENT_BYTES = 16 * 1024
+"""If a full socket's bytes arrived together, a heartbeat would wait twice as long as with TCP."""
 WRITES = ("key", "strong store", "eventual store", "job", "publish")
 PAIRS = (
     *product(("agent", "agent with state"), ("constant turns", "variable turns")),
@@ -81,7 +83,7 @@ def draw_options(seed: int, *, hosts: int | None = None, **choices: Any) -> Opti
         troubles=(),
         seconds=WARM_UP_S,
         hosts=hosts,
-        weather=default_weather(ROUND_TRIP_S),
+        weather=replace(default_weather(ROUND_TRIP_S), segment_bytes=SEGMENT_BYTES),
         more={"scenario": scenario},
         configuration=f"hosts={hosts}; {scenario}",
     )
