@@ -83,9 +83,9 @@ class OverloadSubject(Subject):
     async def _run_phases(self) -> None:
         checker, scenario, began = self._checker, self._scenario, self.world.now
         self._set_bottleneck(scenario.bottleneck)
+        self._probe()  # tells cost turns too, so the capacity is measured with them
         await self._offer_at_once("closed loop", CLOSED_LOOP_WIDTH)
         checker.capacity = len(checker.calls) / (max(call.ended for call in checker.calls) - began)
-        self.world.queue.after(0, self._probe)
         await self._offer_at_once("fitting burst", int(FITTING_BURST_S * checker.capacity))
         await self._offer("burst", scenario.load, scenario.burst_s)
         await self._offer("recovery", NORMAL_LOAD, RECOVERY_S)
