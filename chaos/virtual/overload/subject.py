@@ -21,7 +21,8 @@ CLOSED_LOOP_WIDTH, CLOSED_LOOP_CALLS = 8, 48
 FITTING_BURST_S = 2.0
 """The work in a burst that must not be refused, in seconds at the measured capacity."""
 RECOVERY_S, NORMAL_S, NORMAL_LOAD = 3.0, 4.0, 0.6
-SYNC_S, PROBE_S, POLL_S, SETTLE_S = 0.001, 1.0, 0.05, 4.0
+SYNC_S, PROBE_S, POLL_S = 0.001, 1.0, 0.05
+CATCH_UP_S, SETTLE_S = 15.0, 4.0
 
 
 class OverloadSubject(Subject):
@@ -85,15 +86,18 @@ class OverloadSubject(Subject):
         self._set_bottleneck(scenario.bottleneck)
         self._probe()  # tells cost turns too, so the capacity is measured with them
         await self._offer_at_once("closed loop", CLOSED_LOOP_WIDTH)
-        checker.capacity = len(checker.calls) / (max(call.ended for call in checker.calls) - began)
+        answers = [call.ended for call in checker.calls if not call.error]
+        checker.capacity = len(answers) / (max(answers) - began)
         await self._offer_at_once("fitting burst", int(FITTING_BURST_S * checker.capacity))
         await self._offer("burst", scenario.load, scenario.burst_s)
         await self._offer("recovery", NORMAL_LOAD, RECOVERY_S)
         await self._offer("normal load", NORMAL_LOAD, NORMAL_S)
         await self._offer_at_once("audit", 0)
         self._set_bottleneck("none")
+        host = self._hosts[self._callers[0]]
+        await host.kv.put("settled", 1, timeout=CATCH_UP_S)  # waits for this host's backlog
         await asyncio.sleep(SETTLE_S)
-        await self._workload.audit(self._hosts[self._callers[0]])
+        await self._workload.audit(host)
         self._enter("done")
 
     def _enter(self, phase: str) -> None:
