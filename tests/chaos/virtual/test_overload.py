@@ -152,7 +152,8 @@ def test_the_seeds_draw_every_kind_of_work_and_cluster() -> None:
     ("work", "bottleneck"), [("agent with state", "variable turns"), ("key", "links")]
 )
 def test_a_burst_meets_the_targets(work: str, bottleneck: str, seed: int) -> None:
-    report = TASK.run(draw_options(seed, hosts=3, work=work, bottleneck=bottleneck, load=5))
+    choices = {"work": work, "bottleneck": bottleneck, "bytes_per_s": 2_000_000, "callers": 1}
+    report = TASK.run(draw_options(seed, hosts=3, load=5, **choices))
     assert report.verdict == "held", report.findings
     assert report.counts["failed"] > 50
 
