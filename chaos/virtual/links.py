@@ -181,6 +181,10 @@ class VirtualLinks:
         link = self._network.links.get((self.host_id, peer))
         return 0 if link is None else link.lanes.queued_bytes[lane]
 
+    def traffic_bytes(self, peer: str) -> int:
+        pairs = (self.host_id, peer), (peer, self.host_id)
+        return sum(link.arrived_bytes for link in map(self._network.links.get, pairs) if link)
+
     def on_bytes(self, peer: str, payload: bytes) -> None:
         """Decode and deliver one message."""
         if not self._is_open or peer not in self._peers:

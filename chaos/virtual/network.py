@@ -120,7 +120,7 @@ class Link:
         self.busy_until = 0.0
         """When a link with limited bandwidth will have sent the bytes that it has accepted."""
         self.messages = 0
-        self.bytes = 0
+        self.bytes = self.arrived_bytes = 0
 
     @property
     def up(self) -> bool:
@@ -236,6 +236,7 @@ class Network:
     def _read(self, link: Link, connection: Connection, data: bytes, target: Host) -> None:
         """The target's process reads `data` from its socket."""
         connection.in_flight_bytes -= len(data)
+        link.arrived_bytes += len(data)
         source = link.source
         try:
             events = connection.decoder.feed(data)

@@ -142,7 +142,8 @@ class Writer:
             raise self.leaving
         if self._log.full:
             raise StorageFull("this host's disk is full; nothing was written")
-        if self.unsynced_bytes > self._config.unsynced_bytes_max:
+        # Updates that were admitted together must not be refused halfway.
+        if self.unsynced_bytes > self._config.unsynced_bytes_max and not self._together:
             raise self._disk_is_behind()
         if size_bytes > VALUE_BYTES_MAX:
             raise LimitExceeded(

@@ -45,6 +45,8 @@ BACKOFF_FIRST_S = 0.005
 BACKOFF_MAX_S = 0.1
 SILENCE_CHECK_S = 0.1
 SILENCE_MAX_S = 5.0
+SLOW_BYTES_PER_S, TRANSFER_MAX_S = 128 * 1024, 1.5
+"""Large commands get more time before a resend, which would add to a slow link's or disk's load."""
 WINDOW_BATCHES = 8
 EVICTION_OPS_MAX = 1024
 """How many of the newest commands are searched for those of the longest flow."""
@@ -334,7 +336,7 @@ class Proposer:
             self.backoffs = 0
             self.answered_sequence, self.queued_at = settled[-1][0].sequence, now
             latency = now - settled[0][0].sent_at
-            self.silence_s += 0.1 * (4 * latency - self.silence_s)
+            self.silence_s = max(0.9 * self.silence_s + 0.4 * latency, 1.5 * latency)
             is_opening = self.window.on_result(settled[-1][0], now)
             if self.backlog.is_standing:
                 self.backlog.on_served(len(settled), freed_bytes, now, is_opening=is_opening)
@@ -440,7 +442,10 @@ class Proposer:
         for sequence, pending in self.inflight.items():
             # A command is not overdue while earlier ones are under way: a copy would fill the link.
             queued_at = self.queued_at if sequence > self.answered_sequence else 0.0
-            if now - max(pending.sent_at, queued_at) >= silence_s * min(pending.sends, 4):
+            transfer_s = min(pending.ahead_bytes / SLOW_BYTES_PER_S, TRANSFER_MAX_S)
+            if now - max(pending.sent_at, queued_at) >= (silence_s + transfer_s) * min(
+                pending.sends, 4
+            ):
                 self.again[sequence] = pending
         return []
 

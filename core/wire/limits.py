@@ -12,6 +12,8 @@ from quorate.core.errors import ConfigError
 
 KIB = 1024
 MIB = 1024 * 1024
+SOCKET_BYTES = 384 * KIB
+"""About what the buffers of a full connection hold. Not even urgent messages overtake it."""
 
 
 class Lane(IntEnum):

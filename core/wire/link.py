@@ -63,7 +63,7 @@ class Link:
         self.peer_boot = b""
         self.up = False
         self.up_since_s = 0.0
-        self.connects = 0
+        self.connects = self.bytes_out = 0
         self._ticked_at_s = self._awake_since_s = shared.clock.monotonic()
         self._shared = shared
         self.why_not = why_not
@@ -139,6 +139,7 @@ class Link:
                 self._flush_planned = True
                 self._shared.loop.call_soon(self._flush)
                 break
+        self.bytes_out += written
         if self._writable:
             self._release()
 

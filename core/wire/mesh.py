@@ -315,6 +315,11 @@ class Mesh:
         link = self._links.get(peer)
         return 0 if link is None else link.queued_bytes(lane)
 
+    def traffic_bytes(self, peer: str) -> int:
+        """The bytes that were written to `peer` and read from it so far."""
+        state = self._peers.get(peer)
+        return 0 if state is None else state.link.bytes_out + state.heard()["bytes"]
+
     @property
     def is_removed(self) -> bool:
         """Whether a peer has refused this host as removed since a link last came up."""

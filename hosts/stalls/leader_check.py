@@ -20,6 +20,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.requests import PING, REPLACE, SURVEY, Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
+from quorate.core.wire.limits import SOCKET_BYTES
 from quorate.hosts.stalls.pings import SLOWER_RATIO, majority_round_trip, round_trips
 
 CHECK_INTERVAL_S: Final = 0.2
@@ -35,6 +36,8 @@ EXCUSED_S: Final = 3.0
 """How long a blocked loop explains any delay, and `BUSY_LOG_BYTES` of entries between two checks
 one of up to `PING_TIMEOUT_S`.
 """
+BUSY_BYTES_PER_S: Final = 300_000
+"""With this much traffic on a link, full sockets can explain its delay."""
 SUCCESSION_S: Final = 15.0
 """If a leader is slow this soon after a predecessor that has recovered, load is the cause."""
 OVERLOADED_S: Final = 300.0
@@ -58,11 +61,19 @@ class LeaderCheck:
     Args:
         group: This host's view of the Raft group.
         raft: This host's Raft member.
+        traffic_bytes: Returns the bytes that were exchanged with a peer so far.
         on_delay: Called when this host has a reason to check its own links as well. The argument
             is whether the leader has been silent.
     """
 
-    def __init__(self, group: Group, raft: RaftDriver, on_delay: Callable[[bool], None]) -> None:
+    def __init__(
+        self,
+        group: Group,
+        raft: RaftDriver,
+        traffic_bytes: Callable[[str], int],
+        on_delay: Callable[[bool], None],
+    ) -> None:
+        self._traffic_bytes = traffic_bytes
         self._on_delay = on_delay
         self._group = group
         self._raft = raft
@@ -129,11 +140,17 @@ class LeaderCheck:
     async def _replace_if_slow(self, leader: str, term: int) -> None:
         if await round_trips(self._group, [leader], SLOW_ROUND_TRIP_S):
             return
+        began, traffic_bytes = self._now(), self._traffic_bytes(leader)
         slow: dict[str, SurveyAnswer] = {}
         for _ in range(SLOW_SURVEYS):
             reports = await self._survey(self._voters_except(leader))
             slow = {voter: report for voter, report in reports.items() if report.finds_leader_slow}
             if len(slow) < self._engine.configuration.quorum or self._engine.term != term:
+                return
+        bytes_per_s = (self._traffic_bytes(leader) - traffic_bytes) / (self._now() - began)
+        if bytes_per_s >= BUSY_BYTES_PER_S:  # overload would fill the links of any leader
+            queueing_s = 2 * SOCKET_BYTES / bytes_per_s
+            if await round_trips(self._group, [leader], SLOW_ROUND_TRIP_S + queueing_s):
                 return
         # Only the longest log is sure to win, and followers that decide at once choose the same.
         successor = max(

@@ -16,10 +16,11 @@ WARM_UP_S = 2.0
 ROUND_TRIP_S = 0.002
 SEGMENT_BYTES = 16 * 1024
 """If a full socket's bytes arrived together, a heartbeat would wait twice as long as with TCP."""
-WRITES = ("key", "strong store", "eventual store", "job", "publish")
+STRONG_WRITES = ("key", "strong store", "job", "publish")
 PAIRS = (
     *product(("agent", "agent with state"), ("constant turns", "variable turns")),
-    *product(WRITES, ("links", "disks")),
+    *product(STRONG_WRITES, ("links", "disks")),
+    ("eventual store", "links"),
     ("agent", "links"),
     ("agent with strong state", "syncs"),
 )

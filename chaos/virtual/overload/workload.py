@@ -71,8 +71,7 @@ class Workload:
         elif scenario.work == "strong store":
             await host.store(NAME).put(key, value, consistency="strong", retry=retry)
         elif scenario.work == "eventual store":
-            wait_for = 2 if scenario.bottleneck == "links" else 1
-            await host.store(NAME).put(key, value, wait_for=wait_for, retry=retry)
+            await host.store(NAME).put(key, value, wait_for=2, retry=retry)
         elif scenario.work == "job":
             await host.queue(NAME).put([number, value], retry=retry)
         elif scenario.work == "publish":

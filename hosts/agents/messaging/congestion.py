@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from quorate.core.admission import Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
-
-SOCKET_BYTES: Final = 384 * 1024
-"""About what the buffers of a full connection hold, ahead of the backlog."""
+from quorate.core.wire.limits import SOCKET_BYTES
 
 
 class Congestion:
