@@ -43,7 +43,7 @@ class ServiceTime:
 
     Args:
         is_reviewed: Whether the line can still refuse work that it has admitted. Its estimate then
-            begins optimistic.
+            begins later, and optimistic.
     """
 
     __slots__ = ("_is_reviewed", "_known_until", "_samples", "_took_s", "_unit_s", "_work")
@@ -65,7 +65,7 @@ class ServiceTime:
             return
         self._samples.append((self._took_s, self._work))
         self._took_s = self._work = 0.0
-        if len(self._samples) >= SAMPLES_MIN:
+        if len(self._samples) >= (SAMPLES_MIN if self._is_reviewed else SAMPLES_MIN - 1):
             # The slowest sample is left out, because one stall says nothing about the future.
             *usual, _ = sorted(self._samples, key=lambda sample: sample[0] / sample[1])
             took_s, done = map(sum, zip(*usual, strict=True))

@@ -7,7 +7,7 @@ abandoned command can still be dropped, and the commands of different flows can 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Collection, Hashable
+from collections.abc import Callable, Collection, Hashable
 from typing import Any, Final
 
 from quorate.core.admission import Admission, LineStatistics, ServiceTime
@@ -21,6 +21,8 @@ QUEUEING_S: Final = 0.25
 LATENCY_RATIO: Final = 3
 """The window also covers this multiple of the latency, so that it can grow on slow disks."""
 WINDOW_MAX_S: Final = 2.5
+LATENCY_MAX_S: Final = 0.35
+"""A measured latency may include the queues of other hosts, so the windows could drive each other up."""
 PIPELINE_COMMANDS: Final = 3.5
 """Large commands must be on both links and on the disks at the same time."""
 LIGHT_LOAD_BYTES: Final = 16 * 1024
@@ -52,6 +54,8 @@ class Window:
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self._latency_s = 0.0
+        self.sync_s: Callable[[], float] = lambda: 0.0
+        """The time of this host's log syncs, which reveals a slow disk under any load."""
         self._abandoned: deque[tuple[int, int]] = deque()
         self.size_bytes = min(WINDOW_BYTES_MIN, bytes_max)
         self.abandoned_bytes = 0
@@ -63,9 +67,11 @@ class Window:
             self.on_passed(pending.sequence)
         latency_s, before = max(now - pending.sent_at, 1e-6), self.size_bytes
         if pending.ahead_bytes <= LIGHT_LOAD_BYTES or latency_s < self._latency_s:
-            self._latency_s = latency_s
+            self._latency_s = min(latency_s, LATENCY_MAX_S)
         bytes_per_s = pending.ahead_bytes / latency_s  # Little's law
-        size_bytes = bytes_per_s * (QUEUEING_S + LATENCY_RATIO * self._latency_s)
+        size_bytes = bytes_per_s * (
+            QUEUEING_S + LATENCY_RATIO * max(self._latency_s, self.sync_s())
+        )
         size_bytes = max(size_bytes, PIPELINE_COMMANDS * pending.size_bytes)
         size_bytes = int(min(size_bytes, bytes_per_s * WINDOW_MAX_S))
         self.size_bytes = min(max(size_bytes, WINDOW_BYTES_MIN), self._bytes_max)

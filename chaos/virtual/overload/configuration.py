@@ -16,12 +16,12 @@ WARM_UP_S = 2.0
 ROUND_TRIP_S = 0.002
 SEGMENT_BYTES = 16 * 1024
 """If a full socket's bytes arrived together, a heartbeat would wait twice as long as with TCP."""
-STRONG_WRITES = ("key", "strong store", "job", "publish")
+LINK_BYTES_PER_S = (1_000_000, 1_500_000, 2_500_000)
+"""On a narrower link, a heartbeat can wait in a full socket for as long as an election timeout."""
+WRITES = ("key", "strong store", "eventual store", "job", "publish")
 PAIRS = (
     *product(("agent", "agent with state"), ("constant turns", "variable turns")),
-    *product(STRONG_WRITES, ("links", "disks")),
-    ("eventual store", "links"),
-    ("agent", "links"),
+    *product((*WRITES, "agent"), ("links",)),
     ("agent with strong state", "syncs"),
 )
 """The kinds of work with their bottlenecks. Small writes share a sync, so slow syncs limit
@@ -38,7 +38,7 @@ class Scenario:
     service_s: float
     """About how long one call occupies the bottleneck. The capacity is measured in the run."""
     bytes_per_s: int
-    """The bandwidth of the links or disks, if they are the bottleneck."""
+    """The bandwidth of the links, if they are the bottleneck."""
     callers: int
     retry: int | None
     poisson: bool
@@ -49,8 +49,7 @@ class Scenario:
     @property
     def value_bytes(self) -> int:
         """The size of each call's value or argument."""
-        is_large = self.bottleneck in ("links", "disks")
-        return int(self.bytes_per_s * self.service_s) if is_large else 16
+        return int(self.bytes_per_s * self.service_s) if self.bottleneck == "links" else 16
 
 
 def draw_options(seed: int, *, hosts: int | None = None, **choices: Any) -> Options:
@@ -70,7 +69,7 @@ def draw_options(seed: int, *, hosts: int | None = None, **choices: Any) -> Opti
     drawn = Scenario(
         *rng.choice([pair for pair in PAIRS if hosts > 1 or "links" not in pair]),
         service_s=rng.randint(70, 150) / 1000,
-        bytes_per_s=rng.choice((500_000, 500_000, 1_000_000, 2_000_000)),
+        bytes_per_s=rng.choice(LINK_BYTES_PER_S),
         callers=rng.choice((1, rng.randint(1, hosts))),
         retry=rng.choice((None, None, 3)),
         poisson=rng.random() < 0.5,

@@ -53,7 +53,6 @@ class OverloadSubject(Subject):
             disk = machine.disk.model
             sync_s = self._scenario.service_s if bottleneck == "syncs" else SYNC_S
             disk.latency_min_s, disk.latency_max_s = 0.8 * sync_s, 1.2 * sync_s
-            disk.bytes_per_s = bytes_per_s if bottleneck == "disks" else math.inf
         for link in self.world.network.links.values():
             link.fault.bytes_per_s = bytes_per_s if bottleneck == "links" else None
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -55,8 +54,6 @@ class DiskModel:
     rng: random.Random
     latency_min_s: float = 0.0002
     latency_max_s: float = 0.001
-    bytes_per_s: float = math.inf
-    """The rate at which a commit's values are written, in addition to its latency."""
     full: bool = False
     failing: bool = False
     fsync_lies: bool = False

@@ -117,8 +117,7 @@ class MemoryEngine:
             return
         writer.close()
         self._in_flight = (writer, done)
-        size_bytes = sum(len(value or b"") for _, _, value, _ in writer.ops)
-        latency_s = self.disk.latency_s() + size_bytes / self.disk.bytes_per_s
+        latency_s = self.disk.latency_s()
         if self.disk.fsync_lies:
             if self._platter is None:
                 self._platter = self.image().tables

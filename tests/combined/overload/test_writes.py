@@ -86,6 +86,17 @@ def test_a_burst_that_fits_its_deadline_is_not_refused(hosts, conditions, calls)
     assert counted(on_follower(scenario, hosts, **conditions)) == {"ok": calls}
 
 
+def test_disks_that_become_slow_under_load_keep_their_throughput():
+    async def scenario(host, cluster):
+        load = asyncio.create_task(offer(lambda: host.kv.put("key", VALUE), 40, 12))
+        await asyncio.sleep(1)  # tidy-ok: virtual time
+        for machine in cluster.world.machines.values():
+            machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.25
+        return counted(await (await load))
+
+    assert on_follower(scenario, bytes_per_s=None).keys() == {"ok"}
+
+
 def test_refused_writes_are_not_applied_and_the_others_keep_their_order():
     async def scenario(host, cluster):
         keys = count()
