@@ -67,7 +67,8 @@ class ServiceTime:
         self._took_s = self._work = 0.0
         if len(self._samples) >= (SAMPLES_MIN if self._is_reviewed else SAMPLES_MIN - 1):
             # The slowest sample is left out, because one stall says nothing about the future.
-            *usual, _ = sorted(self._samples, key=lambda sample: sample[0] / sample[1])
+            usual = sorted(self._samples, key=lambda sample: sample[0] / sample[1])
+            usual = usual[:-1] if len(usual) >= SAMPLES_MIN else usual
             took_s, done = map(sum, zip(*usual, strict=True))
             self._unit_s = took_s / done
             if self._is_reviewed and took_s < CONFIDENT_S:

@@ -57,6 +57,8 @@ class Peer:
     )
     """(position, actor, upto, bytes) pushed and not acknowledged."""
     unacked_bytes: int = 0
+    received_bytes: int = 0
+    """The total that has left the send window."""
     last_notified: float = 0.0
     hold_until: float = 0.0
     refuses_until: float = 0.0
@@ -73,7 +75,9 @@ class Peer:
     def look_at_unacked(self) -> None:
         """Remove the records that the peer has received from the send window."""
         while self.unacked and self.unacked[0][2] <= self.came(self.unacked[0][1]):
-            self.unacked_bytes -= self.unacked.popleft()[3]
+            size_bytes = self.unacked.popleft()[3]
+            self.unacked_bytes -= size_bytes
+            self.received_bytes += size_bytes
 
 
 def message(kind: str, **parts: Any) -> dict[str, Any]:

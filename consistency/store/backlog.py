@@ -12,11 +12,13 @@ from contextlib import contextmanager
 from typing import Final
 
 from quorate.consistency.replica.outgoing import Peer
-from quorate.core.admission import FORGET_S, Admission, LineStatistics, ServiceTime
+from quorate.core.admission import Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
 
 BUSY_BYTES: Final = 256 * 1024
 """With less on its way to a peer, the rate says how much was offered, and not what is possible."""
+PAUSE_S: Final = 0.5
+"""After so long without an update, the peer may have been idle meanwhile."""
 UPDATE_BYTES: Final = 256
 """What a forwarded update costs apart from its value."""
 MARGIN_RATIO: Final = 0.2
@@ -28,12 +30,17 @@ class _Progress:
 
     def __init__(self) -> None:
         self._service = ServiceTime(is_reviewed=False)
-        self._done, self._busy_at = 0, 0.0
+        self._done, self._seen_at, self._is_measuring = 0, 0.0, False
 
     def unit_s(self, now: float, done: int, *, is_busy: bool) -> float:
-        if is_busy and self._busy_at and now < self._busy_at + FORGET_S:
-            self._service.observe(self._busy_at, now, max(0, done - self._done))
-        self._done, self._busy_at = done, now if is_busy else 0.0
+        began, work = self._seen_at, done - self._done
+        self._seen_at, self._done = now, done
+        if not is_busy or now > began + PAUSE_S:
+            self._is_measuring = False
+        elif self._is_measuring:
+            self._service.observe(began, now, work)
+        else:  # the first acknowledgement may cover work from before the peer became busy
+            self._is_measuring = work > 0
         return self._service.unit_s(now) if is_busy else 0.0
 
 
@@ -54,9 +61,14 @@ class StoreBacklog:
         """Return how long each peer needs for this host's updates up to `head`, shortest first."""
         waits_s: list[float] = []
         for peer in peers:
-            acked, is_busy = peer.acked.get(actor, 0), peer.unacked_bytes >= BUSY_BYTES
-            unit_s = self._replicated[peer.host].unit_s(now, acked, is_busy=is_busy)
-            waits_s.append((head - acked) * unit_s)
+            is_busy = peer.unacked_bytes >= BUSY_BYTES
+            unit_s = self._replicated[peer.host].unit_s(now, peer.received_bytes, is_busy=is_busy)
+            wait_s = peer.unacked_bytes * unit_s
+            if wait_s and peer.unacked[-1][1] == actor:
+                # The updates that are not pushed yet are assumed to be as large as the others.
+                came = peer.came(actor)
+                wait_s *= (head - came) / max(1, peer.unacked[-1][2] - came)
+            waits_s.append(wait_s)
         return sorted(waits_s)
 
     def forwarding_wait_s(self, owner: str, now: float) -> float:

@@ -16,6 +16,7 @@ from quorate.core.group.pending import Pending
 from quorate.core.machine import ops
 
 WINDOW_BYTES_MIN: Final = 128 * 1024
+WINDOW_BATCHES, BATCH_BYTES_MIN = 8, 48 * 1024
 QUEUEING_S: Final = 0.25
 """How long commands may queue on links and on the leader."""
 LATENCY_RATIO: Final = 3
@@ -60,6 +61,11 @@ class Window:
         self.size_bytes = min(WINDOW_BYTES_MIN, bytes_max)
         self.abandoned_bytes = 0
         """The commands that were sent and given up. They still occupy the links."""
+
+    @property
+    def batch_bytes(self) -> int:
+        """The size of a batch. A window in one batch would use only one link at a time."""
+        return max(self.size_bytes // WINDOW_BATCHES, BATCH_BYTES_MIN)
 
     def on_result(self, pending: Pending, now: float) -> bool:
         """Resize the window for a command that was applied. Return whether it is still opening."""

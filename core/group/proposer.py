@@ -47,7 +47,6 @@ SILENCE_CHECK_S = 0.1
 SILENCE_MAX_S = 5.0
 SLOW_BYTES_PER_S, TRANSFER_MAX_S = 128 * 1024, 1.5
 """Large commands get more time before a resend, which would add to a slow link's or disk's load."""
-WINDOW_BATCHES = 8
 EVICTION_OPS_MAX = 1024
 """How many of the newest commands are searched for those of the longest flow."""
 
@@ -224,8 +223,7 @@ class Proposer:
         batch cannot leave the next one without a session. That command is applied only once.
         """
         limits, ack_low, opening = self.limits, self.ack_low, session.opening
-        # A whole window in one batch would cross the links one after another, and not in parallel.
-        batch_bytes_max = min(limits.batch_bytes_max, self.window.size_bytes // WINDOW_BATCHES)
+        batch_bytes_max = min(limits.batch_bytes_max, self.window.batch_bytes)
         batches: list[Batch] = []
         members: list[Pending] = []
         size_bytes = 0

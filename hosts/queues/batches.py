@@ -8,9 +8,11 @@ from collections.abc import Awaitable, Callable, Container
 from typing import Final, Generic, TypeVar
 
 from quorate.core.group.own_loop import OwnLoop
-from quorate.core.machine.job_commands import BYTES_MAX, JOBS_MAX
+from quorate.core.machine.job_commands import JOBS_MAX
 
 T = TypeVar("T")
+BATCH_BYTES_MAX: Final = 128 * 1024
+"""A larger command would save nothing, and hold up other writes on a slow link."""
 TIMEOUT_STEP_S: Final = 0.05
 """Calls share a command, and so a deadline, only if their timeouts differ by less than this."""
 
@@ -46,7 +48,7 @@ class Batches(Generic[T]):
         if (
             batch is None
             or len(batch.calls) == JOBS_MAX
-            or batch.size_bytes + size_bytes > BYTES_MAX
+            or batch.size_bytes + size_bytes > BATCH_BYTES_MAX
         ):
             batch = self._open[key] = _Batch(left_s)
             task = self._loop.create_task(self._run(key, batch), f"queue {queue}")

@@ -278,7 +278,7 @@ def test_a_slow_link_is_avoided_until_it_recovers(
                 await asyncio.sleep(3)  # tidy-ok: virtual time
             assert caller.runtime.relay._route_numbers == {owner.id: 1}
             network.heal()
-            for _ in range(16):
+            for _ in range(22):  # a trial can still be stuck, and the next is 30 s later
                 assert await recorder.recorded(2.0) == []
             assert not caller.runtime.relay._routes and not owner.runtime.relay._routes
 
