@@ -33,6 +33,8 @@ REVIEW_RESERVE_RATIO: Final = 0.1
 """The share of its flow's reserve that work must still have once it is waiting."""
 REVIEW_ITEM_S: Final = 20e-6
 """A long line is reviewed less often, so that reviews take a small share of the processor."""
+LINK_MARGIN_RATIO: Final = 0.2
+"""The share of a timeout that a link's backlog must not use, because other work waits behind it."""
 RETRY_AFTER_MIN_S: Final = 0.1
 FULL_RETRY_AFTER_S: Final = 0.5
 """The `retry_after` of a line that has reached its limit in items or bytes."""
@@ -65,7 +67,7 @@ class ServiceTime:
             return
         self._samples.append((self._took_s, self._work))
         self._took_s = self._work = 0.0
-        if len(self._samples) >= (SAMPLES_MIN if self._is_reviewed else SAMPLES_MIN - 1):
+        if len(self._samples) >= SAMPLES_MIN or not self._is_reviewed:
             # The slowest sample is left out, because one stall says nothing about the future.
             usual = sorted(self._samples, key=lambda sample: sample[0] / sample[1])
             usual = usual[:-1] if len(usual) >= SAMPLES_MIN else usual

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from quorate.consistency.replica.outgoing import Peer
-from quorate.core.admission import Admission, LineStatistics, ServiceTime
+from quorate.core.admission import LINK_MARGIN_RATIO, Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
 
 BUSY_BYTES: Final = 256 * 1024
@@ -21,8 +21,6 @@ PAUSE_S: Final = 0.5
 """After so long without an update, the peer may have been idle meanwhile."""
 UPDATE_BYTES: Final = 256
 """What a forwarded update costs apart from its value."""
-MARGIN_RATIO: Final = 0.2
-"""The share of a timeout that a backlog must not use, because strong writes may wait behind it."""
 
 
 class _Progress:
@@ -79,7 +77,9 @@ class StoreBacklog:
 
     def check(self, store: str, wait_s: float, deadline: float, now: float) -> Overloaded | None:
         """Return the error for an update that would miss its deadline, or None."""
-        return self._admission.check(now, store, wait_s, (deadline - now) * MARGIN_RATIO, deadline)
+        return self._admission.check(
+            now, store, wait_s, (deadline - now) * LINK_MARGIN_RATIO, deadline
+        )
 
     @contextmanager
     def forwarding(self, owner: str, value: object) -> Generator[None]:

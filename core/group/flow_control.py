@@ -23,7 +23,7 @@ LATENCY_RATIO: Final = 3
 """The window also covers this multiple of the latency, so that it can grow on slow disks."""
 WINDOW_MAX_S: Final = 2.5
 LATENCY_MAX_S: Final = 0.35
-"""A measured latency may include the queues of other hosts, so the windows could drive each other up."""
+"""A latency may include the queues of other hosts, so windows could drive each other up."""
 PIPELINE_COMMANDS: Final = 3.5
 """Large commands must be on both links and on the disks at the same time."""
 LIGHT_LOAD_BYTES: Final = 16 * 1024
@@ -119,6 +119,10 @@ class WriteBacklog:
             return None
         cost_s = unit_s * (pending.size_bytes + COMMAND_WORK_BYTES)
         return self.admission.admit(now, flow_of(pending.command), cost_s, pending.deadline)
+
+    def is_moving(self, now: float) -> bool:
+        """Return whether commands wait although the group is answering others."""
+        return self.is_standing and self._service.unit_s(now) > 0
 
     def on_blocked(self, now: float) -> None:
         """Record that the window has no room for all waiting commands."""

@@ -178,12 +178,17 @@ class Proposer:
 
     def on_deadline(self, pending: Pending) -> QuorateError:
         """Drop a command that has timed out, and return the error for its caller."""
+        was_crowded_out = pending in self.waiting and self.backlog.is_moving(pending.deadline)
         self.abandon(pending)
         self.counters.ended_without_answer += 1
         if pending.copies > 0:
             return ending_error(Ending.TIMEOUT_SENT, leader=self.leader, detail=self.why_slow())
         if self.leader is None:
             return self._no_leader_error()
+        if was_crowded_out:
+            self.backlog.statistics.refused += 1
+            text = "the Raft group is overloaded: the command was not sent by its deadline"
+            return Overloaded(text, leader=self.leader, retry_after=FULL_RETRY_AFTER_S)
         if pending.refused is not None:
             error = pending.refused.error
             if issubclass(error, Overloaded):

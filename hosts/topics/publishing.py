@@ -6,6 +6,7 @@ for store updates.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
 from typing import Any, Final
@@ -61,6 +62,8 @@ class Publisher:
         self.total = 0
         self._gatherer = Gatherer(self._group.own_loop, self._write)
         self._may_pack = False
+        self._waiting_publishes = 0
+        """How many publishes are waiting for the definition of the topics' store."""
 
     @cached_property
     def _store(self) -> Parts:
@@ -110,6 +113,7 @@ class Publisher:
         store, level = self._store, options.get("consistency", "eventual")
         if (
             store.agreed
+            and not self._waiting_publishes
             and level in PLAIN_LEVELS
             and PLAIN_OPTIONS.issuperset(options)
             and options.get("session") is None
@@ -136,9 +140,16 @@ class Publisher:
         plane = store.core.plane
         if options:
             store_options.check_names(options, OPTIONS, store.core.what(topic))
-        if not store.agreed:
+        if not store.agreed or self._waiting_publishes:
             until = plane.until(options.get("timeout"))
-            await store.ready(until)
+            self._waiting_publishes += 1
+            try:
+                if store.agreed:  # let the earlier publishes continue first
+                    plane.notification.notify()
+                    await asyncio.sleep(0)
+                await store.ready(until)
+            finally:
+                self._waiting_publishes -= 1
             options = {**options, "timeout": plane.left(until)}
         return store_options.wanted(store.core, DEFAULTS, topic, options, crdt=False)
 

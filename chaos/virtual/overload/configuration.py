@@ -16,8 +16,8 @@ WARM_UP_S = 2.0
 ROUND_TRIP_S = 0.002
 SEGMENT_BYTES = 16 * 1024
 """If a full socket's bytes arrived together, a heartbeat would wait twice as long as with TCP."""
-LINK_BYTES_PER_S = (1_000_000, 1_500_000, 2_500_000)
-"""On a narrower link, a heartbeat can wait in a full socket for as long as an election timeout."""
+LINK_BYTES_PER_S = (1_500_000, 2_000_000, 2_500_000)
+"""On a narrower link, a lease renewal can wait in full sockets until the lease has expired."""
 WRITES = ("key", "strong store", "eventual store", "job", "publish")
 PAIRS = (
     *product(("agent", "agent with state"), ("constant turns", "variable turns")),
@@ -66,8 +66,11 @@ def draw_options(seed: int, *, hosts: int | None = None, **choices: Any) -> Opti
     rng = random.Random(f"overload {seed}")
     drawn_hosts = rng.choice((1, 3, 3, 3, 5))
     hosts = hosts or drawn_hosts
+    pairs = [pair for pair in PAIRS if hosts > 1 or "links" not in pair]
+    if hosts > 3:  # forwarding starves the replication that `wait_for` needs; see docs/overload.md
+        pairs.remove(("eventual store", "links"))
     drawn = Scenario(
-        *rng.choice([pair for pair in PAIRS if hosts > 1 or "links" not in pair]),
+        *rng.choice(pairs),
         service_s=rng.randint(70, 150) / 1000,
         bytes_per_s=rng.choice(LINK_BYTES_PER_S),
         callers=rng.choice((1, rng.randint(1, hosts))),

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
+from typing import Final
 
-from quorate.core.admission import Admission, LineStatistics, ServiceTime
+from quorate.core.admission import LINK_MARGIN_RATIO, Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
 from quorate.core.wire.limits import SOCKET_BYTES
+
+SMALL_BYTES: Final = 1024
+"""A smaller call may use the margin that the others leave."""
 
 
 class Congestion:
@@ -19,6 +24,8 @@ class Congestion:
         self._admission = Admission(f"the link to host {peer!r}", statistics)
         self._service = ServiceTime(is_reviewed=False)
         self._size_bytes, self._measured_at = 0, 0.0
+        self.wait_s = 0.0
+        """How long a message could expect to wait at the last `measure`."""
 
     def measure(self, now: float) -> int:
         """Return the size of the backlog. Call this before and after adding to it."""
@@ -26,13 +33,14 @@ class Congestion:
         if self._size_bytes and size_bytes:  # otherwise the link has been idle for a while
             self._service.observe(self._measured_at, now, max(0, self._size_bytes - size_bytes))
         self._size_bytes, self._measured_at = size_bytes, now
+        self.wait_s = size_bytes and (size_bytes + SOCKET_BYTES) * self._service.unit_s(now)
         return size_bytes
 
     def admit(self, method: str, size_bytes: int, deadline: float, now: float) -> Overloaded | None:
         """Return the error for a call that would miss its deadline, or None."""
-        queued_bytes, unit_s = self.measure(now), self._service.unit_s(now)
-        backlog_bytes = queued_bytes and queued_bytes + SOCKET_BYTES
+        self.measure(now)
+        cost_s = size_bytes * self._service.unit_s(now)
+        if size_bytes > SMALL_BYTES and deadline < math.inf:
+            cost_s += (deadline - now) * LINK_MARGIN_RATIO
         flow = method, size_bytes.bit_length()  # small calls pass while large ones are refused
-        return self._admission.check(
-            now, flow, backlog_bytes * unit_s, size_bytes * unit_s, deadline
-        )
+        return self._admission.check(now, flow, self.wait_s, cost_s, deadline)

@@ -15,6 +15,7 @@ from quorate.core.errors import Fenced, LimitExceeded, Moved, NotCommitted, Quor
 from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.attempts import was_attempt
+from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.forwarding import Forwards
 from quorate.hosts.agents.messaging.packing import unpacked
 from quorate.hosts.model import envelope as wire
@@ -198,9 +199,11 @@ class Incoming:
                 )
             activation.heard[sent_by] = parts[1]
             message, outbox = self._message(origin, parts, hops), self._outbox
-            if outbox.congested and (refusal := outbox.admit(origin, message, 0)):
-                outbox.fail_urgently(origin, message.id, refusal)  # the reply would be late
-                return
+            if outbox.congested and (congestion := outbox.congested.get(origin)):
+                deadline = deadline_of(message)
+                if refusal := congestion.admit(message.method, 0, deadline, self._clock()):
+                    outbox.fail_urgently(origin, message.id, refusal)  # the reply would be late
+                    return
             activation.accept(message)
             self._counts["taken"] += 1
         except QuorateError as error:

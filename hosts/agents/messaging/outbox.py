@@ -15,14 +15,12 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.core.admission import LineStatistics
-from quorate.core.errors import OutcomeUnknown, Overloaded, QuorateError
+from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.wire.limits import Lane
-from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.congestion import Congestion
 from quorate.hosts.agents.messaging.packing import FAR_S, is_worth_packing, packed
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.environment import AgentWorld
-from quorate.hosts.model.message import Message
 
 Unsent = Callable[[], object]
 Row = tuple[wire.Envelope, Unsent]
@@ -194,13 +192,6 @@ class Outbox:
         envelope = [wire.ERROR, id_, wire.error_parts(error)]
         with suppress(QuorateError):
             self._send(peer, {"type": wire.TYPE, "b": [envelope]}, Lane.URGENT)
-
-    def admit(self, peer: str, message: Message, size_bytes: int) -> Overloaded | None:
-        """Return the error for an ask that a congested link would make late, or None."""
-        if (congestion := self.congested.get(peer)) is None:
-            return None
-        now = self._world.group.clock.monotonic()
-        return congestion.admit(message.method, size_bytes, deadline_of(message), now)
 
     def _send_kept(self, peer: str) -> None:
         del self._kept_bytes[peer]

@@ -7,21 +7,29 @@ along the old route has reached the agent.
 
 from __future__ import annotations
 
+import math
 from collections import deque
+from typing import Final
 
 from quorate.hosts.model.message import Message
+
+
+LIMIT_GROWTH: Final = 0.1
+LIMIT_ASKS_MIN: Final = 4
 
 
 class Route:
     """The destination of this host's messages to one agent, and counts of unconfirmed messages."""
 
-    __slots__ = ("asks", "epoch", "host", "tells", "tells_seen", "used_at")
+    __slots__ = ("asks", "asks_max", "epoch", "host", "tells", "tells_seen", "used_at")
 
     def __init__(self, host: str, epoch: int) -> None:
         self.host = host
         self.epoch = epoch
         self.asks = 0
         """The number of unanswered asks."""
+        self.asks_max = math.inf
+        """The limit for large asks, once the agent has refused some that crossed a full link."""
         self.tells = 0
         """The number of tells sent along this route."""
         self.tells_seen = 0
@@ -33,9 +41,14 @@ class Route:
         """Whether everything sent along this route has arrived."""
         return self.asks == 0 and self.tells == self.tells_seen
 
+    def on_refused(self) -> None:
+        """Send fewer large asks, because they delay the agent's commits and are refused anyway."""
+        self.asks_max = max(LIMIT_ASKS_MIN, min(self.asks_max, self.asks / 2))
+
     def on_answered(self, tells_before: int) -> None:
         """Record the reply to an ask that was sent after `tells_before` tells."""
         self.asks -= 1
+        self.asks_max += LIMIT_GROWTH
         if tells_before > self.tells_seen:
             self.tells_seen = tells_before
 

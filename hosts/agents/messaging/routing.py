@@ -11,6 +11,7 @@ overtaken it.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -27,7 +28,9 @@ from quorate.core.errors import (
     Timeout,
 )
 from quorate.core.retry import backoff_s
+from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.call import Sent
+from quorate.hosts.agents.messaging.congestion import SMALL_BYTES
 from quorate.hosts.agents.messaging.flushes import Flushes
 from quorate.hosts.agents.messaging.known import started
 from quorate.hosts.agents.messaging.outbox import Outbox
@@ -145,9 +148,16 @@ class Finder:
             is_special = message.options or len(parts[5]) > wire.ORDINARY_BODY_BYTES_MAX
             if is_special and self._directory.speaks(route.host) < wire.needs(parts[10], parts[5]):
                 raise wire.too_new(target, message.method, route.host)
-            outbox = self._outbox
-            if outbox.congested and (refusal := outbox.admit(route.host, message, len(parts[5]))):
-                raise refusal
+            if (
+                route.asks >= route.asks_max
+                and len(parts[5]) > SMALL_BYTES
+                and deadline_of(message) < math.inf
+            ):
+                self._outbox.links.refused += 1
+                text = f"agent {target!r} is overloaded, so the call was not sent; retry later"
+                raise Overloaded(text, retry_after=FULL_RETRY_AFTER_S)
+            if self._outbox.congested and route.host in self._outbox.congested:
+                self._admit(route, message, parts)
         except QuorateError as error:
             self.end_badly(target, message, error)
             return
@@ -163,6 +173,16 @@ class Finder:
             route.tells += 1
         self._counts["remote"] += 1
         self._outbox.add(route.host, parts, lambda: self._on_unsent(target, message))
+
+    def _admit(self, route: Route, message: Message, parts: wire.Envelope) -> None:
+        """Raise `Overloaded` if an ask would be late behind the backlog of its link."""
+        if deadline_of(message) == math.inf:
+            return
+        congestion, now = self._outbox.congested[route.host], self._clock()
+        if refusal := congestion.admit(message.method, len(parts[5]), message.deadline, now):
+            raise refusal
+        # The agent's host counts from the arrival, and must not start a call that was given up.
+        parts[9] = max(1, parts[9] - int(congestion.wait_s * 1000))
 
     def _envelope(self, target: str, epoch: int, message: Message) -> wire.Envelope:
         if message.body is None:
