@@ -7,6 +7,7 @@ for store updates.
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
 from typing import Any, Final
@@ -62,8 +63,8 @@ class Publisher:
         self.total = 0
         self._gatherer = Gatherer(self._group.own_loop, self._write)
         self._may_pack = False
-        self._waiting_publishes = 0
-        """How many publishes are waiting for the definition of the topics' store."""
+        self._waiting_publishes = OrderedDict[object, None]()
+        """The publishes that wait for the definition of the topics' store, oldest first."""
 
     @cached_property
     def _store(self) -> Parts:
@@ -142,16 +143,21 @@ class Publisher:
             store_options.check_names(options, OPTIONS, store.core.what(topic))
         if not store.agreed or self._waiting_publishes:
             until = plane.until(options.get("timeout"))
-            self._waiting_publishes += 1
-            try:
-                if store.agreed:  # let the earlier publishes continue first
-                    plane.notification.notify()
-                    await asyncio.sleep(0)
-                await store.ready(until)
-            finally:
-                self._waiting_publishes -= 1
+            await self._wait_for_definition(until)
             options = {**options, "timeout": plane.left(until)}
         return store_options.wanted(store.core, DEFAULTS, topic, options, crdt=False)
+
+    async def _wait_for_definition(self, until: float) -> None:
+        """Wait until the store is ready, and then continue in the order of arrival."""
+        store, waiting, ticket = self._store, self._waiting_publishes, object()
+        waiting[ticket] = None
+        try:
+            await store.ready(until)
+            while store.agreed and next(iter(waiting)) is not ticket:
+                store.core.plane.notification.notify()
+                await asyncio.sleep(0)
+        finally:
+            del waiting[ticket]
 
     async def _write(self, topic: str, drafts: list[Draft], wanted: Wanted) -> Receipt:
         """Write messages together, and return the receipt of the first."""
