@@ -40,6 +40,11 @@ FULL_RETRY_AFTER_S: Final = 0.5
 """The `retry_after` of a line that has reached its limit in items or bytes."""
 
 
+def flow_by_size(name: str, size_bytes: int) -> Hashable:
+    """Return the flow of a call on a link, so that small calls pass while large ones do not."""
+    return name, size_bytes.bit_length()
+
+
 class ServiceTime:
     """Estimates how long a busy line takes for its work, in any unit of work.
 
@@ -189,7 +194,9 @@ class Admission:
         self._statistics.refused += 1
         if now > self._swept_at + FORGET_S:
             self._swept_at = now
-            self._reserves = {key: one for key, one in self._reserves.items() if one[1] > now}
+            self._reserves = {
+                key: reserve for key, reserve in self._reserves.items() if reserve[1] > now
+            }
         left_s = max(0.0, deadline - now)
         reserve_s, until = self._reserves.get(flow, (0.0, 0.0))
         reserve_s = reserve_s if now < until else 0.0

@@ -8,6 +8,7 @@ Invariants:
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, cast
@@ -230,6 +231,7 @@ class Forward:
                 raise
             return self._receipt(answer, wanted)
         if refusal is not None:
+            await asyncio.sleep(0)  # a caller that retries in a loop must not block the event loop
             raise refusal
         self._counts["hinted"] += 1
         return None
@@ -365,7 +367,7 @@ def _needs_owner(core: Keyspace, call: list[Any], wanted: Wanted) -> bool:
 def error_of(name: str, text: str, outcome: str) -> QuorateError:
     """Rebuild another host's error. An unknown class is mapped by its outcome."""
     kind = getattr(errors, name, None)
-    if kind is Overloaded:
+    if kind is Overloaded and outcome == "not_applied":
         return Overloaded(text, retry_after=FULL_RETRY_AFTER_S)
     if isinstance(kind, type) and issubclass(kind, QuorateError):
         made = kind(text)

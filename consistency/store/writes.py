@@ -11,6 +11,7 @@ Invariants:
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
@@ -312,7 +313,7 @@ class Writes:
         again = done is not None
         if done is None:
             if wanted.wait_for > 1:
-                self._admit_replication(key, wanted)
+                await self._admit_replication(key, wanted)
             if request_id:
                 self._requests.admit(self._core, key, request_id)
             update = make(deps or None, past.stamp)
@@ -347,7 +348,7 @@ class Writes:
             plane.keyring,
         )
 
-    def _admit_replication(self, key: str, wanted: Wanted) -> None:
+    async def _admit_replication(self, key: str, wanted: Wanted) -> None:
         """Raise `Overloaded` if enough owners would not have an update by its deadline."""
         plane, replica, now = self._plane, self._plane.replica, self._plane.clock.monotonic()
         owners = self._core.homes(key)
@@ -355,6 +356,7 @@ class Writes:
         waits_s = plane.backlog.replication_waits_s(peers, replica.actor, replica.writer.head, now)
         wait_s = max(waits_s[: wanted.wait_for - 1], default=0.0)
         if refusal := plane.backlog.check(self._core.name, wait_s, wanted.until, now):
+            await asyncio.sleep(0)  # a caller that retries in a loop must not block the event loop
             raise refusal
 
     async def _held(self, key: str, seq: int, wanted: Wanted) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import (
     InvariantBroken,
     NotCommitted,
+    Overloaded,
     QuorateError,
     Stopped,
     Unavailable,
@@ -201,7 +202,11 @@ class Group:
             raise self.broken
         commands.validate(command)
         seconds = self.timeout_s if timeout is None else self.seconds(timeout)
-        pending = self.submitter.submit_nowait(command, size_bytes, seconds)
+        try:
+            pending = self.submitter.submit_nowait(command, size_bytes, seconds)
+        except Overloaded:
+            await asyncio.sleep(0)  # a caller that retries in a loop must not block the event loop
+            raise
         try:
             return await cast("asyncio.Future[Applied]", pending.waiter)
         except asyncio.CancelledError:

@@ -12,7 +12,7 @@ Invariants:
 - `ack_low` is the lowest sequence that is still waiting for its result. The state machine discards
   results below it and never applies a command below it, so a cancelled or timed-out call leaks
   nothing on either side.
-- At most a window is in flight (`flow_control.py`). Further commands wait here, each flow in order,
+- At most a window is in flight (`window.py`). Further commands wait here, each flow in order,
   if they can meet their deadlines and `waiting_*_max` has room. The rest are refused.
 - Nothing is sent while no leader is known, so those calls keep a definite outcome.
 """
@@ -27,7 +27,7 @@ from typing import Any
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError
-from quorate.core.group.flow_control import Window, WriteBacklog, flow_of
+from quorate.core.group.backlog import WriteBacklog, flow_of
 from quorate.core.group.outcomes import Ending, Retry, ending_error, refusal_error, row_of
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,
@@ -39,6 +39,7 @@ from quorate.core.group.pending import (
     Session,
     Waiter,
 )
+from quorate.core.group.window import Window
 from quorate.core.retry import backoff_s
 
 BACKOFF_FIRST_S = 0.005
@@ -91,6 +92,8 @@ class Proposer:
     queued_at: float = 0.0
     """When the commands after `answered_sequence` were last known to be waiting for their turn."""
     sent_at: float = 0.0
+    lacks_ops: bool = False
+    """Whether commands wait because of `inflight_ops_max`, and not because of their bytes."""
     counters: Counters = field(default_factory=Counters)
     backlog: WriteBacklog = field(default_factory=WriteBacklog)
     window: Window = field(init=False)
@@ -279,6 +282,7 @@ class Proposer:
                 self.backlog.on_empty()
         else:
             self.backlog.on_blocked(now)
+            self.lacks_ops = room_ops <= 0
             for pending in admitted:
                 del self.waiting[pending]
             self.waiting_bytes -= moved_bytes
@@ -342,6 +346,7 @@ class Proposer:
             self.silence_s = max(0.9 * self.silence_s + 0.4 * latency, 1.5 * latency)
             is_opening = self.window.on_result(settled[-1][0], now)
             if self.backlog.is_standing:
+                is_opening = is_opening and not self.lacks_ops
                 self.backlog.on_served(len(settled), freed_bytes, now, is_opening=is_opening)
             if self.again:
                 for pending, _ in settled:

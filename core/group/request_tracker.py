@@ -54,6 +54,8 @@ class RequestTracker:
         """Note something that is stored under the ID. Does nothing if the ID is not tracked."""
         if request := self._requests.get(request_id or ""):
             request.records.append((forget, record))
+            if len(request.records) > REQUESTS_SWEPT_ROWS:  # a program reuses an ID of its own
+                del self._requests[request_id or ""]
 
     @contextmanager
     def using(self, request_id: str | None) -> Generator[None]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Iterable
 from typing import Final
 
-from quorate.core.admission import Admission, LineStatistics, ServiceTime
+from quorate.core.admission import Admission, LineStatistics, ServiceTime, flow_by_size
+from quorate.core.errors import Overloaded
 from quorate.hosts.client.exchange import Exchange
 
 CALL_WORK_BYTES: Final = 256
@@ -17,10 +18,6 @@ def work_of(exchange: Exchange) -> int:
     return exchange.size_bytes + CALL_WORK_BYTES
 
 
-def _flow(name: str, size_bytes: int) -> Hashable:
-    return name, size_bytes.bit_length()  # small calls pass while large ones are refused
-
-
 class SendBacklog:
     """The calls of one client that have not been sent. They leave in the order of their arrival."""
 
@@ -30,12 +27,11 @@ class SendBacklog:
         self._admission = Admission("the connection of this client", self.statistics)
         self._service = ServiceTime()
 
-    def admit(self, exchange: Exchange, size_bytes: int, now: float) -> None:
-        """Raise `Overloaded` if a call of this size would not be sent by its deadline."""
-        unit_s, flow = self._service.unit_s(now), _flow(exchange.name, size_bytes)
+    def admit(self, exchange: Exchange, size_bytes: int, now: float) -> Overloaded | None:
+        """Return the error for a call that would not be sent by its deadline, or None."""
+        unit_s, flow = self._service.unit_s(now), flow_by_size(exchange.name, size_bytes)
         wait_s, cost_s = self.size_bytes * unit_s, size_bytes * unit_s
-        if refusal := self._admission.check(now, flow, wait_s, cost_s, exchange.until):
-            raise refusal
+        return self._admission.check(now, flow, wait_s, cost_s, exchange.until)
 
     def on_sent(
         self, sent: Exchange, began: float, now: float, waiting: Iterable[Exchange]
@@ -44,8 +40,8 @@ class SendBacklog:
         self._service.observe(began, now, work_of(sent))
         if (unit_s := self._service.unit_s(now)) and now >= self._admission.review_at:
             line = (
-                (one, _flow(one.name, one.size_bytes), work_of(one) * unit_s, one.until)
-                for one in waiting
+                (call, flow_by_size(call.name, call.size_bytes), work_of(call) * unit_s, call.until)
+                for call in waiting
             )
             for exchange, refusal in self._admission.review(now, line):
                 exchange.fail(refusal)

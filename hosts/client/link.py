@@ -153,12 +153,17 @@ class Link:
                     f"the open calls of this client have {self._open_bytes} bytes; it was not sent",
                     retry_after=FULL_RETRY_AFTER_S,
                 )
-            if self._unsent and not vital:
-                self._backlog.admit(exchange, len(body), self.loop.time())
         except QuorateError as error:
             exchange.fail(error)
             raise
-        if exchange.id in self._open:
+        now = self.loop.time()
+        if (
+            self._unsent
+            and not vital
+            and (refusal := self._backlog.admit(exchange, len(body), now))
+        ):
+            self.loop.call_soon(exchange.fail, refusal)  # so that a retry loop yields
+        elif exchange.id in self._open:
             exchange.size_bytes = len(body)
             self._open_bytes += len(body)
             self._backlog.size_bytes += work_of(exchange)

@@ -10,7 +10,7 @@ import math
 from collections import defaultdict, deque
 from typing import Final
 
-from quorate.core.admission import FORGET_S, Admission, LineStatistics, ServiceTime
+from quorate.core.admission import Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.attempts import GUARANTEED
 from quorate.hosts.agents.activation.ranked_mailbox import RankedMailbox, rank_of
@@ -29,36 +29,43 @@ def deadline_of(message: Message) -> float:
 class Backlog:
     """The turn times and the admission of one agent's mailbox."""
 
-    __slots__ = ("_admission", "_turn", "_turn_times", "_used_until")
+    __slots__ = ("_admission", "_has_refused", "_turn", "_turn_times")
 
     def __init__(self, name: str, statistics: LineStatistics) -> None:
         self._admission = Admission(f"agent {name!r}", statistics)
         self._turn_times: defaultdict[str, ServiceTime] = defaultdict(ServiceTime)
         self._turn: tuple[str, float] | None = None
         """The method of the last turn, and when it began."""
-        self._used_until = 0.0
+        self._has_refused = False
 
     def admit(self, message: Message, now: float) -> Overloaded | None:
         """Return the error for a message that would miss its deadline, or None."""
         if not (cost_s := self._cost_s(message, now)):
             return None
-        return self._admission.admit(now, rank_of(message), cost_s, deadline_of(message))
+        refusal = self._admission.admit(now, rank_of(message), cost_s, deadline_of(message))
+        self._has_refused = self._has_refused or refusal is not None
+        return refusal
 
     def on_turn(self, message: Message, mailbox: deque[Message], now: float) -> None:
         """Record that `message` has left the mailbox, and fail it and others if it is too late."""
         self._end_turn(now)
-        if now - message.came_at > STANDING_S:
-            self._used_until = now + FORGET_S + 2 * (now - message.came_at)
         if now >= self._admission.review_at:
             self._review(message, mailbox, now)
         if not message.ended:
             self._turn = message.method if message.work is None else "", now
 
     def on_idle(self, now: float) -> bool:
-        """Record that no turn follows for now. Return whether the backlog is still of use."""
+        """Record that no turn follows for now. Return whether the estimates are still of use.
+
+        They are only if the mailbox is empty because of refusals that the last turn confirms, as
+        when one turn takes most of a timeout.
+        """
+        method, began = self._turn or ("", now)
+        is_confirmed = now - began >= self._turn_times[method].unit_s(now) / 2
         self._end_turn(now)
         self._admission.on_empty()
-        return now < self._used_until
+        has_refused, self._has_refused = self._has_refused, False
+        return has_refused and is_confirmed
 
     def _end_turn(self, now: float) -> None:
         if self._turn is not None:
@@ -75,10 +82,16 @@ class Backlog:
         ordered = sorted(waiting, key=rank_of) if isinstance(mailbox, RankedMailbox) else waiting
         line = (
             # A message with none behind it delays no other, and its turn renews the estimate.
-            (one, rank_of(one), self._cost_s(one, now), deadline_of(one) if waiting else math.inf)
-            for one in (first, *ordered)
+            (
+                message,
+                rank_of(message),
+                self._cost_s(message, now),
+                deadline_of(message) if waiting else math.inf,
+            )
+            for message in (first, *ordered)
         )
         refused = self._admission.review(now, line)
+        self._has_refused = self._has_refused or bool(refused)
         if refused or len(waiting) < len(mailbox):
             gone = {message for message, _ in refused}
             mailbox.clear()

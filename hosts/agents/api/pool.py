@@ -18,7 +18,7 @@ from hashlib import blake2b
 from typing import Any, Final, Generic, Self, TypeVar, Unpack, cast
 from weakref import WeakValueDictionary
 
-from quorate.core.errors import AgentNotFound, MailboxFull, StartFailed, UsageError
+from quorate.core.errors import AgentNotFound, BreakerOpen, Overloaded, StartFailed, UsageError
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Start
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint, KindOf, ProxyOf
@@ -100,7 +100,7 @@ class _Route:
         for name in members.in_order(key, strict=named is not None):
             try:
                 return await self._ask(name, method, args, kwargs)
-            except (AgentNotFound, MailboxFull, StartFailed) as error:
+            except (AgentNotFound, BreakerOpen, Overloaded, StartFailed) as error:
                 if repr(name) not in str(error):  # the method ran, and one of its own calls failed
                     raise
         await members.names(fresh=True)

@@ -1,6 +1,6 @@
 """Circuit breakers for the asks of one host: calls to a method that keeps timing out fail at once.
 
-A breaker belongs to one method of one agent, because a shared method may answer while another
+A breaker belongs to one method of one agent, because one may answer while another
 hangs. It stays open only while calls keep timing out, so old failures never refuse a call.
 """
 
@@ -69,7 +69,7 @@ class Breakers:
         failures.timeout_s = max(failures.timeout_s, round(timeout_s, 6))
 
     def on_answer(self, destination: Destination) -> None:
-        """Close the breaker of a destination that has answered, even with an error."""
+        """Close the breaker of a destination that has answered."""
         self.failing.pop(destination, None)
 
     def sweep(self, now: float) -> None:

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from quorate.core.errors import OutcomeUnknown
+from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
 from quorate.core.fitting import are_simple
 from quorate.core.histogram import Histogram
 from quorate.hosts.agents.activation.attempts import was_attempt
@@ -147,13 +147,15 @@ class Sent(Message):
         if self.bucket is not None:
             self.bucket.pop(self, None)
             self.bucket = None
+        is_refused = False
         if self.kind == "ask" and not self.ended:
             caller = self.caller
             caller.asks -= 1
             if self.asked_at is not None:
                 now = caller.now()
                 caller.latency.observe(now - self.asked_at)
-                if not ok or caller.breakers.failing:
+                is_refused = not ok and isinstance(value, Overloaded | BreakerOpen)
+                if not is_refused and (not ok or caller.breakers.failing):
                     self._tell_breaker(ok, self.asked_at, now)
         turn = self.turn
         if turn is not None:
@@ -168,4 +170,16 @@ class Sent(Message):
             value.request_id = "" if was_attempt(value) else self.options.get("request_id", "")
         if ok and self.known is not None and self.known.signature is not None:
             value = self.known.signature.made(value)
-        Message.end(self, ok, value)
+        if is_refused and (future := self.future) is not None:
+            # Not at once, or a caller that retries in a loop would never yield to the event loop.
+            future.get_loop().call_soon(_fail, future, value)
+            self.future = None
+            Message.end(self, ok, value)
+            self.future = future
+        else:
+            Message.end(self, ok, value)
+
+
+def _fail(future: asyncio.Future[Any], error: Any) -> None:
+    if not future.done():
+        future.set_exception(error)

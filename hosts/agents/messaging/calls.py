@@ -145,7 +145,6 @@ class Calls:
         message.asked_at = self.now()
         message.deadline = message.asked_at + timeout_s
         if self.breakers.failing and (refusal := self._check_breaker(message, timeout_s)):
-            message.asked_at = None  # so that this counts as no answer
             message.fail(refusal)
             return message
         message.bucket = self._deadlines.add(message.deadline, message)
@@ -153,9 +152,13 @@ class Calls:
         return message
 
     def _check_breaker(self, message: Sent, timeout_s: float) -> BreakerOpen | None:
-        if deadline_of(message) == math.inf:
+        destination = message.target, message.method
+        if destination not in self.breakers.failing or deadline_of(message) == math.inf:
             return None
-        return self.breakers.check((message.target, message.method), timeout_s, self.now())
+        method = self.method_of(*destination)
+        if method is not None and method.shared:  # its calls do not queue, and may be long polls
+            return None
+        return self.breakers.check(destination, timeout_s, self.now())
 
     def _too_many(self, target: str, method: str) -> Overloaded:
         return Overloaded(
@@ -315,7 +318,7 @@ class Calls:
             return
         error, route = wire.error_of(parts), message.route
         if isinstance(error, Overloaded) and route and route.host in self._congested:
-            route.on_refused()
+            route.on_refused(self.now())
         self.forget(message, came_back=True)  # the error may have overtaken queued messages
         message.fail(error)
 

@@ -6,7 +6,13 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from quorate.core.admission import LINK_MARGIN_RATIO, Admission, LineStatistics, ServiceTime
+from quorate.core.admission import (
+    LINK_MARGIN_RATIO,
+    Admission,
+    LineStatistics,
+    ServiceTime,
+    flow_by_size,
+)
 from quorate.core.errors import Overloaded
 from quorate.core.wire.limits import SOCKET_BYTES
 
@@ -42,5 +48,5 @@ class Congestion:
         cost_s = size_bytes * self._service.unit_s(now)
         if size_bytes > SMALL_BYTES and deadline < math.inf:
             cost_s += (deadline - now) * LINK_MARGIN_RATIO
-        flow = method, size_bytes.bit_length()  # small calls pass while large ones are refused
+        flow = flow_by_size(method, size_bytes)
         return self._admission.check(now, flow, self.wait_s, cost_s, deadline)

@@ -148,15 +148,7 @@ class Finder:
             is_special = message.options or len(parts[5]) > wire.ORDINARY_BODY_BYTES_MAX
             if is_special and self._directory.speaks(route.host) < wire.needs(parts[10], parts[5]):
                 raise wire.too_new(target, message.method, route.host)
-            if (
-                route.asks >= route.asks_max
-                and len(parts[5]) > SMALL_BYTES
-                and deadline_of(message) < math.inf
-            ):
-                self._outbox.links.refused += 1
-                text = f"agent {target!r} is overloaded, so the call was not sent; retry later"
-                raise Overloaded(text, retry_after=FULL_RETRY_AFTER_S)
-            if self._outbox.congested and route.host in self._outbox.congested:
+            if route.asks >= route.asks_max or self._outbox.congested:
                 self._admit(route, message, parts)
         except QuorateError as error:
             self.end_badly(target, message, error)
@@ -175,10 +167,16 @@ class Finder:
         self._outbox.add(route.host, parts, lambda: self._on_unsent(target, message))
 
     def _admit(self, route: Route, message: Message, parts: wire.Envelope) -> None:
-        """Raise `Overloaded` if an ask would be late behind the backlog of its link."""
+        """Raise `Overloaded` if an ask exceeds its route's limit, or its link is too slow."""
         if deadline_of(message) == math.inf:
             return
-        congestion, now = self._outbox.congested[route.host], self._clock()
+        congestion, now = self._outbox.congested.get(route.host), self._clock()
+        if len(parts[5]) > SMALL_BYTES and route.refuses(now):
+            self._outbox.links.refused += 1
+            text = f"agent {parts[2]!r} is overloaded, so the call was not sent; retry later"
+            raise Overloaded(text, retry_after=FULL_RETRY_AFTER_S)
+        if congestion is None:
+            return
         if refusal := congestion.admit(message.method, len(parts[5]), message.deadline, now):
             raise refusal
         # The agent's host counts from the arrival, and must not start a call that was given up.

@@ -24,6 +24,10 @@ class Worker(quorate.Agent):
         return bytes(size_bytes)
 
     @quorate.shared
+    async def poll(self, seconds):
+        await asyncio.sleep(seconds)  # tidy-ok: virtual time
+
+    @quorate.shared
     async def tags(self):
         return self.seen
 

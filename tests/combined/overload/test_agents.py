@@ -209,3 +209,45 @@ def test_a_caller_that_makes_one_call_at_a_time_never_meets_the_breaker():
         return [await outcome(agent.options(timeout=0.3).quick) for _ in range(20)]
 
     assert "BreakerOpen" not in counted(with_agent(scenario))
+
+
+def test_long_polls_of_a_shared_method_never_meet_the_breaker():
+    async def scenario(agent, cluster):
+        return await (await offer(lambda: agent.options(timeout=0.5).poll(2), 20, 4))
+
+    assert "BreakerOpen" not in counted(with_agent(scenario))
+
+
+@pytest.mark.parametrize("hosts", [1, 3])
+def test_a_refusal_yields_to_the_event_loop(hosts):
+    async def scenario(agent, cluster):
+        load = asyncio.create_task(offer(agent.work, 200, 3))
+        await asyncio.sleep(2)  # tidy-ok: virtual time
+        ran = []
+        asyncio.get_running_loop().call_soon(ran.append, True)
+        name, _ = await outcome(agent.options(timeout=0.1).work)
+        result = name, list(ran)
+        await (await load)
+        return result
+
+    assert with_agent(scenario, hosts) == ("Overloaded", [True])
+
+
+def test_an_idle_agent_has_forgotten_its_slow_turns():
+    async def scenario(agent, cluster):
+        await at_once(lambda: agent.work(1), 4)
+        return await at_once(lambda: agent.work(0.001), 100)
+
+    assert counted(with_agent(scenario)) == {"ok": 100}
+
+
+def test_the_limit_on_large_calls_ends_although_another_call_stays_open():
+    async def scenario(agent, cluster):
+        poll = asyncio.create_task(outcome(lambda: agent.options(timeout=60).poll(20)))
+        await (await offer(lambda: agent.options(retry=3).quick(bytes(100_000)), 50, 8))
+        await asyncio.sleep(2)  # tidy-ok: virtual time
+        outcomes = await at_once(lambda: agent.quick(bytes(2000)), 100)
+        await poll
+        return outcomes
+
+    assert counted(with_agent(scenario, bytes_per_s=1.5e6)) == {"ok": 100}

@@ -1,12 +1,13 @@
 """Eventual updates that wait for other hosts are refused instead of timing out."""
 
 import asyncio
+from dataclasses import replace
 from itertools import count
 
 import pytest
 
 from quorate.consistency.store.backlog import StoreBacklog
-from tests.combined.overload.load import counted, offer
+from tests.combined.overload.load import at_once, counted, offer
 from tests.combined.overload.test_writes import VALUE, on_follower
 
 
@@ -50,3 +51,17 @@ def test_injected_bug_without_admission_updates_time_out_after_the_burst(monkeyp
     monkeypatch.setattr(StoreBacklog, "check", lambda *_: None)
     _, after, _ = on_follower(burst_of(100, wait_for=2))
     assert after.keys() == {"OutcomeUnknown"}
+
+
+def test_an_update_is_not_refused_after_it_was_applied():
+    async def scenario(host, cluster):
+        store, keys = host.store("s"), count()
+        await store.put("first", 1, retry=1)
+        writer = host.runtime.stores.replica.writer
+        writer._config = replace(writer._config, unsynced_bytes_max=120_000)
+        outcomes = await at_once(lambda: store.put(f"key {next(keys)}", VALUE, retry=1), 6)
+        stored = [await store.get(f"key {key}", default=None) is not None for key in range(6)]
+        return [name == "ok" for name, _ in outcomes], stored
+
+    acknowledged, stored = on_follower(scenario, hosts=1)
+    assert acknowledged == stored == [True] * 3 + [False] * 3

@@ -1,6 +1,7 @@
 """Strong writes beyond the capacity are refused at once, and harm no other work."""
 
 import asyncio
+import math
 import os
 from itertools import count
 
@@ -8,9 +9,11 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.core.group import flow_control
-from quorate.core.group.flow_control import Window
+from quorate.core.group import backlog, proposer
+from quorate.core.group.window import Window
+from quorate.hosts.stalls import leader_check
 from tests.combined.overload.load import (
+    Worker,
     at_once,
     cluster_of,
     counted,
@@ -65,7 +68,7 @@ def test_goodput_holds_and_other_flows_stay_quick(kind, factor):
 
 
 def test_injected_bug_one_line_for_all_delays_other_namespaces(monkeypatch):
-    monkeypatch.setattr(flow_control, "flow_of", lambda command: None)
+    monkeypatch.setattr(backlog, "flow_of", lambda command: None)
     _, _, light = on_follower(beside_a_light_flow(WRITES["kv"], 10))
     assert counted(light).keys() != {"ok"}
 
@@ -165,3 +168,52 @@ def test_retry_waits_as_long_as_the_refusal_asks():
         return times[1] - times[0]
 
     assert 2 <= run(main()) <= 3
+
+
+def resends():
+    async def scenario(host, cluster):
+        for machine in cluster.world.machines.values():
+            machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.7
+        await at_once(lambda: host.kv.put("key", VALUE), 2)
+        return host.group.submitter.proposer.counters.resent
+
+    return on_follower(scenario, bytes_per_s=None)
+
+
+def test_large_commands_are_not_sent_again_while_they_wait_for_a_slow_disk(monkeypatch):
+    assert resends() == 0
+    monkeypatch.setattr(proposer, "TRANSFER_MAX_S", 0)  # the injected bug
+    assert resends() > 0
+
+
+def leader_changes():
+    async def scenario(host, cluster):
+        leader, term = await cluster.leader(), host.group.term
+        agent = await leader.agents.start(Worker, "worker", hints={"host": leader.id})
+        await agent.quick()
+
+        def call_from(caller):
+            return offer(lambda: caller.agents.get("worker").quick(VALUE), 40, 6)
+
+        followers = [one for one in cluster.hosts.values() if one is not leader]
+        await asyncio.gather(*await asyncio.gather(*map(call_from, followers)))
+        return host.group.term - term
+
+    return on_follower(scenario, bytes_per_s=0.8e6)
+
+
+def test_a_leader_whose_links_are_only_full_is_not_replaced(monkeypatch):
+    assert leader_changes() == 0
+    monkeypatch.setattr(leader_check, "BUSY_BYTES_PER_S", math.inf)  # the injected bug
+    assert leader_changes() > 0
+
+
+def test_a_purge_does_not_overtake_the_waiting_puts_of_its_queue():
+    async def scenario(host, cluster):
+        queue = host.queue("q")
+        await (await queue.put(1)).cancel()
+        puts = at_once(lambda: queue.put(VALUE), 40)
+        await asyncio.sleep(0.05)  # tidy-ok: virtual time
+        return await queue.purge(), counted(await puts)
+
+    assert on_follower(scenario) == (40, {"ok": 40})

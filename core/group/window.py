@@ -1,0 +1,82 @@
+"""Limits the bytes that a host has in flight to the leader.
+
+The window holds about a quarter of a second of work, so a backlog forms on this host. There an
+abandoned command can still be dropped, and the commands of different flows can take turns.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from quorate.core.group.pending import Pending
+
+BYTES_PER_S_MIN: Final = 512 * 1024
+"""The throughput that the window assumes until it has measured more."""
+WINDOW_BATCHES, BATCH_BYTES_MIN = 8, 48 * 1024
+QUEUEING_S: Final = 0.25
+"""How long commands may queue on links and on the leader."""
+LATENCY_RATIO: Final = 3
+"""The window also covers this multiple of the latency, so that it can grow on slow disks."""
+OPENING_RATIO: Final = 0.75
+"""While commands take less than this share of the window's time, the window still grows."""
+SYNC_DECAY_RATIO: Final = 0.9
+"""One quick sync of a slow disk must not close the window."""
+WINDOW_MAX_S: Final = 2.5
+LATENCY_MAX_S: Final = 0.35
+"""A latency may include the queues of other hosts, so windows could drive each other up."""
+PIPELINE_COMMANDS: Final = 3.5
+"""Large commands must be on both links and on the disks at the same time."""
+LIGHT_LOAD_BYTES: Final = 16 * 1024
+"""With at most this much in flight, a command's latency includes no queueing of this host."""
+
+
+class Window:
+    """The limit on the bytes in flight, which follows the measured throughput."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
+        self._latency_s = self._sync_s = 0.0
+        self.sync_s: Callable[[], float] = lambda: 0.0
+        """The time of this host's log syncs, which reveals a slow disk under any load."""
+        self._abandoned: deque[tuple[int, int]] = deque()
+        self.size_bytes = min(int(BYTES_PER_S_MIN * QUEUEING_S), bytes_max)
+        self.abandoned_bytes = 0
+        """The commands that were sent and given up. They still occupy the links."""
+
+    @property
+    def batch_bytes(self) -> int:
+        """The size of a batch. A window in one batch would use only one link at a time."""
+        return max(self.size_bytes // WINDOW_BATCHES, BATCH_BYTES_MIN)
+
+    def on_result(self, pending: Pending, now: float) -> bool:
+        """Resize the window for a command that was applied. Return whether it is still opening."""
+        if self._abandoned:
+            self.on_passed(pending.sequence)
+        latency_s = max(now - pending.sent_at, 1e-6)
+        if pending.ahead_bytes <= LIGHT_LOAD_BYTES or latency_s < self._latency_s:
+            self._latency_s = min(latency_s, LATENCY_MAX_S)
+        bytes_per_s = pending.ahead_bytes / latency_s  # Little's law
+        self._sync_s = max(self.sync_s(), SYNC_DECAY_RATIO * self._sync_s)
+        base_s = max(self._latency_s, self._sync_s)
+        window_s = min(QUEUEING_S + LATENCY_RATIO * base_s, WINDOW_MAX_S)
+        pipeline_bytes = min(PIPELINE_COMMANDS * pending.size_bytes, bytes_per_s * WINDOW_MAX_S)
+        size_bytes = max(max(bytes_per_s, BYTES_PER_S_MIN) * window_s, pipeline_bytes)
+        self.size_bytes = min(int(size_bytes), self._bytes_max)
+        return self.size_bytes < self._bytes_max and latency_s < OPENING_RATIO * window_s
+
+    def on_abandoned(self, pending: Pending) -> None:
+        """Count a command until it or a later one is applied."""
+        self._abandoned.append((pending.sequence, pending.size_bytes))
+        self.abandoned_bytes += pending.size_bytes
+
+    def on_passed(self, sequence: int) -> None:
+        """Stop counting the abandoned commands up to one that was applied."""
+        while self._abandoned and self._abandoned[0][0] <= sequence:
+            self.abandoned_bytes -= self._abandoned.popleft()[1]
+
+    def forget_abandoned(self) -> None:
+        """Stop counting the abandoned commands, because the leader or the session has changed."""
+        self._abandoned.clear()
+        self.abandoned_bytes = 0
