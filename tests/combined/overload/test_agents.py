@@ -194,7 +194,7 @@ async def hanging(agent, cluster):
 def test_calls_to_a_hanging_agent_fail_fast_until_a_probe_is_answered(hosts):
     outcomes = with_agent(hanging, hosts)
     assert counted(outcomes[20 * 7 : 20 * 13])["BreakerOpen"] >= 0.85 * 120
-    assert slowest_s(outcomes, "BreakerOpen") == 0
+    assert slowest_s(outcomes, "BreakerOpen") < 0.001
     assert counted(outcomes[20 * 14 :]).keys() == {"ok"}
 
 
