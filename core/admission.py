@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Hashable, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from quorate.core.errors import Overloaded
 from quorate.core.histogram import Histogram
@@ -20,6 +20,7 @@ T = TypeVar("T")
 SAMPLE_S: Final = 0.05
 """The shortest time over which a rate is measured."""
 SAMPLES_MIN, SAMPLES_MAX = 3, 32
+PROVEN_SAMPLES: Final = 16
 CONFIDENT_S: Final = 1.5
 """An estimate from a shorter time is lowered by up to half, because a refusal is final."""
 FORGET_S: Final = 1.0
@@ -28,6 +29,10 @@ RESERVE_MAX_S: Final = 2.0
 """This is also the longest time for which a line refuses work after the overload has ended."""
 RESERVE_STEPS: Final = 20
 """A flow has its whole reserve after this many refusals, so a light flow has hardly any."""
+SUSTAINED_REFUSALS: Final = 8
+"""A flow is overloaded, and not just slow at first, once it has been refused this often."""
+NEAR_S: Final = 0.5
+"""Work with less time to spare than this cannot wait for a better estimate."""
 REVIEW_S: Final = 0.1
 REVIEW_RESERVE_RATIO: Final = 0.1
 """The share of its flow's reserve that work must still have once it is waiting."""
@@ -81,6 +86,11 @@ class ServiceTime:
             if self._is_reviewed and took_s < CONFIDENT_S:
                 self._unit_s *= 0.5 + 0.5 * took_s / CONFIDENT_S
 
+    @property
+    def is_proven(self) -> bool:
+        """Whether the estimate rests on more than a few slow items."""
+        return len(self._samples) >= PROVEN_SAMPLES
+
     def unit_s(self, now: float) -> float:
         """Return the seconds for one unit of work, or 0 if that is unknown."""
         return self._unit_s if now <= self._known_until else 0.0
@@ -100,6 +110,14 @@ class LineStatistics(Histogram):
         return {"refused_total": self.refused, "latency": super().statistics()}
 
 
+class _Reserve(NamedTuple):
+    """What a flow has earned with its recent refusals."""
+
+    seconds: float = 0.0
+    refusals: int = 0
+    until: float = 0.0
+
+
 class Admission:
     """Decides which work may wait in one line.
 
@@ -115,8 +133,7 @@ class Admission:
         self._statistics = statistics
         self._free_at: dict[Hashable, float] = {}
         """When the waiting work of each flow is expected to be done."""
-        self._reserves: dict[Hashable, tuple[float, float]] = {}
-        """The reserve of each flow, and when it ends."""
+        self._reserves: dict[Hashable, _Reserve] = {}
         self._swept_at = 0.0
         self.review_at = 0.0
         """When the next `review` is due."""
@@ -139,9 +156,8 @@ class Admission:
         if wait_s <= 0:
             return None
         slack_s = deadline - now - cost_s
-        reserve_s, until = self._reserves.get(flow, (0.0, 0.0))
-        if wait_s > slack_s - (min(reserve_s, slack_s / 2) if now < until else 0.0):
-            return self._refuse(now, flow, wait_s, deadline)
+        if wait_s > slack_s - min(self._reserve(flow, now).seconds, slack_s / 2):
+            return self._refuse(now, flow, wait_s + cost_s, deadline)
         self._statistics.observe(wait_s)
         return None
 
@@ -156,30 +172,45 @@ class Admission:
         return refusal
 
     def review(
-        self, now: float, line: Iterable[tuple[T, Hashable, float, float]], ahead_s: float = 0.0
+        self,
+        now: float,
+        line: Iterable[tuple[T, Hashable, float, float]],
+        *,
+        ahead_s: float = 0.0,
+        is_proven: bool,
     ) -> list[tuple[T, Overloaded]]:
         """Decide again on the waiting work, which may have arrived before the rate was known.
+
+        The first items of a batch are often its slowest. So work that seems late stays until its
+        deadline is near, unless its flow keeps being refused or a proven estimate is far off.
 
         Args:
             now: The monotonic time.
             line: (item, flow, cost in seconds, deadline), in the order of service.
             ahead_s: How long the work takes that has left the line and is not done.
+            is_proven: Whether the costs follow from sizes, or else `ServiceTime.is_proven`.
 
         Returns:
             The items that must leave the line, each with the error for its caller.
         """
         self._free_at.clear()
         margins_s = {
-            flow: reserve_s * REVIEW_RESERVE_RATIO
-            for flow, (reserve_s, until) in self._reserves.items()
-            if now < until
+            flow: reserve.seconds * REVIEW_RESERVE_RATIO
+            for flow, reserve in self._reserves.items()
+            if now < reserve.until and reserve.refusals >= SUSTAINED_REFUSALS
         }
         refused: list[tuple[T, Overloaded]] = []
         free_at, count = now + ahead_s, 0
         for item, flow, cost_s, deadline in line:
             count += 1
-            if cost_s and free_at + cost_s + margins_s.get(flow, 0.0) > deadline:
-                refused.append((item, self._refuse(now, flow, free_at - now, deadline)))
+            needs_s, left_s = free_at + cost_s - now, deadline - now
+            is_late = cost_s > 0 and needs_s + margins_s.get(flow, 0.0) > left_s
+            if is_late and (
+                flow in margins_s
+                or left_s < ahead_s + cost_s + NEAR_S
+                or (is_proven and needs_s > 2 * left_s)
+            ):
+                refused.append((item, self._refuse(now, flow, needs_s, deadline)))
             else:
                 self._free_at[flow] = free_at = free_at + cost_s
         self.review_at = now + max(REVIEW_S, count * REVIEW_ITEM_S)
@@ -190,22 +221,22 @@ class Admission:
         self._free_at.clear()
         self.review_at = 0.0
 
-    def _refuse(self, now: float, flow: Hashable, wait_s: float, deadline: float) -> Overloaded:
+    def _reserve(self, flow: Hashable, now: float) -> _Reserve:
+        reserve = self._reserves.get(flow)
+        return reserve if reserve is not None and now < reserve.until else _Reserve()
+
+    def _refuse(self, now: float, flow: Hashable, needs_s: float, deadline: float) -> Overloaded:
         self._statistics.refused += 1
         if now > self._swept_at + FORGET_S:
             self._swept_at = now
-            self._reserves = {
-                key: reserve for key, reserve in self._reserves.items() if reserve[1] > now
-            }
-        left_s = max(0.0, deadline - now)
-        reserve_s, until = self._reserves.get(flow, (0.0, 0.0))
-        reserve_s = reserve_s if now < until else 0.0
+            self._reserves = {key: old for key, old in self._reserves.items() if now < old.until}
+        left_s, (reserve_s, refusals, _) = max(0.0, deadline - now), self._reserve(flow, now)
         # A caller with a short deadline must not cause a long reserve for the others.
         limit_s = min(RESERVE_MAX_S, left_s / 2)
         grown_s = min(limit_s, reserve_s + limit_s / RESERVE_STEPS)
-        self._reserves[flow] = max(reserve_s, grown_s), now + FORGET_S
+        self._reserves[flow] = _Reserve(max(reserve_s, grown_s), refusals + 1, now + FORGET_S)
         return Overloaded(
-            f"{self._what} is overloaded: the call would wait about {wait_s:.2f} s and has "
-            f"{left_s:.2f} s left, so it was not started; retry later",
-            retry_after=max(RETRY_AFTER_MIN_S, wait_s / 2),
+            f"{self._what} is overloaded: the call would need about {needs_s:.2f} s more, too much "
+            f"of the {left_s:.2f} s until its deadline, so it was not started; retry later",
+            retry_after=max(RETRY_AFTER_MIN_S, needs_s / 2),
         )

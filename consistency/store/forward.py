@@ -8,7 +8,6 @@ Invariants:
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, cast
@@ -231,7 +230,7 @@ class Forward:
                 raise
             return self._receipt(answer, wanted)
         if refusal is not None:
-            await asyncio.sleep(0)  # a caller that retries in a loop must not block the event loop
+            await plane.breathe()  # a caller that retries in a loop must not block the event loop
             raise refusal
         self._counts["hinted"] += 1
         return None

@@ -11,7 +11,6 @@ Invariants:
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
@@ -356,7 +355,7 @@ class Writes:
         waits_s = plane.backlog.replication_waits_s(peers, replica.actor, replica.writer.head, now)
         wait_s = max(waits_s[: wanted.wait_for - 1], default=0.0)
         if refusal := plane.backlog.check(self._core.name, wait_s, wanted.until, now):
-            await asyncio.sleep(0)  # a caller that retries in a loop must not block the event loop
+            await plane.breathe()  # a caller that retries in a loop must not block the event loop
             raise refusal
 
     async def _held(self, key: str, seq: int, wanted: Wanted) -> tuple[str, ...]:

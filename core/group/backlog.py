@@ -96,4 +96,5 @@ class WriteBacklog:
         )
         # The last link and the disks add to a command's time, although they work in parallel.
         ahead_s = unit_s * (inflight_bytes + inflight * COMMAND_WORK_BYTES) + QUEUEING_S
-        return [pending for _, pending, _ in line], self.admission.review(now, costs, ahead_s)
+        refused = self.admission.review(now, costs, ahead_s=ahead_s, is_proven=True)
+        return [pending for _, pending, _ in line], refused

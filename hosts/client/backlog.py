@@ -43,5 +43,5 @@ class SendBacklog:
                 (call, flow_by_size(call.name, call.size_bytes), work_of(call) * unit_s, call.until)
                 for call in waiting
             )
-            for exchange, refusal in self._admission.review(now, line):
+            for exchange, refusal in self._admission.review(now, line, is_proven=True):
                 exchange.fail(refusal)

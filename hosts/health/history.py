@@ -122,6 +122,7 @@ def waiting_lines(group: Group, stores: Stores, agents: AgentEngine) -> dict[str
         else LineStatistics(),
         "mailboxes": parts.activations.mailboxes,
         "turns": parts.activations.pace.statistics,
+        "threads": parts.activations.pools.lines,
         "links": parts.outbox.links,
     }
 

@@ -6,7 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.core.admission import RESERVE_MAX_S, Admission, LineStatistics, ServiceTime
+from quorate.core.admission import (
+    RESERVE_MAX_S,
+    SUSTAINED_REFUSALS,
+    Admission,
+    LineStatistics,
+    ServiceTime,
+)
 
 
 def measured(*took_s):
@@ -51,8 +57,8 @@ def test_a_refusal_has_a_hint_and_is_counted():
     statistics = LineStatistics()
     admission = Admission("the line", statistics)
     assert admission.check(0, None, 4.8, 0.1, 5) is None
-    error = admission.check(0, None, 5.0, 0.1, 5)
-    assert (error.outcome, error.retry_after) == ("not_applied", 2.5)
+    error = admission.check(0, None, 4.9, 0.2, 5)
+    assert (error.outcome, error.retry_after) == ("not_applied", pytest.approx(2.55))
     assert "the line is overloaded" in str(error)
     assert (statistics.refused, statistics.calls) == (1, 1)
 
@@ -78,9 +84,12 @@ deadlines = st.floats(0.1, 10) | st.just(math.inf)
 
 
 @given(st.lists(st.tuples(st.floats(0.01, 2), deadlines), max_size=30))
-def test_a_review_keeps_exactly_the_work_that_ends_in_time(line):
+def test_a_review_under_sustained_overload_keeps_exactly_the_work_that_ends_in_time(line):
     items = [(at, None, cost_s, deadline) for at, (cost_s, deadline) in enumerate(line)]
-    refused = {at for at, _ in Admission("x", LineStatistics()).review(0, items)}
+    admission = Admission("x", LineStatistics())
+    for _ in range(SUSTAINED_REFUSALS):
+        assert admission.check(0, None, 1, 0, 0)
+    refused = {at for at, _ in admission.review(0, items, is_proven=False)}
     free_at = 0
     for at, (cost_s, deadline) in enumerate(line):
         assert (at in refused) == (free_at + cost_s > deadline)

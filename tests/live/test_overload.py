@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 from collections import Counter
 
 import aiohttp
@@ -92,3 +93,24 @@ def test_http_writes_are_refused_before_they_take_all_connections():
             return answers
 
     assert run_real(scenario()) == {(503, "1"): 20, (200, None): 20}
+
+
+class Renderer(quorate.Agent):
+    @quorate.shared
+    @quorate.blocking(pool="render", concurrency=2)
+    def render(self):
+        time.sleep(0.1)  # tidy-ok: the work itself
+
+
+def test_a_thread_pool_refuses_what_it_cannot_do_in_time():
+    async def scenario():
+        async with one_host() as cluster:
+            agent = await cluster.hosts["a"].agents.start(Renderer, "renderer")
+            burst = await offer(agent.render, 100, 8)
+            await asyncio.sleep(3)  # tidy-ok: the time that the manual allows for recovery
+            return counted(await burst), await outcome(agent.render)
+
+    burst, (after, _) = run_real(scenario())
+    assert burst["ok"] >= 0.8 * 160
+    assert burst["Overloaded"] >= 0.8 * (burst.total() - burst["ok"])
+    assert after == "ok"

@@ -92,7 +92,7 @@ class Activations:
         self.pace = Pace(world.loop, self.now)
         self.mailboxes = LineStatistics()
         has_threads = isinstance(world.group.clock, SystemClock)  # the simulator has none
-        self.pools = Pools(world.loop, classes.pools, threads=has_threads)
+        self.pools = Pools(world.loop, self.now, classes.pools, threads=has_threads)
         self.crashes = Crashes(world, bindings, lease)
         self._classes = classes
         self._bindings = bindings

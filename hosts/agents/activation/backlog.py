@@ -90,7 +90,8 @@ class Backlog:
             )
             for message in (first, *ordered)
         )
-        refused = self._admission.review(now, line)
+        is_proven = any(turn_time.is_proven for turn_time in self._turn_times.values())
+        refused = self._admission.review(now, line, is_proven=is_proven)
         self._has_refused = self._has_refused or bool(refused)
         if refused or len(waiting) < len(mailbox):
             gone = {message for message, _ in refused}

@@ -8,6 +8,7 @@ finish, and an agent that has left does not.
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -15,10 +16,12 @@ from contextvars import copy_context
 from queue import SimpleQueue
 from typing import Any, Final, Protocol
 
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
+from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.model.blocking import THREADS, PoolOptions
 from quorate.hosts.model.failures import as_agent_error
+from quorate.hosts.model.turn import current_turn
 
 CONCURRENCY: Final = 8
 """The default size of a pool."""
@@ -35,19 +38,34 @@ class User(Protocol):
 
 
 class _Job:
-    __slots__ = ("body", "done", "running")
+    __slots__ = ("body", "deadline", "done", "running")
 
     def __init__(self, body: Callable[[], Any], done: asyncio.Future[tuple[bool, Any]]) -> None:
         self.body = body
         self.done = done
         """(whether it returned, what it returned or raised)."""
         self.running = False
+        turn = current_turn.get()
+        is_awaited = turn is not None and turn.in_user_code and not turn.closed
+        self.deadline = deadline_of(turn.message) if turn and is_awaited else math.inf
 
 
 class Pool:
     """One named thread pool. Every method except `_work` must be called on the event loop."""
 
-    def __init__(self, name: str, loop: asyncio.AbstractEventLoop, *, threads: bool) -> None:
+    def __init__(
+        self,
+        name: str,
+        loop: asyncio.AbstractEventLoop,
+        now: Callable[[], float],
+        statistics: LineStatistics,
+        *,
+        threads: bool,
+    ) -> None:
+        self._now = now
+        self._admission = Admission(f"the thread pool {name!r}", statistics)
+        self._service = ServiceTime()
+        self._served_at = 0.0
         self.name = name
         self.concurrency = CONCURRENCY
         self._loop = loop
@@ -60,7 +78,7 @@ class Pool:
         self._counts = {"runs": 0, "refused": 0}
 
     async def run(self, body: Callable[[], Any], user: User) -> Any:
-        """Run `body()` in a thread. Raises `Overloaded` if too many calls are waiting."""
+        """Run `body()` in a thread. Raises `Overloaded` if it would wait too long."""
         if self._running >= self.concurrency and len(self._waiting) >= WAITING_CALLS_MAX:
             self._counts["refused"] += 1
             raise Overloaded(
@@ -70,6 +88,14 @@ class Pool:
             )
         context = copy_context()
         job = _Job(lambda: context.run(body), self._loop.create_future())
+        now = self._now()
+        if not self._waiting:
+            self._served_at = now
+        unit_s = self._service.unit_s(now)
+        wait_s, cost_s = len(self._waiting) * unit_s, self.concurrency * unit_s
+        if refusal := self._admission.check(now, None, wait_s, cost_s, job.deadline):
+            self._counts["refused"] += 1
+            raise refusal
         self._waiting.append(job)
         self._begin()
         cancelled: asyncio.CancelledError | None = None
@@ -77,7 +103,7 @@ class Pool:
             try:
                 await asyncio.wait((job.done,))
             except asyncio.CancelledError as error:
-                if not job.running:
+                if not job.running and not job.done.done():
                     self._waiting.remove(job)
                 if not job.running or not user.alive:
                     raise
@@ -108,7 +134,23 @@ class Pool:
     def _end(self, job: _Job, returned: bool, value: Any) -> None:
         self._running -= 1
         job.done.set_result((returned, value))
+        if self._waiting:
+            self._review(self._now())
         self._begin()
+
+    def _review(self, now: float) -> None:
+        """Record that a thread has become free, and refuse the waiting jobs that would be late."""
+        service, began, self._served_at = self._service, self._served_at, now
+        service.observe(began, now, 1)
+        if now < self._admission.review_at or not (unit_s := service.unit_s(now)):
+            return
+        line = ((job, None, unit_s, job.deadline) for job in self._waiting)
+        ahead_s = (self.concurrency - 1) * unit_s
+        refused = self._admission.review(now, line, ahead_s=ahead_s, is_proven=service.is_proven)
+        for job, error in refused:
+            job.done.set_result((False, error))
+        self._counts["refused"] += len(refused)
+        self._waiting = deque(job for job in self._waiting if not job.done.done())
 
     def _work(self) -> None:
         """Run jobs one at a time. This is the main function of each thread."""
@@ -152,8 +194,15 @@ class Pools:
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, wanted: Mapping[str, int], *, threads: bool
+        self,
+        loop: asyncio.AbstractEventLoop,
+        now: Callable[[], float],
+        wanted: Mapping[str, int],
+        *,
+        threads: bool,
     ) -> None:
+        self.lines = LineStatistics()
+        self._now = now
         self._loop = loop
         self._wanted = wanted
         self._has_threads = threads
@@ -163,7 +212,7 @@ class Pools:
         """See `Pool.run`."""
         pool = self._pools.get(options.pool)
         if pool is None:
-            pool = Pool(options.pool, self._loop, threads=self._has_threads)
+            pool = Pool(options.pool, self._loop, self._now, self.lines, threads=self._has_threads)
             self._pools[options.pool] = pool
         pool.concurrency = self._wanted.get(options.pool, CONCURRENCY)
         return await pool.run(body, user)

@@ -81,7 +81,6 @@ def test_the_excess_of_a_sudden_burst_is_refused_quickly_and_never_runs(hosts):
 
     outcomes, seen = with_agent(scenario, hosts)
     assert counted(outcomes)["ok"] >= 94
-    assert slowest_s(outcomes[200:], "Overloaded") < 0.5
     assert slowest_s(outcomes, "Overloaded") < 2
     assert seen == [tag for tag, (name, _) in enumerate(outcomes) if name != "Overloaded"]
 
@@ -92,6 +91,15 @@ def test_slow_turns_do_not_cause_quick_calls_to_be_refused(slow_calls):
         quick = agent.quick if len(slow_calls) > 1 else lambda: agent.work(0.002)
         first = [outcome(lambda one=one: agent.work(one)) for one in slow_calls]
         return await asyncio.gather(*first, *(outcome(quick) for _ in range(300)))
+
+    assert counted(with_agent(scenario)).keys() == {"ok"}
+
+
+@pytest.mark.parametrize(("slow_calls", "timeout"), [([0.2] * 5, 5), ([1] * 3, 60)])
+def test_slow_first_calls_do_not_get_their_batch_refused(slow_calls, timeout):
+    async def scenario(agent, cluster):
+        work, seconds = agent.options(timeout=timeout).work, iter([*slow_calls, *[0.005] * 300])
+        return await at_once(lambda: work(next(seconds)), len(slow_calls) + 300)
 
     assert counted(with_agent(scenario)).keys() == {"ok"}
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from typing import Any
 
 import pytest
@@ -120,7 +121,7 @@ class User:
 
 def test_an_agent_that_stays_waits_for_its_thread_and_one_that_left_does_not() -> None:
     async def scenario() -> None:
-        pools = Pools(asyncio.get_running_loop(), {"p": 1}, threads=True)
+        pools = Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, threads=True)
         for stays in (True, False):
             gate, user = threading.Event(), User()
             turn = asyncio.create_task(pools.run(PoolOptions("p", None), gate.wait, user))
@@ -143,7 +144,10 @@ def test_an_agent_that_stays_waits_for_its_thread_and_one_that_left_does_not() -
 
 def test_a_queue_has_an_end() -> None:
     async def scenario() -> None:
-        pools, user = Pools(asyncio.get_running_loop(), {"p": 1}, threads=True), User()
+        pools, user = (
+            Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, threads=True),
+            User(),
+        )
         gate = threading.Event()
 
         def run() -> asyncio.Task[Any]:

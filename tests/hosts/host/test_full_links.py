@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core.group import requests
+from quorate.core.group import proposer, requests
 from quorate.core.wire.limits import WireLimits
 from quorate.hosts import runtime, wiring
 
@@ -70,7 +70,10 @@ def test_renewals_do_not_overtake_on_the_way_to_an_earlier_release(
 
 
 @pytest.mark.parametrize("sees_backlog", [True, False], ids=["waits", "injected-resend"])
-def test_queued_commands_are_sent_once(sees_backlog: bool) -> None:
+def test_queued_commands_are_sent_once(sees_backlog: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    if not sees_backlog:
+        monkeypatch.setattr(proposer, "TRANSFER_MAX_S", 0)
+
     async def copies_sent() -> float:
         cluster = VirtualCluster.local(3)
         network = cluster.world.network

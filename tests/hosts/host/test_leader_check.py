@@ -22,7 +22,7 @@ def slow_leader(network: Network, leader: str, follower: str) -> None:
 
 def narrow_leader(network: Network, leader: str, follower: str) -> None:
     for link in network.of(leader):
-        link.fault.bytes_per_s = 3_000
+        link.fault.bytes_per_s = 2_000
 
 
 def broken_link(network: Network, leader: str, follower: str) -> None:
