@@ -111,7 +111,7 @@ def test_refused_writes_are_not_applied_and_the_others_keep_their_order():
     outcomes, written = on_follower(scenario)
     assert written == [key for key, (name, _) in enumerate(outcomes) if name != "Overloaded"]
     assert len(written) >= 85
-    assert slowest_s(outcomes, "Overloaded") < 2.5
+    assert slowest_s(outcomes[250:], "Overloaded") < 1
 
 
 def impatient(write):
