@@ -10,7 +10,7 @@ def _admit(*_: object) -> None:
     return None
 
 
-def _keep_all(*_: object) -> list[object]:
+def _keep_all(*_: object, **__: object) -> list[object]:
     return []
 
 

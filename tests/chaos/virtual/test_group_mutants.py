@@ -33,7 +33,7 @@ KNOWN = {
     "S17": (7, "did not succeed"),
     "L1": (0, "not on the disks"),
     "F1": (16, ""),
-    "F2": (14, ""),
+    "F2": (25, ""),
 }
 SEEDS_MAX = 10
 
