@@ -26,8 +26,10 @@ SYNC_DECAY_RATIO: Final = 0.9
 WINDOW_MAX_S: Final = 2.5
 LATENCY_MAX_S: Final = 0.35
 """A latency may include the queues of other hosts, so windows could drive each other up."""
-PIPELINE_COMMANDS: Final = 3.5
-"""Large commands must be on both links and on the disks at the same time."""
+PIPELINE_COMMANDS, PIPELINE_S = 3.5, 1.25
+"""Large commands must be on both links and on the disks at once, unless that takes too long."""
+SHARE_COMMANDS: Final = 2.2
+"""With only one command in flight, a host would lose its share to the others for good."""
 LIGHT_LOAD_BYTES: Final = 16 * 1024
 """With at most this much in flight, a command's latency includes no queueing of this host."""
 
@@ -61,7 +63,8 @@ class Window:
         self._sync_s = max(self.sync_s(), SYNC_DECAY_RATIO * self._sync_s)
         base_s = max(self._latency_s, self._sync_s)
         window_s = min(QUEUEING_S + LATENCY_RATIO * base_s, WINDOW_MAX_S)
-        pipeline_bytes = min(PIPELINE_COMMANDS * pending.size_bytes, bytes_per_s * WINDOW_MAX_S)
+        pipeline_bytes = min(PIPELINE_COMMANDS * pending.size_bytes, bytes_per_s * PIPELINE_S)
+        pipeline_bytes = max(pipeline_bytes, SHARE_COMMANDS * pending.size_bytes)
         size_bytes = max(max(bytes_per_s, BYTES_PER_S_MIN) * window_s, pipeline_bytes)
         self.size_bytes = min(int(size_bytes), self._bytes_max)
         return self.size_bytes < self._bytes_max and latency_s < OPENING_RATIO * window_s

@@ -13,8 +13,11 @@ from quorate.hosts.settings.config import Settings
 
 GOODPUT_SHARE_MIN, REFUSED_SHARE_MIN, QUICK_SHARE_MIN = 0.8, 0.9, 0.8
 QUICK_S = 1.0
-BACKLOG_S_MAX = 2 * Settings().timeout_s
-"""The most work that a waiting line may hold, in seconds at the measured capacity."""
+BACKLOG_S_MAX = 3 * Settings().timeout_s
+"""The most work that a waiting line may hold, in seconds at the measured capacity.
+
+A line's first estimate is halved on purpose, and turn times vary.
+"""
 MAY_FAIL = ("burst", "recovery")
 """The phases in which a call may fail."""
 

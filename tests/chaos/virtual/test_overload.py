@@ -130,8 +130,8 @@ def test_a_bystander_must_keep_working(checker: Checker) -> None:
 
 
 def test_a_waiting_line_must_be_bounded(checker: Checker) -> None:
-    checker.backlog = 110
-    assert only_violation(checker) == "a waiting line held 11 s of work"
+    checker.backlog = 160
+    assert only_violation(checker) == "a waiting line held 16 s of work"
 
 
 @pytest.mark.parametrize("arrived", [[0, 1], [0, 2, 1], [0, 1, 1, 2]])
