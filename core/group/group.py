@@ -27,7 +27,7 @@ from quorate.core.group.cluster_time import ASK_TIME, ClusterTime
 from quorate.core.group.cluster_timers import ClusterTimers
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.elsewhere import Elsewhere
-from quorate.core.group.history import History
+from quorate.core.group.history import SharedHistory
 from quorate.core.group.large import LargeOnMember
 from quorate.core.group.once import Once
 from quorate.core.group.outcomes import Ending
@@ -123,7 +123,7 @@ class Group:
         """Where the background loops of this host report the errors that they retry."""
         self.deadlines = Deadlines(clock, scheduler)
         self.subscriptions = Subscriptions(own_loop.create_future, lambda: self.machine.revision)
-        self.history = History()
+        self.history = SharedHistory()
         self.submitter = Submitter(
             driver=self,
             encode=commands.encode_batch,

@@ -31,7 +31,7 @@ def cost_of(events: list[Event]) -> int:
     return len(events) + size_bytes // EVENT_BYTES
 
 
-class Page:
+class EventPage:
     """The events from revision `first` until before `following`, indexed by key."""
 
     def __init__(self, first: int, events: list[Event], following: int) -> None:
@@ -45,21 +45,21 @@ class Page:
         return [self._events[at] for at in sorted(at for _, at in self._index[start:stop])]
 
 
-class History:
+class SharedHistory:
     """The turns and the decoded pages that the readers of one host share."""
 
     def __init__(self) -> None:
-        self._pages: list[Page] = []
+        self._pages: list[EventPage] = []
         self._size_bytes = self._spent = 0
         self._waiting: deque[tuple[asyncio.Future[None], Callable[[], int]]] = deque()
 
-    def page(self, machine: Machine, revision: int) -> Page:
+    def page(self, machine: Machine, revision: int) -> EventPage:
         """Return a page that includes `revision`. Call it in a turn. Raises `Compacted`."""
         at = bisect_right(self._pages, revision, key=lambda page: page.first)
         if at and machine.events_oldest_revision <= revision < self._pages[at - 1].following:
             return self._pages[at - 1]
         events, following = machine.read_events(revision, PAGE_EVENTS)
-        page, cost = Page(revision, events, following), cost_of(events)
+        page, cost = EventPage(revision, events, following), cost_of(events)
         self._spent += cost
         # The last page is short, and short pages would slow down the readers that come later.
         if following <= machine.revision:

@@ -39,7 +39,7 @@ from quorate.core.group.pending import (
     Session,
     Waiter,
 )
-from quorate.core.group.window import Window
+from quorate.core.group.window import SendWindow
 from quorate.core.retry import backoff_s
 
 BACKOFF_FIRST_S = 0.005
@@ -96,10 +96,10 @@ class Proposer:
     """Whether commands wait because of `inflight_ops_max`, and not because of their bytes."""
     counters: Counters = field(default_factory=Counters)
     backlog: WriteBacklog = field(default_factory=WriteBacklog)
-    window: Window = field(init=False)
+    window: SendWindow = field(init=False)
 
     def __post_init__(self) -> None:
-        self.window = Window(self.limits.inflight_bytes_max)
+        self.window = SendWindow(self.limits.inflight_bytes_max)
 
     # --- events from callers ---------------------------------------------------------------------
 

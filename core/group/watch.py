@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, Protocol
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Stopped, UsageError
 from quorate.core.fitting import check_text
-from quorate.core.group.history import History, cost_of
+from quorate.core.group.history import SharedHistory, cost_of
 from quorate.core.group.large import Large
 from quorate.core.group.subscriptions import Subscription, Subscriptions
 from quorate.core.machine import records
@@ -57,7 +57,7 @@ class Watched(Protocol):
     """The part of `Group` that this module uses."""
 
     subscriptions: Subscriptions
-    history: History
+    history: SharedHistory
     broken: QuorateError | None
     stopped: bool
 

@@ -34,7 +34,7 @@ LIGHT_LOAD_BYTES: Final = 16 * 1024
 """With at most this much in flight, a command's latency includes no queueing of this host."""
 
 
-class Window:
+class SendWindow:
     """The limit on the bytes in flight, which follows the measured throughput."""
 
     def __init__(self, bytes_max: int) -> None:

@@ -144,6 +144,6 @@ def test_a_page_finds_exactly_the_keys_under_a_prefix() -> None:
     rng = random.Random(2)
     keys = ["".join(rng.choices("a/\U0010ffff", k=rng.randrange(4))) for _ in range(200)]
     found = [Event(at, "kv.put", "", key, b"", 1, 0, b"") for at, key in enumerate(keys)]
-    page = history.Page(0, found, len(found))
+    page = history.EventPage(0, found, len(found))
     for prefix in {*keys, "b"}:
         assert page.under(prefix) == [event for event in found if event.key.startswith(prefix)]

@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import run
 from quorate.core.group import backlog, proposer
-from quorate.core.group.window import Window
+from quorate.core.group.window import SendWindow
 from quorate.hosts.stalls import leader_check
 from tests.combined.overload.load import (
     Worker,
@@ -136,7 +136,7 @@ def test_abandoned_writes_do_not_fill_the_link(kind):
 
 
 def test_injected_bug_abandoned_bytes_are_forgotten(monkeypatch):
-    monkeypatch.setattr(Window, "on_abandoned", lambda *_: None)
+    monkeypatch.setattr(SendWindow, "on_abandoned", lambda *_: None)
     assert on_follower(impatient(WRITES["kv"]))[0] != "ok"
 
 
