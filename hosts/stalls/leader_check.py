@@ -31,11 +31,8 @@ SLOW_SURVEYS: Final = 2
 """Consecutive surveys that must find the leader slow, because one stall is not a reason."""
 BROKEN_LINK_S: Final = 2.0
 """How long a link must stay broken, which is more than a restarted voter needs to reconnect."""
-BUSY_LOG_BYTES: Final = 128 * 1024
 EXCUSED_S: Final = 3.0
-"""How long a blocked loop explains any delay, and `BUSY_LOG_BYTES` of entries between two checks
-one of up to `PING_TIMEOUT_S`.
-"""
+"""How long a blocked loop explains any delay."""
 BUSY_BYTES_PER_S: Final = 300_000
 """With this much traffic on a link, full sockets can explain its delay."""
 SUCCESSION_S: Final = 15.0
@@ -81,8 +78,7 @@ class LeaderCheck:
         self._now = group.clock.monotonic
         self._requests = group.requests
         self._tasks = TaskSet(group.own_loop, "leader check")
-        self._busy_at = self._overloaded_at = -math.inf
-        self._log_bytes = raft.engine.journal.bytes_since_base
+        self._overloaded_at = -math.inf
         self._found_slow_at: dict[str, float] = {}
         self._reached_at: dict[str, float] = {}
         """When this host last answered that it reaches a voter that its leader does not."""
@@ -104,7 +100,6 @@ class LeaderCheck:
         while True:
             waiting, late_renewals = self._waiting_for_leader(), self._group.late_renewals
             await asyncio.sleep(CHECK_INTERVAL_S)
-            self._note_log_growth()
             if engine.is_leader:
                 await self._transfer_if_link_is_broken()
             else:
@@ -123,12 +118,6 @@ class LeaderCheck:
             "read": self._raft.forwarding.oldest_read,
         }
         return {(kind, id_) for kind, id_ in oldest.items() if id_ is not None}
-
-    def _note_log_growth(self) -> None:
-        log_bytes = self._engine.journal.bytes_since_base
-        if log_bytes - self._log_bytes > BUSY_LOG_BYTES:  # this fills the links of any leader
-            self._busy_at = self._now()
-        self._log_bytes = log_bytes
 
     def _is_excused(self) -> bool:
         """Return whether the leader's loop is blocked, or an election would wait for this disk."""
@@ -228,8 +217,6 @@ class LeaderCheck:
             if self._now() - at < SUCCESSION_S
         )
         is_slow = trips.get(leader, PING_TIMEOUT_S) > limit_s
-        if leader in trips and self._now() - self._busy_at < EXCUSED_S:
-            is_slow = False
         if is_slow and has_recovered:
             self._overloaded_at = self._now()
         if self._is_excused() or self._now() - self._overloaded_at < OVERLOADED_S:
