@@ -12,6 +12,7 @@ from quorate.core.group.pending import Pending
 from quorate.core.group.window import QUEUEING_S
 from quorate.core.machine import ops
 from quorate.core.machine.effects import TOPICS
+from quorate.core.machine.request_ids import scope_of
 
 COMMAND_WORK_BYTES: Final = 1024
 """What a command costs apart from its size, for estimating waits."""
@@ -22,13 +23,12 @@ def flow_of(command: tuple[Any, ...]) -> Hashable:
     op = command[0]
     if op in (ops.ONCE, ops.WITH_UPLOADS):
         return flow_of(command[-1])
-    if op == ops.TXN:
-        writes = command[2] or command[3]
-        return writes[0][1] if writes else None
-    if op == ops.PUT and command[1] == TOPICS:
-        return TOPICS, command[2].rpartition("*")[0]  # a new message of one topic
-    if op in (ops.PUT, ops.PUT_STAMPED, ops.COMPARE_AND_SET, ops.DELETE, ops.DELETE_PREFIX):
-        return command[1]
+    if op == ops.TXN and not (command[2] or command[3]):
+        return None
+    if ops.PUT <= op <= ops.PUT_STAMPED:
+        scope = scope_of(command)
+        # A put adds a message to one topic. The other commands of all topics keep one order.
+        return TOPICS if op != ops.PUT and scope.startswith("\0") else scope
     if op in (ops.JOBS_PUT, ops.JOB_RETRY, ops.JOB_CANCEL, ops.JOBS_RULES, ops.JOBS_PURGE):
         return ops.JOBS_PUT, command[1]
     if op in (ops.JOBS_EXCHANGE, ops.AGENT_COMMIT):

@@ -106,7 +106,7 @@ class RequestIds:
         scopes: list[bytes] = []
         is_crowded = self.size_bytes >= REQUESTS_BYTES_MAX * REQUESTS_CROWDED_RATIO
         if is_crowded and self._version() >= FORGET_VERSION:
-            scopes = [blake2b(_scope_of(inner).encode(), digest_size=SCOPE_KEY_BYTES).digest()]
+            scopes = [blake2b(scope_of(inner).encode(), digest_size=SCOPE_KEY_BYTES).digest()]
             used_bytes = self._used_bytes(0, *scopes) + self._used_bytes(1, *scopes)
             if used_bytes >= REQUESTS_BYTES_MAX * REQUESTS_SHARE_RATIO:
                 return REQUESTS_FULL
@@ -144,14 +144,18 @@ class RequestIds:
         return [fx.revision, self.generation, self._sizes_bytes[2] > 0]
 
 
-def _scope_of(command: Sequence[Any]) -> str:
-    """Return the namespace or topic of a valid command. Each store has a namespace of its own."""
+def scope_of(command: Sequence[Any]) -> str:
+    """Return the namespace or topic of a valid command. Each store has a namespace of its own.
+
+    The result is part of the stored format, so it must never change. A scope that is not a
+    namespace starts with a null character.
+    """
     op = command[0]
     if op == ops.WITH_UPLOADS:
-        return _scope_of(command[2])
+        return scope_of(command[2])
     if op == ops.TXN:
         steps = [*command[2], *command[3]]
-        return _scope_of(steps[0]) if steps else command[1][0][0] if command[1] else ""
+        return scope_of(steps[0]) if steps else command[1][0][0] if command[1] else ""
     if not ops.PUT <= op <= ops.PUT_STAMPED:
         return f"\0{op}"  # leases, names and agents have no namespace
     return "\0" + command[2].rpartition("*")[0] if command[1] == TOPICS else command[1]
