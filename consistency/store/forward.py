@@ -38,6 +38,7 @@ from quorate.core.errors import (
 )
 from quorate.core.fitting import VALUE_DEPTH_MAX, fits
 from quorate.core.group.once import check_request_id
+from quorate.core.group.own_loop import fail_soon
 from quorate.core.group.requests import Reply
 from quorate.core.old_releases import MALFORMED, Unsupported, refuses_request_id
 
@@ -230,8 +231,7 @@ class Forward:
                 raise
             return self._receipt(answer, wanted)
         if refusal is not None:
-            await plane.breathe()  # a caller that retries in a loop must not block the event loop
-            raise refusal
+            return await fail_soon(plane.group.own_loop.create_future(), refusal)
         self._counts["hinted"] += 1
         return None
 

@@ -39,6 +39,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
+from quorate.core.group.own_loop import fail_soon
 
 Vector = dict[int, int]
 Make = Callable[[Vector | None, int], Update]
@@ -355,8 +356,7 @@ class Writes:
         waits_s = plane.backlog.replication_waits_s(peers, replica.actor, replica.writer.head, now)
         wait_s = max(waits_s[: wanted.wait_for - 1], default=0.0)
         if refusal := plane.backlog.check(self._core.name, wait_s, wanted.until, now):
-            await plane.breathe()  # a caller that retries in a loop must not block the event loop
-            raise refusal
+            await fail_soon(plane.group.own_loop.create_future(), refusal)
 
     async def _held(self, key: str, seq: int, wanted: Wanted) -> tuple[str, ...]:
         """Wait for other hosts' disks."""

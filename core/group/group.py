@@ -31,7 +31,7 @@ from quorate.core.group.history import SharedHistory
 from quorate.core.group.large import LargeOnMember
 from quorate.core.group.once import Once
 from quorate.core.group.outcomes import Ending
-from quorate.core.group.own_loop import OwnLoop
+from quorate.core.group.own_loop import OwnLoop, fail_soon
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
 from quorate.core.group.requests import HEDGE, Requests, Send
@@ -204,9 +204,8 @@ class Group:
         seconds = self.timeout_s if timeout is None else self.seconds(timeout)
         try:
             pending = self.submitter.submit_nowait(command, size_bytes, seconds)
-        except Overloaded:
-            await asyncio.sleep(0)  # a caller that retries in a loop must not block the event loop
-            raise
+        except Overloaded as refusal:
+            return await fail_soon(self.own_loop.create_future(), refusal)
         try:
             return await cast("asyncio.Future[Applied]", pending.waiter)
         except asyncio.CancelledError:

@@ -114,6 +114,21 @@ class OwnLoop:
         self._loop.call_soon_threadsafe(act)
 
 
+def fail_soon(future: asyncio.Future[T], refusal: Exception) -> asyncio.Future[T]:
+    """Fail `future` in the next iteration of its loop, unless it is done by then, and return it.
+
+    A refusal that was raised at once would let a caller that retries in a loop block the event
+    loop.
+    """
+    future.get_loop().call_soon(_fail, future, refusal)
+    return future
+
+
+def _fail(future: asyncio.Future[Any], error: Exception) -> None:
+    if not future.done():
+        future.set_exception(error)
+
+
 def _do(act: Callable[[], T], done: Future[T]) -> None:
     if done.set_running_or_notify_cancel():
         try:

@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol
 
 from quorate.core.codec import Malformed
 from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError, Timeout
+from quorate.core.group.own_loop import fail_soon
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import unpack
 
@@ -166,9 +167,14 @@ class Exchange:
         unknown = self.sent and self.changes
         self.fail(OutcomeUnknown(text, request_id=self.request_id) if unknown else certain(text))
 
+    def refuse(self, refusal: QuorateError) -> None:
+        """Fail a request that was not queued, after its caller has yielded to the event loop."""
+        fail_soon(self.answer, refusal).add_done_callback(lambda _: self.fail(refusal))
+
     def fail(self, error: QuorateError) -> None:
         if not self.answer.done():
             self.answer.set_exception(error)
+        if not self.answer.cancelled():
             self.answer.exception()  # mark it as retrieved, because nobody may be waiting
         self._end()
 

@@ -162,7 +162,7 @@ class Link:
             and not vital
             and (refusal := self._backlog.admit(exchange, len(body), now))
         ):
-            self.loop.call_soon(exchange.fail, refusal)  # so that a retry loop yields
+            exchange.refuse(refusal)
         elif exchange.id in self._open:
             exchange.size_bytes = len(body)
             self._open_bytes += len(body)

@@ -6,7 +6,6 @@ for store updates.
 
 from __future__ import annotations
 
-import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
@@ -23,6 +22,7 @@ from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.tokens import Past
 from quorate.core import tracing
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
+from quorate.core.group.signal import Advance
 from quorate.core.machine import results
 from quorate.core.tuples import maker
 from quorate.hosts.model.published import check_word
@@ -65,6 +65,7 @@ class Publisher:
         self._may_pack = False
         self._waiting_publishes = OrderedDict[object, None]()
         """The publishes that wait for the definition of the topics' store, oldest first."""
+        self._wait_ended = Advance(self._group.own_loop.create_future)
 
     @cached_property
     def _store(self) -> Parts:
@@ -154,10 +155,11 @@ class Publisher:
         try:
             await store.ready(until)
             while store.agreed and next(iter(waiting)) is not ticket:
-                store.core.plane.notification.notify()
-                await asyncio.sleep(0)
+                store.core.plane.notification.notify()  # earlier publishes may not have noticed yet
+                await self._wait_ended.wait()
         finally:
             del waiting[ticket]
+            self._wait_ended.notify()
 
     async def _write(self, topic: str, drafts: list[Draft], wanted: Wanted) -> Receipt:
         """Write messages together, and return the receipt of the first."""

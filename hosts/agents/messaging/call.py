@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
 from quorate.core.fitting import are_simple
+from quorate.core.group.own_loop import fail_soon
 from quorate.core.histogram import Histogram
 from quorate.hosts.agents.activation.attempts import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
@@ -171,15 +172,9 @@ class Sent(Message):
         if ok and self.known is not None and self.known.signature is not None:
             value = self.known.signature.made(value)
         if is_refused and (future := self.future) is not None:
-            # Not at once, or a caller that retries in a loop would never yield to the event loop.
-            future.get_loop().call_soon(_fail, future, value)
+            fail_soon(future, cast(Exception, value))
             self.future = None
             Message.end(self, ok, value)
             self.future = future
         else:
             Message.end(self, ok, value)
-
-
-def _fail(future: asyncio.Future[Any], error: Any) -> None:
-    if not future.done():
-        future.set_exception(error)
