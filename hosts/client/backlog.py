@@ -1,4 +1,4 @@
-"""Applies the admission rule to the calls that wait for a client's connection."""
+"""Applies the admission rule to the calls and replies that wait for a client's connection."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from typing import Final
 
 from quorate.core.admission import Admission, LineStatistics, ServiceTime, flow_by_size
 from quorate.core.errors import Overloaded
+from quorate.core.wire.limits import SOCKET_BYTES
 from quorate.hosts.client.exchange import Exchange
+from quorate.hosts.client.frames import Request
 
 CALL_WORK_BYTES: Final = 256
 """What a call costs apart from its size, for estimating waits."""
@@ -45,3 +47,27 @@ class SendBacklog:
             )
             for exchange, refusal in self._admission.review(now, line, is_proven=True):
                 exchange.fail(refusal)
+
+
+class ReplyBacklog:
+    """Refuses the calls of one client whose large replies would not reach it in time.
+
+    A call is refused before it starts, because a write cannot be refused once it has a reply.
+
+    Args:
+        statistics: Where refusals and waits are counted.
+    """
+
+    def __init__(self, statistics: LineStatistics) -> None:
+        self.large_bytes: dict[str, int] = {}
+        """The size of the last large reply by call name, since the backlog began."""
+        self._admission = Admission("the connection to this client", statistics)
+        self.service = ServiceTime(is_reviewed=False)
+
+    def admit(self, request: Request, unsent_bytes: int, now: float) -> Overloaded | None:
+        """Return the error for a call whose reply would be late behind `unsent_bytes`, or None."""
+        if request.name not in self.large_bytes:  # such as a lease renewal, which adds no load
+            return None
+        unit_s, deadline = self.service.unit_s(now), now + request.amount / 1000
+        cost_s = (self.large_bytes[request.name] + SOCKET_BYTES) * unit_s
+        return self._admission.check(now, request.name, unsent_bytes * unit_s, cost_s, deadline)

@@ -39,6 +39,27 @@ def test_a_client_on_a_narrow_link_refuses_the_excess_and_keeps_its_lease():
     assert after.keys() == {"ok"}
 
 
+def test_a_client_on_a_narrow_link_is_refused_the_excess_of_large_replies():
+    async def scenario():
+        async with one_host() as cluster, ToxiproxyServer() as toxiproxy:
+            await cluster.hosts["a"].kv.put("key", os.urandom(200_000))
+            upstream = cluster.hosts["a"].admin_address
+            proxy = await toxiproxy.api.create_proxy(Proxy("client", "127.0.0.1:0", upstream))
+            narrow = Toxic("bandwidth", {"rate": 2000}, "downstream")
+            await toxiproxy.api.add_toxic("client", narrow)
+            async with quorate.connect(proxy.listen) as client:
+                burst = await offer(lambda: client.kv.get("key"), 50, 10)
+                await asyncio.sleep(3)  # tidy-ok: the time that the manual allows for recovery
+                after = await offer(lambda: client.kv.get("key"), 5, 1)
+                assert client.statistics()["connections_total"] == 1
+                return counted(await burst), counted(await after)
+
+    burst, after = run_real(scenario())
+    assert burst["ok"] >= 0.6 * 100
+    assert burst["Overloaded"] >= 0.8 * (burst.total() - burst["ok"])
+    assert after.keys() == {"ok"}
+
+
 def test_a_client_and_http_get_the_hint_of_an_overloaded_agent():
     async def scenario():
         async with one_host() as cluster, aiohttp.ClientSession() as http:

@@ -17,6 +17,7 @@ from aiohttp import WSMsgType, web
 
 from quorate.core.errors import Forbidden, Overloaded, QuorateError, Stopped, UsageError
 from quorate.core.wire.address import join
+from quorate.core.wire.dial import prepare
 from quorate.hosts.admin import events
 from quorate.hosts.admin.clients.handler import CallHandler
 from quorate.hosts.admin.clients.heartbeats import Heartbeats
@@ -83,6 +84,8 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
         with suppress(OSError):  # Includes the receive timeout.
             await ws.prepare(request)
             is_open = True
+            if request.transport is not None:  # replies then wait where they can be measured
+                prepare(request.transport.get_extra_info("socket"))
             _identify(request_handler.client, request)
             request_handler.announce()
             request_handler.is_old = ws.ws_protocol != frames.LARGE_PROTOCOL

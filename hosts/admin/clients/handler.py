@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from itertools import count
 from typing import Any, Final
 
 from quorate.core import codec, tracing
@@ -29,6 +30,7 @@ from quorate.hosts.admin.clients.call import Call, checked
 from quorate.hosts.admin.clients.dispatch import dispatch_table
 from quorate.hosts.admin.clients.group import pulse_answer
 from quorate.hosts.client import frames
+from quorate.hosts.client.backlog import ReplyBacklog
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.health.presence import ConnectedClient
 from quorate.hosts.host import Host
@@ -65,7 +67,12 @@ class CallHandler:
         self.is_old = False
         """Whether the client would hang up on a frame over `OLD_BODY_BYTES_MAX`."""
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
-        self._unsent: asyncio.Queue[bytes] = asyncio.Queue()
+        self._unsent: asyncio.Queue[tuple[bool, int, bytes]] = asyncio.PriorityQueue()
+        """(whether the frame waits its turn, its number, the frame)"""
+        self._frame_numbers = count()
+        self._backlog = ReplyBacklog(host.runtime.agents.parts.outbox.links)
+        self._now = host.group.clock.monotonic
+        self._sending_since, self._sending_bytes = self._now(), 0
         self._open_bytes = self._unsent_bytes = 0
         self._changing: set[asyncio.Task[Any]] = set()
         self._route: list[Any] | None = None
@@ -87,9 +94,14 @@ class CallHandler:
             found[1].cancel()
 
     async def next_frame(self) -> bytes:
-        """Wait for the next frame to send."""
-        data = await self._unsent.get()
-        self._unsent_bytes -= len(data) + FRAME_BYTES
+        """Wait for the next frame to send. Call it as soon as the previous frame was sent."""
+        if self._unsent.empty():
+            self._backlog.large_bytes.clear()
+        else:
+            self._backlog.service.observe(self._sending_since, self._now(), self._sending_bytes)
+        *_, data = await self._unsent.get()
+        self._sending_since, self._sending_bytes = self._now(), len(data) + FRAME_BYTES
+        self._unsent_bytes -= self._sending_bytes
         return data
 
     def announce(self) -> None:
@@ -150,6 +162,9 @@ class CallHandler:
                 ),
             )
             return
+        if refusal := self._backlog.admit(request, self._unsent_bytes, self._now()):
+            self._send(frames.ERROR, request, refusal, is_urgent=True)
+            return
         send_piece = partial(self._send, frames.PIECE, request)
         call = Call(self._host, self._role, request, send_piece, self.client)
         self.client.calls_total += 1
@@ -199,7 +214,13 @@ class CallHandler:
             self._on_order(" ".join((request.name, *call.target)), end)
 
     def _send(
-        self, kind: int, request: frames.Request, value: object, *, always: bool = False
+        self,
+        kind: int,
+        request: frames.Request,
+        value: object,
+        *,
+        always: bool = False,
+        is_urgent: bool = False,
     ) -> int:
         """Queue a frame and return its body size, or raise the error to send instead."""
         try:
@@ -215,12 +236,14 @@ class CallHandler:
             raise
         machine = self._host.machine
         reply = frames.Reply(kind, request.id, machine.revision, machine.applied_index, body)
-        self._queue(frames.write(reply))
+        if kind == frames.ANSWER and len(body) > SHORT_BYTES:
+            self._backlog.large_bytes[request.name] = len(body)
+        self._queue(frames.write(reply), is_urgent=is_urgent)
         return len(body)
 
-    def _queue(self, data: bytes) -> None:
+    def _queue(self, data: bytes, *, is_urgent: bool = False) -> None:
         self._unsent_bytes += len(data) + FRAME_BYTES
-        self._unsent.put_nowait(data)
+        self._unsent.put_nowait((not is_urgent, next(self._frame_numbers), data))
 
     async def close(self) -> None:
         """Cancel the open calls of a client that has disconnected."""
