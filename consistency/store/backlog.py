@@ -16,9 +16,9 @@ from quorate.core.admission import LINK_MARGIN_RATIO, Admission, LineStatistics,
 from quorate.core.errors import Overloaded
 
 BUSY_BYTES: Final = 256 * 1024
-"""With less on its way to a peer, the rate says how much was offered, and not what is possible."""
+"""With fewer bytes in flight to a peer, the rate shows the offered load and not the capacity."""
 PAUSE_S: Final = 0.5
-"""After so long without an update, the peer may have been idle meanwhile."""
+"""A longer gap between two updates is not measured, because the peer may have been idle."""
 UPDATE_BYTES: Final = 256
 """What a forwarded update costs apart from its value."""
 
@@ -31,6 +31,7 @@ class _Progress:
         self._done, self._seen_at, self._is_measuring = 0, 0.0, False
 
     def unit_s(self, now: float, done: int, *, is_busy: bool) -> float:
+        """Record the total `done`, and return the seconds per byte, or 0 if idle or unknown."""
         began, work = self._seen_at, done - self._done
         self._seen_at, self._done = now, done
         if not is_busy or now > began + PAUSE_S:
@@ -43,7 +44,7 @@ class _Progress:
 
 
 class StoreBacklog:
-    """What one host's stores have on the way to each peer."""
+    """Estimates how long a store update waits for each peer, and refuses it if that is too long."""
 
     def __init__(self) -> None:
         self.statistics = LineStatistics()
@@ -56,7 +57,17 @@ class StoreBacklog:
     def replication_waits_s(
         self, peers: Iterable[Peer], actor: int, head: int, now: float
     ) -> list[float]:
-        """Return how long each peer needs for this host's updates up to `head`, shortest first."""
+        """Estimate how long each peer needs to receive this host's updates.
+
+        Args:
+            peers: The peers that replicate the key.
+            actor: The actor ID under which this host writes.
+            head: The sequence number of this host's newest update.
+            now: The monotonic time.
+
+        Returns:
+            The seconds for each peer, shortest first. An idle or unmeasured peer has 0.
+        """
         waits_s: list[float] = []
         for peer in peers:
             is_busy = peer.unacked_bytes >= BUSY_BYTES
@@ -76,14 +87,26 @@ class StoreBacklog:
         return open_bytes * self._forwarded[owner].unit_s(now, done, is_busy=is_busy)
 
     def check(self, store: str, wait_s: float, deadline: float, now: float) -> Overloaded | None:
-        """Return the error for an update that would miss its deadline, or None."""
+        """Return the error for an update that would miss its deadline, or None.
+
+        Args:
+            store: The store's name. Each store is a flow of its own.
+            wait_s: The result of `forwarding_wait_s`, or one of `replication_waits_s`.
+            deadline: The monotonic time at which the caller gives up.
+            now: The monotonic time.
+        """
         return self._admission.check(
             now, store, wait_s, (deadline - now) * LINK_MARGIN_RATIO, deadline
         )
 
     @contextmanager
     def forwarding(self, owner: str, value: object) -> Generator[None]:
-        """Count an update while it waits for its owner's answer."""
+        """Count an update while it waits for its owner's answer.
+
+        Args:
+            owner: The host to which the update is forwarded.
+            value: The update's value. Its size counts only if it is `bytes`.
+        """
         size_bytes = UPDATE_BYTES + (len(value) if isinstance(value, bytes) else 0)
         self._open_bytes[owner] += size_bytes
         try:

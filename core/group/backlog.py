@@ -37,7 +37,7 @@ def flow_of(command: tuple[Any, ...]) -> Hashable:
 
 
 class WriteBacklog:
-    """The admission and the fair order of the commands that wait for the window."""
+    """Admits the commands that wait for the send window, and lets their flows take turns."""
 
     def __init__(self) -> None:
         self.statistics = LineStatistics()
@@ -67,7 +67,14 @@ class WriteBacklog:
             self.is_standing, self._served_at = True, now
 
     def on_served(self, commands: int, size_bytes: int, now: float, *, is_opening: bool) -> None:
-        """Record results that arrived while commands were waiting."""
+        """Record results that arrived while commands were waiting.
+
+        Args:
+            commands: How many commands were answered.
+            size_bytes: Their total size.
+            now: The monotonic time.
+            is_opening: Whether the send window is still growing.
+        """
         if not is_opening:  # until then the window, and not the group, limits the rate
             self._service.observe(self._served_at, now, size_bytes + commands * COMMAND_WORK_BYTES)
         self._served_at = now
@@ -80,7 +87,18 @@ class WriteBacklog:
     def review(
         self, waiting: Collection[Pending], inflight: int, inflight_bytes: int, now: float
     ) -> tuple[list[Pending], list[tuple[Pending, Overloaded]]]:
-        """Return the commands in fair order, and those among them that must be refused."""
+        """Put the waiting commands in fair order, and find those that would be late.
+
+        Args:
+            waiting: The commands that have not been sent.
+            inflight: How many commands were sent and have no result yet.
+            inflight_bytes: The bytes in flight, including those of abandoned commands.
+            now: The monotonic time.
+
+        Returns:
+            All waiting commands in their new order, and those among them that must be refused,
+            each with its error.
+        """
         work: Counter[Hashable] = Counter()
         line: list[tuple[int, Pending, Hashable]] = []
         for pending in waiting:

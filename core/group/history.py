@@ -32,7 +32,13 @@ def cost_of(events: list[Event]) -> int:
 
 
 class EventPage:
-    """The events from revision `first` until before `following`, indexed by key."""
+    """The decoded events of a range of revisions, indexed by key.
+
+    Args:
+        first: The first revision that the page covers.
+        events: The events, in revision order.
+        following: The first revision after the page.
+    """
 
     def __init__(self, first: int, events: list[Event], following: int) -> None:
         self.first, self._events, self.following = first, events, following
@@ -46,7 +52,7 @@ class EventPage:
 
 
 class SharedHistory:
-    """The turns and the decoded pages that the readers of one host share."""
+    """Schedules the turns of one host's history readers, and caches the pages they decode."""
 
     def __init__(self) -> None:
         self._pages: list[EventPage] = []
@@ -54,7 +60,13 @@ class SharedHistory:
         self._waiting: deque[tuple[asyncio.Future[None], Callable[[], int]]] = deque()
 
     def page(self, machine: Machine, revision: int) -> EventPage:
-        """Return a page that includes `revision`. Call it in a turn. Raises `Compacted`."""
+        """Return a page that includes `revision`, and decode one if none is cached.
+
+        Call it only from the `work` of `take_turn`, because decoding counts towards the turn.
+
+        Raises:
+            Compacted: `machine` no longer has that revision.
+        """
         at = bisect_right(self._pages, revision, key=lambda page: page.first)
         if at and machine.events_oldest_revision <= revision < self._pages[at - 1].following:
             return self._pages[at - 1]
@@ -70,7 +82,12 @@ class SharedHistory:
         return page
 
     async def take_turn(self, work: Callable[[], int]) -> None:
-        """Call `work`, which returns its cost, after the readers that are already waiting."""
+        """Call `work` after the readers that are already waiting.
+
+        Args:
+            work: Does one step of a reader, and returns its cost in the unit of `cost_of`. Its
+                exceptions are raised to the caller.
+        """
         if self._waiting or self._spent >= SLICE_EVENTS:
             loop = asyncio.get_running_loop()
             if not self._waiting:

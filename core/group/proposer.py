@@ -155,7 +155,11 @@ class Proposer:
         return ended
 
     def review(self, now: float) -> Ended:
-        """Let the flows take turns, and refuse the waiting commands that would be too late."""
+        """Let the flows take turns, and refuse the waiting commands that would be too late.
+
+        Returns:
+            The refused commands, each with its error. Empty if no review is due.
+        """
         if not self.waiting or now < self.backlog.admission.review_at:
             return []
         inflight_bytes = self.inflight_bytes + self.window.abandoned_bytes

@@ -44,14 +44,26 @@ class RequestTracker:
         self._due: dict[Forget, list[Any]] = {}
 
     def track(self, request_id: str | None, *, is_remote: bool = False) -> None:
-        """Track an ID that was just generated, or a remote caller's, which only `release` ends."""
+        """Start to track a request ID, so that its records can be deleted early.
+
+        Args:
+            request_id: A newly generated ID, or one that a remote caller sent. None is ignored.
+            is_remote: Whether the caller is on another host or a client. Only `release` then ends
+                the tracking.
+        """
         if request_id and request_id not in self._requests:
             self._requests[request_id] = _Request(int(is_remote), [])
             if len(self._requests) > TRACKED_IDS_MAX:
                 self._requests.popitem(last=False)
 
     def add_record(self, request_id: str | None, forget: Forget, record: object) -> None:
-        """Note something that is stored under the ID. Does nothing if the ID is not tracked."""
+        """Register a record that is stored under a request ID.
+
+        Args:
+            request_id: The ID. Nothing happens if it is not tracked.
+            forget: Deletes a batch of such records once the ID is released.
+            record: Identifies the record to `forget`.
+        """
         if request := self._requests.get(request_id or ""):
             request.records.append((forget, record))
             if len(request.records) > REQUESTS_SWEPT_ROWS:  # a program reuses an ID of its own
@@ -59,7 +71,11 @@ class RequestTracker:
 
     @contextmanager
     def using(self, request_id: str | None) -> Generator[None]:
-        """Enclose a call or one of its attempts. The outermost block releases the ID."""
+        """Enclose a call or one of its attempts. The outermost block releases the ID.
+
+        If a block raises an error whose outcome is not `not_applied`, the ID is no longer tracked,
+        and keeps its full lifetime.
+        """
         request = self._requests.get(request_id := request_id or "") or _Request(1, [])
         request.users += 1
         try:

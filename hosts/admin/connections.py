@@ -21,8 +21,9 @@ SILENT_S: Final = 1.0
 WATCHES_RATIO: Final = 0.75
 """The share of connections that watches may hold, so that other requests still get through."""
 TARGET_RATIO, OPERATION_RATIO = 0.8, 0.9
-"""With these shares of connections busy, a target or an operation that holds many gets no more."""
+"""The shares of busy connections above which a target, or an operation, can be refused."""
 MANY_RATIO: Final = 0.1
+"""A target or an operation is refused only if it holds more than this share of connections."""
 
 Line = dict["ClientConnection", None]
 """Connections, in the order in which they entered a state."""
@@ -129,8 +130,12 @@ class ClientConnections:
         At the limit a caller gets no response at all, so the writes that fill the connections are
         refused earlier. That leaves room for refusals, probes, lease renewals and other targets.
 
+        Args:
+            operation: The name of the operation.
+            target: Identifies what the request writes to, such as an agent or a store.
+
         Raises:
-            Overloaded: Most connections are busy, and many of them with such requests.
+            Overloaded: Most connections are busy, and many of them serve this operation or target.
         """
         flows = {(operation, target): TARGET_RATIO, operation: OPERATION_RATIO}
         for flow, ratio in flows.items():

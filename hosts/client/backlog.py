@@ -30,7 +30,13 @@ class SendBacklog:
         self._service = ServiceTime()
 
     def admit(self, exchange: Exchange, size_bytes: int, now: float) -> Overloaded | None:
-        """Return the error for a call that would not be sent by its deadline, or None."""
+        """Return the error for a call that would not be sent by its deadline, or None.
+
+        Args:
+            exchange: The call, which is not queued yet.
+            size_bytes: The size of its encoded arguments.
+            now: The event loop's time.
+        """
         unit_s, flow = self._service.unit_s(now), flow_by_size(exchange.name, size_bytes)
         wait_s, cost_s = self.size_bytes * unit_s, size_bytes * unit_s
         return self._admission.check(now, flow, wait_s, cost_s, exchange.until)
@@ -38,7 +44,14 @@ class SendBacklog:
     def on_sent(
         self, sent: Exchange, began: float, now: float, waiting: Iterable[Exchange]
     ) -> None:
-        """Record how long a call took to send, and fail the waiting calls that would be late."""
+        """Record how long a call took to send, and fail the waiting calls that would be late.
+
+        Args:
+            sent: The call that was just sent.
+            began: The event loop's time when sending began.
+            now: The event loop's time.
+            waiting: The unsent calls, in the order in which they will be sent.
+        """
         self._service.observe(began, now, work_of(sent))
         if (unit_s := self._service.unit_s(now)) and now >= self._admission.review_at:
             line = (

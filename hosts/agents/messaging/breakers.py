@@ -1,7 +1,7 @@
 """Circuit breakers for the asks of one host: calls to a method that keeps timing out fail at once.
 
-A breaker belongs to one method of one agent, because one may answer while another
-hangs. It stays open only while calls keep timing out, so old failures never refuse a call.
+A breaker belongs to one method of one agent, because one method may answer while another hangs. It
+stays open only while calls keep timing out, so old failures never refuse a call.
 """
 
 from __future__ import annotations
@@ -12,9 +12,11 @@ from typing import Final
 from quorate.core.errors import BreakerOpen
 
 TIMEOUTS_MIN: Final = 5
+"""A breaker opens only after this many timeouts in a row."""
 FAILING_S: Final = 1.0
-"""A breaker opens after this many timeouts in a row, spread over at least this long."""
+"""The shortest time that those timeouts must span."""
 PROBE_S: Final = 0.5
+"""The longest interval between the calls that pass an open breaker."""
 OPEN_S: Final = 1.0
 """A breaker closes if no call has timed out for this long."""
 
@@ -33,14 +35,29 @@ class _Failures:
 
 
 class Breakers:
-    """The destinations whose last calls have timed out."""
+    """The circuit breakers of one host.
+
+    Attributes:
+        failing: The destinations whose last calls have timed out.
+        refused: How many calls the open breakers have refused.
+    """
 
     def __init__(self) -> None:
         self.failing: dict[Destination, _Failures] = {}
         self.refused = 0
 
     def check(self, destination: Destination, timeout_s: float, now: float) -> BreakerOpen | None:
-        """Return the error for a call that must not be sent, or None."""
+        """Decide whether a call may be sent.
+
+        Args:
+            destination: The agent and the method.
+            timeout_s: The call's timeout. A call passes if it is longer than those that failed.
+            now: The monotonic time.
+
+        Returns:
+            The error for the caller, or None if the call may be sent. A call that passes an open
+            breaker as a probe delays the next probe.
+        """
         failures = self.failing.get(destination)
         if (
             failures is None
