@@ -217,3 +217,16 @@ def test_a_purge_does_not_overtake_the_waiting_puts_of_its_queue():
         return await queue.purge(), counted(await puts)
 
     assert on_follower(scenario) == (40, {"ok": 40})
+
+
+def test_the_first_publishes_of_a_host_keep_their_order():
+    async def scenario(host, cluster):
+        topic, publishes = host.topic("first"), []
+        for value in range(300):  # some arrive just as the store's definition does
+            publishes.append(asyncio.create_task(topic.publish("a", value, consistency="strong")))
+            await asyncio.sleep(0)
+        await asyncio.gather(*publishes)
+        messages = topic.watch(after=0)
+        return [(await anext(messages)).value for _ in range(300)]
+
+    assert on_follower(scenario, hosts=1) == list(range(300))
