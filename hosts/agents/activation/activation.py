@@ -33,7 +33,7 @@ from quorate.core.errors import (
 from quorate.core.fitting import is_simple
 from quorate.core.tracing import CARRIED, in_use
 from quorate.hosts.agents.activation.attempts import RESENT, counts, label_error
-from quorate.hosts.agents.activation.backlog import STANDING_S, Backlog, deadline_of
+from quorate.hosts.agents.activation.backlog import STANDING_S, MailboxAdmission, deadline_of
 from quorate.hosts.agents.activation.meter import Meter
 from quorate.hosts.agents.activation.pace import Pace
 from quorate.hosts.agents.activation.pools import Pools
@@ -207,7 +207,7 @@ class Activation:
         self._pace = host.pace
         self._at_gate = 0
         """The number of shared turns that are waiting to start. They start in order."""
-        self._backlog: Backlog | None = None
+        self._backlog: MailboxAdmission | None = None
         self._pump: asyncio.Task[None] | None = None
         self._wake: asyncio.Future[None] | None = None
         self._still: asyncio.Future[None] | None = None
@@ -446,7 +446,7 @@ class Activation:
     def _sheds(self, message: Message, at: float) -> bool:
         """Refuse the waiting asks that would be late, and return whether `message` is one."""
         if self._backlog is None:
-            self._backlog = Backlog(self.name, self.host.mailboxes)
+            self._backlog = MailboxAdmission(self.name, self.host.mailboxes)
         self._backlog.on_turn(message, self.queue, at)
         return message.ended
 

@@ -26,7 +26,7 @@ def deadline_of(message: Message) -> float:
     return message.deadline if message.kind == "ask" and not is_guaranteed else math.inf
 
 
-class Backlog:
+class MailboxAdmission:
     """The turn times and the admission of one agent's mailbox."""
 
     __slots__ = ("_admission", "_has_refused", "_turn", "_turn_times")
