@@ -21,6 +21,8 @@ RESENT: Final = "resent"
 """An option that identifies a guaranteed tell whose earlier attempt may have crashed a host."""
 _COUNTS: Final = "_quorate_counts"
 """An attribute of an error. It travels with the error, like any plain attribute."""
+RAISED_IN: Final = "_quorate_raised_in"
+"""An attribute of an error: the last agent whose turn it ended. Earlier releases do not set it."""
 
 
 def counts(turn: Turn, error: BaseException) -> bool:
@@ -36,7 +38,17 @@ def counts(turn: Turn, error: BaseException) -> bool:
 
 
 def label_error(turn: Turn, error: object) -> object:
-    """Record in the error of a guaranteed tell whether it counts, and return the error."""
+    """Record in an error whose turn it ended, and whether a guaranteed tell's attempt counts.
+
+    Args:
+        turn: The turn that failed.
+        error: What its caller will get.
+
+    Returns:
+        The same error.
+    """
+    if isinstance(error, Unavailable | AgentNotFound):
+        vars(error)[RAISED_IN] = turn.activation.name  # it could pass for a refusal of this call
     options = turn.message.options
     if options and GUARANTEED in options and isinstance(error, BaseException):
         vars(error)[_COUNTS] = counts(turn, error)

@@ -19,6 +19,7 @@ from typing import Any, Final, Generic, Self, TypeVar, Unpack, cast
 from weakref import WeakValueDictionary
 
 from quorate.core.errors import AgentNotFound, BreakerOpen, Overloaded, StartFailed, UsageError
+from quorate.hosts.agents.activation.attempts import RAISED_IN
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Start
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint, KindOf, ProxyOf
@@ -101,8 +102,9 @@ class _Route:
             try:
                 return await self._ask(name, method, args, kwargs)
             except (AgentNotFound, BreakerOpen, Overloaded, StartFailed) as error:
-                if repr(name) not in str(error):  # the method ran, and one of its own calls failed
-                    raise
+                # An earlier release records nothing, so the error must also name the member.
+                if vars(error).get(RAISED_IN) == name or repr(name) not in str(error):
+                    raise  # the method ran, and one of its own calls failed
         await members.names(fresh=True)
         name = members.in_order(key, strict=named is not None)[0]
         return await self._ask(name, method, args, kwargs)

@@ -26,6 +26,10 @@ class Part(quorate.Agent):
         await pause(seconds)
         return self.name
 
+    async def refuse(self):
+        STARTS.append(self.name)
+        raise quorate.Overloaded(f"{self.name!r} has used up its quota")
+
     async def about(self):
         return self.life, self.host_id, dict(self.args)
 
@@ -100,6 +104,20 @@ def test_a_start_that_fails_leaves_nothing_and_loads_nothing():
             assert not await agents.list("s*")
             with pytest.raises(quorate.UsageError, match="pass them to its agents"):
                 await agents.start(Pool(Part, size=2), "s", args={"x": 1})
+
+    run_scenario(scenario())
+
+
+def test_a_pool_does_not_repeat_a_call_whose_error_looks_like_a_refusal():
+    async def scenario():
+        async with one_on_b(Part) as (cluster, _):
+            pool = await cluster.hosts["a"].agents.start(Pool(Part, size=3), "p")
+            names = await pool.all.who()
+            STARTS.clear()
+            for _ in names:
+                with pytest.raises(quorate.Overloaded, match="quota"):
+                    await pool.any.refuse()
+            assert sorted(STARTS) == names
 
     run_scenario(scenario())
 
