@@ -53,23 +53,13 @@ class _Job:
 class Pool:
     """One named thread pool. Every method except `_work` must be called on the event loop."""
 
-    def __init__(
-        self,
-        name: str,
-        loop: asyncio.AbstractEventLoop,
-        now: Callable[[], float],
-        statistics: LineStatistics,
-        *,
-        threads: bool,
-    ) -> None:
-        self._now = now
-        self._admission = Admission(f"the thread pool {name!r}", statistics)
+    def __init__(self, name: str, owner: Pools) -> None:
+        self._owner = owner
+        self._admission = Admission(f"the thread pool {name!r}", owner.lines)
         self._service = ServiceTime()
         self._served_at = 0.0
         self.name = name
         self.concurrency = CONCURRENCY
-        self._loop = loop
-        self._has_threads = threads
         self._threads = 0
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
         """The jobs that are ready for the threads."""
@@ -79,25 +69,13 @@ class Pool:
 
     async def run(self, body: Callable[[], Any], user: User) -> Any:
         """Run `body()` in a thread. Raises `Overloaded` if it would wait too long."""
-        if self._running >= self.concurrency and len(self._waiting) >= WAITING_CALLS_MAX:
-            self._counts["refused"] += 1
-            raise Overloaded(
-                f"the thread pool {self.name!r} is full ({self.concurrency} calls running, "
-                f"{WAITING_CALLS_MAX} waiting); the call was not started",
-                retry_after=FULL_RETRY_AFTER_S,
-            )
         context = copy_context()
-        job = _Job(lambda: context.run(body), self._loop.create_future())
-        now = self._now()
-        if not self._waiting:
-            self._served_at = now
-        unit_s = self._service.unit_s(now)
-        wait_s, cost_s = len(self._waiting) * unit_s, self.concurrency * unit_s
-        if refusal := self._admission.check(now, None, wait_s, cost_s, job.deadline):
-            self._counts["refused"] += 1
-            raise refusal
-        self._waiting.append(job)
-        self._begin()
+        job = _Job(lambda: context.run(body), self._owner.loop.create_future())
+        if refusal := self._admit(job, self._owner.now()):
+            self._refuse(job, refusal)
+        else:
+            self._waiting.append(job)
+            self._begin()
         cancelled: asyncio.CancelledError | None = None
         while not job.done.done():
             try:
@@ -115,14 +93,32 @@ class Pool:
             return value
         raise value if isinstance(value, Exception) else as_agent_error(value)
 
+    def _admit(self, job: _Job, now: float) -> Overloaded | None:
+        if self._running >= self.concurrency and len(self._waiting) >= WAITING_CALLS_MAX:
+            self._owner.lines.refused += 1  # `Admission` counts only its own refusals
+            return Overloaded(
+                f"the thread pool {self.name!r} is full ({self.concurrency} calls running, "
+                f"{WAITING_CALLS_MAX} waiting); the call was not started",
+                retry_after=FULL_RETRY_AFTER_S,
+            )
+        if not self._waiting:
+            self._served_at = now
+        unit_s = self._service.unit_s(now)
+        wait_s, cost_s = len(self._waiting) * unit_s, self.concurrency * unit_s
+        return self._admission.check(now, None, wait_s, cost_s, job.deadline)
+
+    def _refuse(self, job: _Job, error: Overloaded) -> None:
+        self._counts["refused"] += 1
+        job.done.set_result((False, error))
+
     def _begin(self) -> None:
         while self._waiting and self._running < self.concurrency:
             job = self._waiting.popleft()
             job.running = True
             self._running += 1
             self._counts["runs"] += 1
-            if not self._has_threads:
-                self._loop.call_soon(lambda job=job: self._end(job, *_outcome(job)))
+            if not self._owner.has_threads:
+                self._owner.loop.call_soon(lambda job=job: self._end(job, *_outcome(job)))
                 continue
             if self._threads < self._running:
                 self._threads += 1
@@ -135,7 +131,7 @@ class Pool:
         self._running -= 1
         job.done.set_result((returned, value))
         if self._waiting:
-            self._review(self._now())
+            self._review(self._owner.now())
         self._begin()
 
     def _review(self, now: float) -> None:
@@ -148,8 +144,7 @@ class Pool:
         ahead_s = (self.concurrency - 1) * unit_s
         refused = self._admission.review(now, line, ahead_s=ahead_s, is_proven=service.is_proven)
         for job, error in refused:
-            job.done.set_result((False, error))
-        self._counts["refused"] += len(refused)
+            self._refuse(job, error)
         self._waiting = deque(job for job in self._waiting if not job.done.done())
 
     def _work(self) -> None:
@@ -160,7 +155,7 @@ class Pool:
             returned, value = _outcome(job)
             THREADS.discard(me)
             try:
-                self._loop.call_soon_threadsafe(self._end, job, returned, value)
+                self._owner.loop.call_soon_threadsafe(self._end, job, returned, value)
             except RuntimeError:
                 return  # the loop is closed
 
@@ -202,18 +197,17 @@ class Pools:
         threads: bool,
     ) -> None:
         self.lines = LineStatistics()
-        self._now = now
-        self._loop = loop
+        self.now = now
+        self.loop = loop
         self._wanted = wanted
-        self._has_threads = threads
+        self.has_threads = threads
         self._pools: dict[str, Pool] = {}
 
     async def run(self, options: PoolOptions, body: Callable[[], Any], user: User) -> Any:
         """See `Pool.run`."""
         pool = self._pools.get(options.pool)
         if pool is None:
-            pool = Pool(options.pool, self._loop, self._now, self.lines, threads=self._has_threads)
-            self._pools[options.pool] = pool
+            pool = self._pools[options.pool] = Pool(options.pool, self)
         pool.concurrency = self._wanted.get(options.pool, CONCURRENCY)
         return await pool.run(body, user)
 

@@ -157,6 +157,7 @@ def test_a_queue_has_an_end() -> None:
         await asyncio.sleep(0)
         with pytest.raises(Overloaded, match="pool 'p'"):
             await run()
+        assert pools.lines.refused == pools.statistics()["p"]["refused_total"] == 1
         gate.set()
         assert all(await asyncio.gather(*asks))
         pools.stop()
