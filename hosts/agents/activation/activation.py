@@ -33,9 +33,9 @@ from quorate.core.errors import (
 from quorate.core.fitting import is_simple
 from quorate.core.tracing import CARRIED, in_use
 from quorate.hosts.agents.activation.attempts import RESENT, counts, label_error
-from quorate.hosts.agents.activation.backlog import STANDING_S, MailboxAdmission, deadline_of
+from quorate.hosts.agents.activation.backlog import STANDING_S, MailboxAdmission
 from quorate.hosts.agents.activation.meter import Meter
-from quorate.hosts.agents.activation.pace import Pace
+from quorate.hosts.agents.activation.pace import ASK_S, ROUND_S, Pace
 from quorate.hosts.agents.activation.pools import Pools
 from quorate.hosts.agents.activation.ranked_mailbox import RankedMailbox
 from quorate.hosts.model.classes import AgentClass, Method
@@ -117,7 +117,6 @@ class Activation:
     """One in-memory instance of an agent, created for a binding to this host."""
 
     __slots__ = (
-        "_at_gate",
         "_backlog",
         "_may_act",
         "_pace",
@@ -127,13 +126,16 @@ class Activation:
         "_wake",
         "agent",
         "anonymous",
+        "at_gate",
         "brought_up",
         "busy_s",
         "cls",
         "commits",
+        "cpu_s",
         "degraded",
         "epoch",
         "fence",
+        "finish_tag",
         "heard",
         "host",
         "last_active",
@@ -205,8 +207,12 @@ class Activation:
         self.last_active = host.now()
         self._may_act = host.may_act
         self._pace = host.pace
-        self._at_gate = 0
-        """The number of shared turns that are waiting to start. They start in order."""
+        self.at_gate = 0
+        """How many of its tasks wait at the gate. They pass in order."""
+        self.finish_tag = 0.0
+        """The place of its latest task in the gate's queue, in cycles."""
+        self.cpu_s = 0.0
+        """The event loop time of its longer recent turns, or 0 if the gate has measured none."""
         self._backlog: MailboxAdmission | None = None
         self._pump: asyncio.Task[None] | None = None
         self._wake: asyncio.Future[None] | None = None
@@ -273,8 +279,9 @@ class Activation:
             return
         if self.queue is EMPTY:
             self.queue = deque[Message]()
-        if message.options is not None and "priority" in message.options:
-            self._rank()
+        has_priority = message.options is not None and "priority" in message.options
+        if has_priority and not isinstance(self.queue, RankedMailbox):
+            self.queue = RankedMailbox(self.queue)  # until the mailbox is next empty
         self.queue.append(message)
         wake = self._wake
         if wake is not None and not wake.done():
@@ -282,18 +289,12 @@ class Activation:
 
     def _admit(self, message: Message) -> bool:
         """Fail a message that would wait too long for the host or the agent, or return True."""
-        now = message.came_at
-        refusal = self._pace.admit(message.method, deadline_of(message), now)
+        refusal = self._pace.admit(self, message)
         if refusal is None and self._backlog is not None:
-            refusal = self._backlog.admit(message, now)
+            refusal = self._backlog.admit(message, message.came_at)
         if refusal is not None:
             message.fail(refusal)
         return refusal is None
-
-    def _rank(self) -> None:
-        """Switch to a priority mailbox until the mailbox is next empty."""
-        if not isinstance(self.queue, RankedMailbox):
-            self.queue = RankedMailbox(self.queue)
 
     def _overflow(self, message: Message) -> None:
         parked_max = self.host.world.settings.parked_messages_max
@@ -352,8 +353,7 @@ class Activation:
 
     def nudge(self) -> None:
         """Wake the message loop, because the host may act again or the agent has resumed."""
-        if self._wake is not None and not self._wake.done():
-            self._wake.set_result(None)
+        _wake_up(self._wake)
 
     async def _live(self, guard: Guard | None) -> None:
         host = self.host
@@ -398,7 +398,7 @@ class Activation:
     async def _work(self) -> None:
         """Handle the messages in the mailbox, one at a time."""
         host, now, pace = self.host, self.host.now, self._pace
-        entered = False
+        entered, batch_s = False, 0.0
         while self.status not in OVER:  # a turn may have swallowed the cancellation
             queue = self.queue
             if not queue or self.paused or not self.holds:
@@ -412,7 +412,7 @@ class Activation:
                 continue
             at = now()
             if (at > pace.ask_at or pace.closed) and not entered:
-                await pace.enter(at)
+                await pace.enter(self, at)
                 entered = True
                 continue
             message = queue.popleft()
@@ -435,7 +435,12 @@ class Activation:
                 continue
             if method is not None and method.shared:
                 self._begin_shared(message, method)
+                batch_s += self.cpu_s or ASK_S
+                if queue and batch_s > ROUND_S:  # only calls in the mailbox can still be refused
+                    batch_s = 0.0
+                    await asyncio.sleep(min(self.cpu_s or ASK_S, ROUND_S))
             else:
+                pace.started += 1
                 await self._exclusive(message, method, at)
             if self._stop_reason is not None:
                 host.on_stops_itself(self, self._stop_reason)
@@ -488,9 +493,10 @@ class Activation:
         if repair is not None:
             await self._hook(repair, "restore", [])
         if self.record.status == "starting":
-            await self._hook(_on_start, "on_start", [] if self.anonymous else [["started"]])
+            marks = [] if self.anonymous else [["started"]]
+            await self._hook(lambda agent: agent.on_start(), "on_start", marks)
         if "on_activate" in overrides:
-            await self._hook(_on_activate, "on_activate", [])
+            await self._hook(lambda agent: agent.on_activate(), "on_activate", [])
         self.become(Happening.STARTED)
         if not self.brought_up.done():
             self.brought_up.set_result(None)
@@ -545,6 +551,9 @@ class Activation:
             work = self._run(turn, message, method)
         else:
             work = self._run_seen(turn, message, method)
+        # Measuring would slow down short turns, and a hook says nothing about the methods.
+        if (pace.closed or self.cpu_s > ASK_S) and self.status is not Status.STARTING:
+            work = pace.drive(self, turn, work)
         meter = self.meter
         try:
             ok, value = True, await (work if meter is None else meter.drive(work))
@@ -710,18 +719,17 @@ class Activation:
         now, pace, ok = self.host.now, self._pace, False
         try:
             at = now()
-            if at > pace.ask_at or pace.closed or self._at_gate:
-                self._at_gate += 1
-                try:
-                    await pace.enter(at, behind=self._at_gate > 1)
-                finally:
-                    self._at_gate -= 1
+            if at > pace.ask_at or pace.closed or self.at_gate:
+                await pace.enter(self, at)
                 at = now()
             if message.ended or self._is_late(message, at):
                 return
             turn.started_at = at
             run = self._run if message.options is None and not in_use() else self._run_seen
             work, meter = run(turn, message, method), self.meter
+            pace.started += 1
+            if pace.closed or len(self.shared_turns) > 1:
+                work = pace.drive(self, turn, work)
             ok, value = True, await (work if meter is None else meter.drive(work))
             self._end(message, True, value)
         except BaseException as error:  # any exception ends the turn, but not the host
@@ -828,20 +836,17 @@ class Activation:
         loop = self.host.world.loop
         if self._still is None or self._still.done():  # an earlier wait timed out
             self._still = loop.create_future()
-        still = self._still
-        timer = loop.call_later(timeout_s, _give_up, still)
+        timer = loop.call_later(timeout_s, _wake_up, self._still)
         try:
-            await still
+            await self._still
         finally:
             timer.cancel()
         return self.turn is None and not self.shared_turns
 
     def _look_still(self) -> None:
-        still = self._still
-        if still is not None and self.turn is None and not self.shared_turns:
+        if self.turn is None and not self.shared_turns:
+            _wake_up(self._still)
             self._still = None
-            if not still.done():
-                still.set_result(None)
 
     def give_away(self) -> None:
         """Make `holds` false regardless of the lease, because a new binding has been proposed.
@@ -920,18 +925,10 @@ class Activation:
         }
 
 
-async def _on_start(agent: AgentHooks) -> None:
-    await agent.on_start()
-
-
-async def _on_activate(agent: AgentHooks) -> None:
-    await agent.on_activate()
-
-
 def _never() -> bool:
     return False
 
 
-def _give_up(still: asyncio.Future[None]) -> None:
-    if not still.done():
-        still.set_result(None)
+def _wake_up(waiter: asyncio.Future[None] | None) -> None:
+    if waiter is not None and not waiter.done():
+        waiter.set_result(None)

@@ -6,10 +6,11 @@ Measuring adds a small cost to every step, so it is enabled only for agents that
 from __future__ import annotations
 
 import types
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, TypeVar
 
 T = TypeVar("T")
+Gate = Callable[[float], Awaitable[None]] | None
 
 
 class Meter:
@@ -22,8 +23,17 @@ class Meter:
         self.used_s = 0.0
 
     @types.coroutine
-    def drive(self, work: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
-        """Await `work`, and add the time that it runs to `used_s`."""
+    def drive(self, work: Coroutine[Any, Any, T], gate: Gate = None) -> Generator[Any, Any, T]:
+        """Await `work`, and add the time that it runs to `used_s`.
+
+        Args:
+            work: The coroutine to run.
+            gate: Is awaited before `work` resumes, with the seconds of its last step. A
+                cancellation during that wait reaches `work`.
+
+        Returns:
+            The result of `work`.
+        """
         now = self._now
         sent: Any = None
         raised: BaseException | None = None
@@ -38,9 +48,12 @@ class Meter:
             except StopIteration as end:
                 return end.value
             finally:
-                self.used_s += now() - began
+                step_s = now() - began
+                self.used_s += step_s
             try:
                 sent = yield wanted
+                if gate is not None:
+                    yield from gate(step_s).__await__()
             except GeneratorExit:
                 work.close()
                 raise

@@ -53,11 +53,10 @@ class RankedMailbox(deque[Message]):
         return self._ranks[chosen].popleft()[1]
 
     def remove(self, message: Message) -> None:
-        for row in self._ranks:
-            for entry in row:
-                if entry[1] is message:
-                    row.remove(entry)
-                    return
+        for entry in (row := self._ranks[rank_of(message)]):
+            if entry[1] is message:
+                row.remove(entry)
+                return
         raise ValueError("the message is not in the mailbox")
 
     def clear(self) -> None:
