@@ -35,7 +35,7 @@ SMOOTHING_RATIO: Final = 0.1
 """The weight of the latest turn in an estimate."""
 CPU_MIN_S: Final = 20e-6
 """What the shortest turn is charged, so that every cycle ends."""
-UNMEASURED_MAX: Final = 8
+NEW_CALLS_MAX: Final = 8
 """How many calls of an agent count until one is measured, because they may all be short."""
 
 
@@ -192,7 +192,7 @@ class Pace:
     def _turns_of(self, agent: Flow) -> float:
         """Return the waiting work of an agent, in mean turns."""
         calls = len(agent.queue) + agent.at_gate
-        return calls * self._cost(agent.cpu_s) if agent.cpu_s else min(calls, UNMEASURED_MAX)
+        return calls * self._cost(agent.cpu_s) if agent.cpu_s else min(calls, NEW_CALLS_MAX)
 
     def _ask(self, at: float) -> None:
         """Schedule a probe that detects the next loop iteration."""
