@@ -728,7 +728,7 @@ class Activation:
             run = self._run if message.options is None and not in_use() else self._run_seen
             work, meter = run(turn, message, method), self.meter
             pace.started += 1
-            if pace.closed or len(self.shared_turns) > 1:
+            if pace.closed or self.cpu_s > ASK_S or len(self.shared_turns) > 1:
                 work = pace.drive(self, turn, work)
             ok, value = True, await (work if meter is None else meter.drive(work))
             self._end(message, True, value)

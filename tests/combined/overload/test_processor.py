@@ -31,9 +31,9 @@ class Computer(quorate.Agent):
         use_processor(TURN_S)
 
     @quorate.shared
-    async def shared(self, tag=None):
+    async def shared(self, tag=None, seconds=TURN_S):
         self.seen.append(tag)
-        use_processor(TURN_S)
+        use_processor(seconds)
 
     @quorate.shared
     async def shared_later(self):
@@ -152,6 +152,16 @@ def test_shared_calls_start_in_order_and_refused_ones_never_start():
     assert seen == sorted(seen)
     assert counted(outcomes)["Overloaded"] >= 0.9 * (1000 - counted(outcomes)["ok"])
     assert all(outcomes[tag][0] != "Overloaded" for tag in seen)
+
+
+def test_slow_shared_calls_do_not_slow_down_later_quick_ones():
+    async def main():
+        async with agents_on_one_host(1) as (agent,):
+            await at_once(lambda: agent.shared(seconds=0.1), 2)
+            return await at_once(lambda: agent.shared(seconds=0), 1000)
+
+    outcomes = run(main())
+    assert counted(outcomes).keys() == {"ok"} and slowest_s(outcomes, "ok") < 1
 
 
 def test_a_flood_of_short_turns_does_not_starve_a_long_one():
