@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded
 from quorate.core.group.pending import ProposerLimits
-from quorate.core.group.requests import URGENT
+from quorate.core.group.requests import STORE_WRITE, URGENT
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.leader import heartbeat_of
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth, ServerTls, SharedSecret
@@ -38,6 +38,8 @@ BACKLOG_BYTES_MAX: Final = 64 * 1024
 """An append message that waits behind more bytes than this is preceded by an urgent heartbeat."""
 URGENT_REQUESTS: Final = "urgent_requests"
 """The handshake field of a host that accepts urgent requests ahead of earlier ones."""
+UPDATES_LANE: Final = "updates_lane"
+"""The handshake field of a host that accepts a forwarded update after later requests."""
 
 
 class RaftNet:
@@ -78,6 +80,8 @@ class RequestSender:
 
     def send(self, peer: str, message: dict[str, Any]) -> bool:
         """Queue a request or a response. Return False if it was certainly not sent."""
+        if message.get("method") == STORE_WRITE and UPDATES_LANE in self._mesh.about(peer):
+            return self._relay.send(peer, message, Lane.UPDATES)
         if URGENT not in message:
             return self._relay.send(peer, message)
         # Earlier releases would drop the requests that an urgent one has overtaken.

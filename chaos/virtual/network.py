@@ -18,9 +18,10 @@ from quorate.chaos.virtual.time import EventQueue, Life
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core import codec
 from quorate.core.raft.forwarding import FORWARDED
-from quorate.core.wire.frames import FROM_DIALLER, Decoder, ProtocolError
+from quorate.core.wire.frames import FROM_DIALLER, Decoder, Kind, ProtocolError, number_of
 from quorate.core.wire.lanes import Lanes
 from quorate.core.wire.limits import Lane, WireLimits
+from quorate.core.wire.pacer import Pacer
 
 SIM_LIMITS = WireLimits(
     chunk_bytes=4 * 1024,
@@ -69,7 +70,10 @@ class Weather:
     """The probability that a Raft message is delivered again, up to `ghost_delay_s` later."""
     reset_notice_s: tuple[float, float] = (0.0005, 0.01)
     socket_bytes_max: int | None = None
-    """The bytes that one connection can have in flight. Defaults to `SOCKET_BYTES_MAX`."""
+    """The bytes that one connection can have in flight. If set, the product's pacer is used.
+
+    The default is `SOCKET_BYTES_MAX`, which is less than the pacer would ever allow.
+    """
     segment_bytes: int | None = None
     """About how many bytes arrive together. By default, all that the socket accepts at once."""
     limits: WireLimits | None = None
@@ -82,6 +86,7 @@ class Connection:
     def __init__(self, decoder: Decoder, generation: int = 0) -> None:
         self.generation = generation
         self.decoder = decoder
+        self.pacer = Pacer()
         self.in_flight_bytes = 0
         self.last_arrival = 0.0
         self.closed = False
@@ -139,11 +144,16 @@ class Link:
         connection = self.connection
         if connection is None:
             return
-        window_bytes = self._network.weather.socket_bytes_max or SOCKET_BYTES_MAX
+        weather, now = self._network.weather, self._network.queue.now
+        window_bytes = weather.socket_bytes_max or SOCKET_BYTES_MAX
         while self.lanes and connection.in_flight_bytes < window_bytes:
             room_bytes = window_bytes - connection.in_flight_bytes
-            segment_bytes = self._network.weather.segment_bytes or room_bytes
-            data = b"".join(self.lanes.take(min(room_bytes, segment_bytes)))
+            bytes_max = min(room_bytes, weather.segment_bytes or room_bytes)
+            if weather.socket_bytes_max is None:
+                frames = self.lanes.take(bytes_max)
+            elif not (frames := connection.pacer.take(self.lanes, bytes_max, now)):
+                return
+            data = b"".join(frames)
             connection.in_flight_bytes += len(data)
             self._network.carry(self, connection, data)
 
@@ -240,7 +250,10 @@ class Network:
         source = link.source
         try:
             events = connection.decoder.feed(data)
-            for _, payload in events:
+            for kind, payload in events:
+                if kind == Kind.PING:
+                    self._acknowledge(link, connection, number_of(payload))
+                    continue
                 crc = zlib.crc32(payload)
                 self.transcript.trace(f"{source}>{target.id}", len(payload), f"{crc:08x}")
                 target.receive(source, bytes(payload))
@@ -250,6 +263,18 @@ class Network:
             self.reset_unreadable(link, str(error))
         if link.connection is connection:
             link.on_room()
+
+    def _acknowledge(self, link: Link, connection: Connection, number: int) -> None:
+        """Return the ack for a mark on the mark's own connection."""
+
+        def on_ack() -> None:
+            connection.pacer.on_ack(number, self.queue.now)
+            link.pump()
+
+        life = self.hosts[link.source].life
+        if life is not None:
+            delay = self.weather.delay_min_s + self.links[link.target, link.source].fault.slow_s
+            self.queue.after(delay, lambda: life.run(on_ack))
 
     def _maybe_again(self, source: str, payload: bytes, target: Host) -> None:
         """Sometimes deliver a late duplicate, if the target's process still exists.
@@ -366,7 +391,8 @@ class Network:
         now = self.queue.now
         for link in self.links.values():
             connection = link.connection
-            if connection is None or not link.lanes or connection.in_flight_bytes:
+            is_busy = not connection or connection.in_flight_bytes or connection.pacer.is_blocked
+            if is_busy or not link.lanes:
                 link.idle_since = None
             elif link.idle_since is None:
                 link.idle_since = now

@@ -6,7 +6,7 @@ immediately with an unknown outcome. A malformed message is counted and dropped,
 
 The messages are `{'type': 'req', 'id', 'run', 'method', 'args', 'deadline_ms'}` and `{'type':
 'res', 'id', 'ok' | 'error'}`. Those of `URGENT_METHODS` also have the field `urgent`, and may
-overtake the others.
+overtake the others. The others may also overtake forwarded updates of stores.
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ RETRY_AFTER = "retry_after"
 HEDGE = "keepalive.hedge"
 PING, COMPARE = "leader.ping", "leader.compare"
 SURVEY, REPLACE = "leader.survey", "leader.replace"
-URGENT_METHODS = frozenset((KEEPALIVE, HEDGE, PING, COMPARE, SURVEY, REPLACE))
+STORE_PING, STORE_WRITE = "store.ping", "store.write"
+URGENT_METHODS = frozenset((KEEPALIVE, HEDGE, PING, COMPARE, SURVEY, REPLACE, STORE_PING))
 PENDING_REQUESTS_MAX = 4096
 ANSWERING_REQUESTS_MAX = 256
 DEADLINE_MS_MAX = 24 * 3_600_000
@@ -165,8 +166,8 @@ class Requests:
         self._asked: dict[int, _PendingRequest] = {}
         self._answering: dict[str, int] = {}
         self.run_id = run_id
-        self._heard: dict[tuple[str, bool], dict[int, int]] = {}
-        """The highest request ID received, by (peer, urgent) and incarnation. The current
+        self._heard: dict[tuple[str, str], dict[int, int]] = {}
+        """The highest request ID received, by (peer, stream) and incarnation. The current
         incarnation is last.
         """
         self._next_id = 1 + run_id
@@ -269,7 +270,8 @@ class Requests:
         ):
             self._counts["malformed"] += 1
             return
-        if not self._is_new(peer, message.get("run", 0), id_, urgent=URGENT in message):
+        stream = URGENT if URGENT in message else STORE_WRITE if method == STORE_WRITE else ""
+        if not self._is_new(peer, message.get("run", 0), id_, stream):
             self._counts["repeated"] += 1
             return
         arguments = cast(list[Any], args)
@@ -299,15 +301,15 @@ class Requests:
                 self._counts["malformed"] += 1
                 reply(UsageError(f"{method}: {MALFORMED} ({type(error).__name__})"))
 
-    def _is_new(self, peer: str, run: Any, id_: int, *, urgent: bool) -> bool:
+    def _is_new(self, peer: str, run: Any, id_: int, stream: str) -> bool:
         """Return False for a late duplicate or an abandoned request (hazard S2 of `docs/raft.md`).
 
-        The requests of one incarnation and one urgency arrive in order, so any that is out of order
+        The requests of one incarnation and one stream arrive in order, so any that is out of order
         is one of those.
         """
         if peer == self._host_id:
             return True
-        runs = self._heard.setdefault((peer, urgent), {})
+        runs = self._heard.setdefault((peer, stream), {})
         if type(run) is not int:
             return False
         if run in runs:

@@ -38,6 +38,7 @@ from quorate.core.wire.handshake import (
     decode_reason,
     encode_reason,
 )
+from quorate.core.wire.pacer import FIRST_MARK
 from quorate.core.wire.shared import write_if_open
 from quorate.core.wire.tls import certified_ids
 
@@ -178,7 +179,8 @@ class Inbound(asyncio.Protocol):
         if kind == _PING:
             number = number_of(payload)
             self._acks.append(number_frame(Kind.ACK, number))
-            self._entry_point.on_ping(self.peer, number)
+            if number < FIRST_MARK:
+                self._entry_point.on_ping(self.peer, number)
         elif kind == _PONG:
             self._entry_point.on_pong(self.peer, number_of(payload))
         else:

@@ -1,7 +1,8 @@
-"""The send queues of one link: four bounded priority lanes.
+"""The send queues of one link: bounded priority lanes.
 
-URGENT is sent first and BULK last. NORMAL and CALLS share the rest. Each lane keeps its order. A
-long message is chunked as it is sent, so an urgent message waits for one chunk at most.
+URGENT is sent first. The others take turns, so that none starves, except that BULK never overtakes
+CALLS, because agents use both. Each lane keeps its order. A long message is chunked as it is sent,
+so an urgent message waits for one chunk at most.
 """
 
 from __future__ import annotations
@@ -16,8 +17,17 @@ from quorate.core.wire.limits import Lane, WireLimits
 CONTROL_FRAMES_MAX: Final = 64
 OVERHEAD_BYTES: Final = 64
 """The overhead counted for each queued message, so that many tiny ones also reach the limits."""
-_NORMAL_FIRST: Final = tuple(map(int, (Lane.URGENT, Lane.NORMAL, Lane.CALLS, Lane.BULK)))
-_CALLS_FIRST: Final = tuple(map(int, (Lane.URGENT, Lane.CALLS, Lane.NORMAL, Lane.BULK)))
+_ORDER_AFTER: Final[dict[int, tuple[int, ...]]] = {
+    lane: tuple(map(int, (Lane.URGENT, *order)))
+    for lane, order in (
+        (Lane.NORMAL, (Lane.CALLS, Lane.BULK, Lane.UPDATES, Lane.NORMAL)),
+        (Lane.CALLS, (Lane.UPDATES, Lane.NORMAL, Lane.CALLS, Lane.BULK)),
+        (Lane.BULK, (Lane.UPDATES, Lane.NORMAL, Lane.CALLS, Lane.BULK)),
+        (Lane.UPDATES, (Lane.NORMAL, Lane.CALLS, Lane.BULK, Lane.UPDATES)),
+    )
+}
+"""The order of the lanes after one of them has had its turn."""
+_URGENT_ONLY: Final = (int(Lane.URGENT),)
 _MESSAGE: Final = int(Kind.MESSAGE)
 
 
@@ -37,9 +47,10 @@ class Lanes:
 
     def __init__(self, limits: WireLimits) -> None:
         self._limits = limits
+        self._chunk_bytes = limits.chunk_bytes
         self._max = tuple(limits.queue_bytes_max(lane) for lane in Lane)
         self._queues = tuple(deque[bytes | _Long]() for _ in Lane)
-        self._order = _NORMAL_FIRST
+        self._order = _ORDER_AFTER[Lane.UPDATES]
         self._control: deque[bytes] = deque()
         self._next_id = 0
         self._long_messages = [0] * len(Lane)
@@ -58,7 +69,7 @@ class Lanes:
         if queued[lane] and queued[lane] + cost > self._max[lane]:
             self.refused_messages[lane] += 1
             return False
-        if size > self._limits.chunk_bytes:
+        if size > self._chunk_bytes:
             if size > self._limits.message_bytes_max:
                 raise LimitExceeded(
                     f"a message of {size} bytes is over message_bytes_max "
@@ -72,14 +83,24 @@ class Lanes:
         queued[lane] += cost
         return True
 
+    def limit_chunks(self, size_bytes: int) -> None:
+        """Use smaller chunks than usual from now on, because the link is slow."""
+        self._chunk_bytes = min(size_bytes, self._limits.chunk_bytes)
+
     def put_control(self, whole_frame: bytes) -> None:
         """Queue a control frame ahead of all messages, or drop it if too many are queued."""
         if len(self._control) < CONTROL_FRAMES_MAX:
             self._control.append(whole_frame)
 
-    def take(self, bytes_max: int) -> list[bytes]:
-        """Dequeue about `bytes_max` bytes of frames by priority, and at least one if any is
-        queued.
+    def take(self, bytes_max: int, *, is_blocked: bool = False) -> list[bytes]:
+        """Dequeue frames by priority.
+
+        Args:
+            bytes_max: About how many bytes to return at most. One frame may exceed it.
+            is_blocked: Whether to take only control frames and urgent messages.
+
+        Returns:
+            The frames, in the order in which they must be written.
         """
         frames: list[bytes] = []
         control = self._control
@@ -87,7 +108,7 @@ class Lanes:
             frames.append(control.popleft())
         taken = 0
         queued = self.queued_bytes
-        for lane in self._order:
+        for lane in _URGENT_ONLY if is_blocked else self._order:
             queue = self._queues[lane]
             if not queue:
                 continue
@@ -115,7 +136,7 @@ class Lanes:
                 taken += size
                 if taken >= bytes_max:
                     if lane != Lane.URGENT:
-                        self._order = _CALLS_FIRST if lane == Lane.NORMAL else _NORMAL_FIRST
+                        self._order = _ORDER_AFTER[lane]
                     return frames
         return frames
 
@@ -136,6 +157,6 @@ class Lanes:
 
     def _piece(self, long: _Long) -> bytes:
         start = long.at
-        long.at = end = min(start + self._limits.chunk_bytes, len(long.payload))
+        long.at = end = min(start + self._chunk_bytes, len(long.payload))
         piece = memoryview(long.payload)[start:end]
         return chunk_frame(long.message_id, piece, last=end == len(long.payload))

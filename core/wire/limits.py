@@ -13,7 +13,7 @@ from quorate.core.errors import ConfigError
 KIB = 1024
 MIB = 1024 * 1024
 SOCKET_BYTES = 384 * KIB
-"""About what the buffers of a full connection hold. Not even urgent messages overtake it."""
+"""About what the buffers of a full connection hold while no pacer limits them."""
 
 
 class Lane(IntEnum):
@@ -23,7 +23,9 @@ class Lane(IntEnum):
     NORMAL = 1
     BULK = 2
     CALLS = 3
-    """Agents' messages. They take turns with NORMAL, so that neither can starve the other."""
+    """The messages of agents."""
+    UPDATES = 4
+    """The updates that stores forward to their owners."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +39,7 @@ class WireLimits:
     message_bytes_max: int = 33 * MIB
     """Room for the largest call of an agent. Hosts of earlier releases accept 16 MiB."""
     reassembly_bytes_max: int = 65 * MIB
-    reassembly_messages_max: int = 4
+    reassembly_messages_max: int = len(Lane)
 
     urgent_queue_bytes_max: int = 8 * MIB
     normal_queue_bytes_max: int = 32 * MIB
@@ -73,5 +75,6 @@ class WireLimits:
             self.urgent_queue_bytes_max,
             self.normal_queue_bytes_max,
             self.bulk_queue_bytes_max,
+            self.normal_queue_bytes_max,
             self.normal_queue_bytes_max,
         )[lane]

@@ -2,7 +2,7 @@
 
 All messages for the peer are sent here, and only handshake replies, acks and notices are read. When
 the link goes down, its queued messages are dropped and counted, and their senders must retry. The
-decisions are in `handshake.py`, `lanes.py` and `reach.py`.
+decisions are in `handshake.py`, `lanes.py`, `pacer.py` and `reach.py`.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from quorate.core.wire.frames import Kind, ProtocolError, number_frame
 from quorate.core.wire.handshake import NONCE_BYTES, Code, Dialler, Established, Refusal
 from quorate.core.wire.lanes import Lanes
 from quorate.core.wire.limits import Lane
+from quorate.core.wire.pacer import Pacer
 from quorate.core.wire.reach import Reach
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ class Link:
         self._on_down = on_down
         self._on_problem = on_problem
         self._lanes = Lanes(shared.limits)
+        self._pacer = Pacer()
         self._connection: Dialled | None = None
         self._attempt = 0
         self._dialling: asyncio.Timeout | None = None
@@ -101,9 +103,12 @@ class Link:
         """Queue a ping or pong ahead of everything."""
         if self.up:
             self._lanes.put_control(whole_frame)
-            if not self._flush_planned and not self._paused:
-                self._flush_planned = True
-                self._shared.plan_flush(self._flush)
+            self._plan_flush()
+
+    def _plan_flush(self) -> None:
+        if not self._flush_planned and not self._paused:
+            self._flush_planned = True
+            self._shared.plan_flush(self._flush)
 
     async def wait_writable(self, lane: Lane) -> bool:
         """Wait until `lane` is at most half full. False when the link is, or goes, down."""
@@ -120,16 +125,15 @@ class Link:
                 self._writable.remove((lane, future))
 
     def _flush(self) -> None:
-        """Write queued frames by priority until the transport's buffer is full."""
+        """Write queued frames by priority until the transport's buffer or the window is full."""
         self._flush_planned = False
         connection = self._connection
         if connection is None or not self.up:
             return
         half_chunk = self._shared.limits.chunk_bytes // 2
         written = 0
-        lanes = self._lanes
-        while not self._paused and lanes:
-            frames = lanes.take(half_chunk)
+        lanes, now_s = self._lanes, self._shared.clock.monotonic()
+        while not self._paused and lanes and (frames := self._pacer.take(lanes, half_chunk, now_s)):
             data = frames[0] if len(frames) == 1 else b"".join(frames)
             self._shared.counters.bytes_out += len(data)
             self._shared.counters.frames_out += len(frames)
@@ -285,6 +289,7 @@ class Link:
         self._connection = None
         was_up, self.up, self._paused = self.up, False, False
         self._lanes.clear()
+        self._pacer = Pacer()
         self.reach.forget_pings()
         self._release()
         if was_up:
@@ -292,8 +297,12 @@ class Link:
             self._on_down(self.peer)
 
     def on_ack(self, number: int) -> None:
-        """Record that the peer received a ping."""
-        self.reach.on_ack(number, self._shared.clock.monotonic())
+        """Record that the peer received a ping or a mark."""
+        now_s = self._shared.clock.monotonic()
+        self.reach.on_ack(number, now_s)
+        self._pacer.on_ack(number, now_s)
+        if self._lanes:
+            self._plan_flush()
 
     def on_lost(self) -> None:
         """Mark the link as down immediately, without waiting for its task to run."""

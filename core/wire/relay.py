@@ -290,10 +290,15 @@ class Relay:
                 self._on_trial(via, peer, now - sent_at)
             case _ if route is None:
                 self._offers.setdefault(peer, via)
-            case [route.opened_at, int(urgent), int(normal), int(bulk), int(calls)] if (
-                route.via == via
-            ):
-                route.arrived_bytes = [urgent, normal, bulk, calls]
+            case [
+                route.opened_at,
+                int(urgent),
+                int(normal),
+                int(bulk),
+                int(calls),
+                int(updates),
+            ] if route.via == via:
+                route.arrived_bytes = [urgent, normal, bulk, calls, updates]
                 if route.is_draining and route.arrived_bytes == route.sent_bytes:
                     self._return_to_link(peer, route)
             case _:

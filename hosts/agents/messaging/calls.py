@@ -76,7 +76,7 @@ class Calls:
         self.method_of, self._said_s = self._methods.find, self._methods.timeout_s
         self.common_name = self._methods.common_name
         self._slow, self._checked = classes.slow, classes.checked
-        self._on_dead, self._congested = dead_letters.add, outbox.congested
+        self._on_dead = dead_letters.add
         self._deadlines = world.group.deadlines
         self._own_loop = world.group.own_loop
         self._host_id = world.host_id
@@ -316,11 +316,8 @@ class Calls:
         message = self._pending.get(id_)
         if message is None:
             return
-        error, route = wire.error_of(parts), message.route
-        if isinstance(error, Overloaded) and route and route.host in self._congested:
-            route.on_refused(self.now())
         self.forget(message, came_back=True)  # the error may have overtaken queued messages
-        message.fail(error)
+        message.fail(wire.error_of(parts))
 
     def on_moved(self, peer: str, id_: int, host: str, epoch: int) -> None:
         """Reroute an ask that reached a host where the agent no longer is."""

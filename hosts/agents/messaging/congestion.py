@@ -14,14 +14,19 @@ from quorate.core.admission import (
     flow_by_size,
 )
 from quorate.core.errors import Overloaded
-from quorate.core.wire.limits import SOCKET_BYTES
 
 SMALL_BYTES: Final = 1024
 """A smaller call may use the margin that the others leave."""
 
 
-class Congestion:
-    """The backlog of agent messages on one link. `queued_bytes` returns its size."""
+class LinkAdmission:
+    """Treats the agent messages that are queued on one link as a waiting line.
+
+    Args:
+        peer: The host at the other end.
+        queued_bytes: Returns the size of the backlog.
+        statistics: Where refusals and waits are counted.
+    """
 
     def __init__(
         self, peer: str, queued_bytes: Callable[[], int], statistics: LineStatistics
@@ -39,7 +44,7 @@ class Congestion:
         if self._size_bytes and size_bytes:  # otherwise the link has been idle for a while
             self._service.observe(self._measured_at, now, max(0, self._size_bytes - size_bytes))
         self._size_bytes, self._measured_at = size_bytes, now
-        self.wait_s = size_bytes and (size_bytes + SOCKET_BYTES) * self._service.unit_s(now)
+        self.wait_s = size_bytes * self._service.unit_s(now)
         return size_bytes
 
     def admit(self, method: str, size_bytes: int, deadline: float, now: float) -> Overloaded | None:

@@ -17,7 +17,7 @@ from typing import Any, Final
 from quorate.core.admission import LineStatistics
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.wire.limits import Lane
-from quorate.hosts.agents.messaging.congestion import Congestion
+from quorate.hosts.agents.messaging.congestion import LinkAdmission
 from quorate.hosts.agents.messaging.packing import FAR_S, is_worth_packing, packed
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.environment import AgentWorld
@@ -60,7 +60,7 @@ class Outbox:
         self._kept_bytes: dict[str, int] = {}
         self._in_bulk: set[str] = set()
         """The peers whose last batch went into the bulk lane."""
-        self.congested: dict[str, Congestion] = {}
+        self.congested: dict[str, LinkAdmission] = {}
         """The links that could not take the last batch at once."""
         self.links = LineStatistics()
         self._planned = False
@@ -104,7 +104,7 @@ class Outbox:
         self._world.flush()
         for peer in everything:
             if peer not in self.congested and self._queued_bytes(peer):
-                self.congested[peer] = Congestion(
+                self.congested[peer] = LinkAdmission(
                     peer, partial(self._queued_bytes, peer), self.links
                 )
         if self.congested:

@@ -30,7 +30,6 @@ from quorate.core.errors import (
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.call import Sent
-from quorate.hosts.agents.messaging.congestion import SMALL_BYTES
 from quorate.hosts.agents.messaging.flushes import Flushes
 from quorate.hosts.agents.messaging.known import started
 from quorate.hosts.agents.messaging.outbox import Outbox
@@ -148,7 +147,7 @@ class Finder:
             is_special = message.options or len(parts[5]) > wire.ORDINARY_BODY_BYTES_MAX
             if is_special and self._directory.speaks(route.host) < wire.needs(parts[10], parts[5]):
                 raise wire.too_new(target, message.method, route.host)
-            if route.asks >= route.asks_max or self._outbox.congested:
+            if self._outbox.congested:
                 self._admit(route, message, parts)
         except QuorateError as error:
             self.end_badly(target, message, error)
@@ -167,20 +166,14 @@ class Finder:
         self._outbox.add(route.host, parts, lambda: self._on_unsent(target, message))
 
     def _admit(self, route: Route, message: Message, parts: wire.Envelope) -> None:
-        """Raise `Overloaded` if an ask exceeds its route's limit, or its link is too slow."""
-        if deadline_of(message) == math.inf:
+        """Raise `Overloaded` if the link is too slow for an ask's deadline."""
+        link, deadline = self._outbox.congested.get(route.host), deadline_of(message)
+        if link is None or deadline == math.inf:
             return
-        congestion, now = self._outbox.congested.get(route.host), self._clock()
-        if len(parts[5]) > SMALL_BYTES and route.refuses(now):
-            self._outbox.links.refused += 1
-            text = f"agent {parts[2]!r} is overloaded, so the call was not sent; retry later"
-            raise Overloaded(text, retry_after=FULL_RETRY_AFTER_S)
-        if congestion is None:
-            return
-        if refusal := congestion.admit(message.method, len(parts[5]), message.deadline, now):
+        if refusal := link.admit(message.method, len(parts[5]), deadline, self._clock()):
             raise refusal
         # The agent's host counts from the arrival, and must not start a call that was given up.
-        parts[9] = max(1, parts[9] - int(congestion.wait_s * 1000))
+        parts[9] = max(1, parts[9] - int(link.wait_s * 1000))
 
     def _envelope(self, target: str, epoch: int, message: Message) -> wire.Envelope:
         if message.body is None:

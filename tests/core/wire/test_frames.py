@@ -53,9 +53,9 @@ MESSAGES = st.lists(
 def test_any_cut_of_the_stream_gives_the_same_messages(
     messages: list[tuple[Lane, bytes]], cuts: list[int], budget: int
 ) -> None:
-    # NORMAL and CALLS take turns, which test_lanes.py checks.
-    other = Lane.NORMAL if budget % 2 else Lane.CALLS
-    messages = [(lane, payload) for lane, payload in messages if lane is not other]
+    # These groups of lanes take turns, which test_lanes.py checks.
+    kept = ((Lane.NORMAL,), (Lane.CALLS, Lane.BULK), (Lane.UPDATES,))[budget % 3]
+    messages = [(lane, payload) for lane, payload in messages if lane in (Lane.URGENT, *kept)]
     lanes = Lanes(LIMITS)
     for lane, payload in messages:
         assert lanes.put(payload, lane)
@@ -63,10 +63,10 @@ def test_any_cut_of_the_stream_gives_the_same_messages(
     stream = b""
     while lanes:
         stream += b"".join(lanes.take(budget))
-    assert lanes.queued_bytes == [0, 0, 0, 0]
+    assert lanes.queued_bytes == [0] * len(Lane)
     whole = plain(decoder().feed(stream))
     assert whole[0] == (Kind.PING, struct.pack(">Q", 7))
-    lanes_in_order = (Lane.URGENT, Lane.NORMAL, Lane.CALLS, Lane.BULK)
+    lanes_in_order = (Lane.URGENT, Lane.NORMAL, Lane.CALLS, Lane.BULK, Lane.UPDATES)
     in_order = [p for lane in lanes_in_order for at, p in messages if at is lane]
     assert [payload for _kind, payload in whole[1:]] == in_order
 

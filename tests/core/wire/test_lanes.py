@@ -38,7 +38,7 @@ def test_an_urgent_message_waits_behind_one_piece_of_bulk() -> None:
     assert bodies(lanes.take(1)) == [b"normal"]
     assert sum(len(lanes.take(1)) for _ in range(9)) == 9
     assert not lanes
-    assert lanes.queued_bytes == [0, 0, 0, 0]
+    assert lanes.queued_bytes == [0] * len(Lane)
 
 
 def test_a_full_lane_refuses_and_the_others_go_on() -> None:
@@ -47,7 +47,7 @@ def test_a_full_lane_refuses_and_the_others_go_on() -> None:
     while lanes.put(b"12345678", Lane.URGENT):
         accepted += 1
     assert accepted == 500 // (8 + OVERHEAD_BYTES)
-    assert lanes.refused_messages == [1, 0, 0, 0]
+    assert lanes.refused_messages == [1, 0, 0, 0, 0]
     assert lanes.put(b"x", Lane.NORMAL)
     assert not lanes.room(Lane.URGENT)
     lanes.take(10_000)
@@ -67,7 +67,7 @@ def test_what_is_dropped_with_the_link_is_counted() -> None:
         lanes.put(b"y" * 150, lane)
     lanes.take(1)
     lanes.clear()
-    assert lanes.dropped_messages == [1, 2, 2, 2]
+    assert lanes.dropped_messages == [1, 2, 2, 2, 2]
     assert not lanes
     assert lanes.take(100) == []
 
@@ -102,3 +102,11 @@ def test_calls_and_normal_messages_take_turns_ahead_of_bulk() -> None:
         lanes.put(b"entry", Lane.NORMAL)
     sent = [bodies(lanes.take(1))[0] for _ in range(7)]
     assert sent == [b"entry", b"call"] * 3 + [b"bulk"]
+
+
+def test_bulk_takes_turns_with_normal_but_never_overtakes_calls() -> None:
+    lanes = Lanes(LIMITS)
+    for body, lane in ((b"n", Lane.NORMAL), (b"c", Lane.CALLS), (b"b", Lane.BULK)):
+        for _ in range(4 if lane is Lane.NORMAL else 2):
+            lanes.put(body, lane)
+    assert b"".join(bodies(lanes.take(1))[0] for _ in range(8)) == b"ncncnbnb"

@@ -160,7 +160,9 @@ def test_queues_are_bounded_and_a_sender_can_wait_for_room() -> None:
                     nonlocal sent
                     while a.send("b", {"body": body}, Lane.BULK):
                         sent += 1
-                    return not a._links["b"]._lanes.room(Lane.BULK) and a._links["b"]._paused
+                    link = a._links["b"]
+                    is_blocked = link._paused or link._pacer.is_blocked
+                    return is_blocked and not link._lanes.room(Lane.BULK)
 
                 await until(stuck, "the lane to fill up")
                 queues: Any = a.statistics()["links"]
