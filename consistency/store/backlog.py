@@ -7,15 +7,21 @@ only for this host's disk.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Generator, Iterable
+from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Final
 
-from quorate.consistency.replica.outgoing import Peer
-from quorate.core.admission import LINK_MARGIN_RATIO, Admission, LineStatistics, ServiceTime
+from quorate.consistency.replica.replica import StoreReplica
+from quorate.core.admission import (
+    FORGET_S,
+    LINK_MARGIN_RATIO,
+    Admission,
+    LineStatistics,
+    ServiceTime,
+)
 from quorate.core.errors import Overloaded
 
-BUSY_BYTES: Final = 256 * 1024
+BUSY_BYTES: Final = 64 * 1024
 """With fewer bytes in flight to a peer, the rate shows the offered load and not the capacity."""
 PAUSE_S: Final = 0.5
 """A longer gap between two updates is not measured, because the peer may have been idle."""
@@ -32,7 +38,7 @@ class _Progress:
 
     def unit_s(self, now: float, done: int, *, is_busy: bool) -> float:
         """Record the total `done`, and return the seconds per byte, or 0 if idle or unknown."""
-        began, work = self._seen_at, done - self._done
+        began, work = self._seen_at, max(0, done - self._done)
         self._seen_at, self._done = now, done
         if not is_busy or now > began + PAUSE_S:
             self._is_measuring = False
@@ -49,55 +55,59 @@ class StoreBacklog:
     def __init__(self) -> None:
         self.statistics = LineStatistics()
         self._admission = Admission("the replication of stores", self.statistics)
-        self._replicated = defaultdict[str, _Progress](_Progress)
-        self._forwarded = defaultdict[str, _Progress](_Progress)
+        self._progress = defaultdict[str, _Progress](_Progress)
         self._open_bytes = defaultdict[str, int](int)
         self._answered_bytes = defaultdict[str, int](int)
+        self._refusals: dict[str, tuple[float, Overloaded]] = {}
+        """Each owner's last refusal, and when to stop backing off from that owner."""
 
-    def replication_waits_s(
-        self, peers: Iterable[Peer], actor: int, head: int, now: float
-    ) -> list[float]:
-        """Estimate how long each peer needs to receive this host's updates.
+    def wait_s(self, replica: StoreReplica, host: str, now: float, *, is_forwarded: bool) -> float:
+        """Return how long an update would wait on its way to a host.
 
         Args:
-            peers: The peers that replicate the key.
-            actor: The actor ID under which this host writes.
-            head: The sequence number of this host's newest update.
+            replica: This host's replica.
+            host: The other host. Forwarded and replicated updates take turns on the link to it.
             now: The monotonic time.
-
-        Returns:
-            The seconds for each peer, shortest first. An idle or unmeasured peer has 0.
+            is_forwarded: Whether the update is forwarded, and not replicated.
         """
-        waits_s: list[float] = []
-        for peer in peers:
-            is_busy = peer.unacked_bytes >= BUSY_BYTES
-            unit_s = self._replicated[peer.host].unit_s(now, peer.received_bytes, is_busy=is_busy)
-            wait_s = peer.unacked_bytes * unit_s
-            if wait_s and peer.unacked[-1][1] == actor:
+        open_bytes, done_bytes = self._open_bytes[host], self._answered_bytes[host]
+        peer, unacked_bytes = replica.outgoing.peers.get(host), 0
+        if peer is not None:
+            unacked_bytes, actor = peer.unacked_bytes, replica.actor
+            if unacked_bytes >= BUSY_BYTES and peer.unacked[-1][1] == actor:
                 # The updates that are not pushed yet are assumed to be as large as the others.
                 came = peer.came(actor)
-                wait_s *= (head - came) / max(1, peer.unacked[-1][2] - came)
-            waits_s.append(wait_s)
-        return sorted(waits_s)
-
-    def forwarding_wait_s(self, owner: str, now: float) -> float:
-        """Return how long an update would wait behind those that were forwarded to `owner`."""
-        open_bytes, done = self._open_bytes[owner], self._answered_bytes[owner]
-        is_busy = open_bytes >= BUSY_BYTES
-        return open_bytes * self._forwarded[owner].unit_s(now, done, is_busy=is_busy)
+                unacked_bytes *= (replica.writer.head - came) / max(1, peer.unacked[-1][2] - came)
+            done_bytes += peer.received_bytes
+        is_busy = open_bytes + unacked_bytes >= BUSY_BYTES
+        own_bytes = open_bytes if is_forwarded else unacked_bytes
+        ahead_bytes = own_bytes + min(open_bytes, unacked_bytes)
+        return ahead_bytes * self._progress[host].unit_s(now, done_bytes, is_busy=is_busy)
 
     def check(self, store: str, wait_s: float, deadline: float, now: float) -> Overloaded | None:
         """Return the error for an update that would miss its deadline, or None.
 
         Args:
             store: The store's name. Each store is a flow of its own.
-            wait_s: The result of `forwarding_wait_s`, or one of `replication_waits_s`.
+            wait_s: How long the update would wait for links.
             deadline: The monotonic time at which the caller gives up.
             now: The monotonic time.
         """
         return self._admission.check(
             now, store, wait_s, (deadline - now) * LINK_MARGIN_RATIO, deadline
         )
+
+    def on_refused(self, owner: str, refusal: Overloaded, now: float) -> None:
+        """Back off from an owner that cannot replicate the updates that it receives."""
+        self._refusals[owner] = now + min(refusal.retry_after or 0.0, FORGET_S), refusal
+
+    def refusal_of(self, owner: str, now: float) -> Overloaded | None:
+        """Return the error for an update that would cross the link only to be refused, or None."""
+        until, refusal = self._refusals.get(owner, (now, None))
+        if refusal is None or now >= until:
+            return None
+        self.statistics.refused += 1
+        return Overloaded(str(refusal), retry_after=refusal.retry_after)
 
     @contextmanager
     def forwarding(self, owner: str, value: object) -> Generator[None]:
@@ -111,6 +121,10 @@ class StoreBacklog:
         self._open_bytes[owner] += size_bytes
         try:
             yield
+        except Overloaded:
+            self._answered_bytes[owner] += size_bytes  # it has crossed the link too
+            raise
+        else:
             self._answered_bytes[owner] += size_bytes
         finally:
             self._open_bytes[owner] -= size_bytes

@@ -39,10 +39,10 @@ from quorate.core.errors import (
 from quorate.core.fitting import VALUE_DEPTH_MAX, fits
 from quorate.core.group.once import check_request_id
 from quorate.core.group.own_loop import fail_soon
-from quorate.core.group.requests import Reply
+from quorate.core.group.requests import STORE_WRITE, Reply
 from quorate.core.old_releases import MALFORMED, Unsupported, refuses_request_id
 
-READ, WRITE, FETCH, KEYS = "store.read", "store.write", "store.fetch", "store.keys"
+READ, WRITE, FETCH, KEYS = "store.read", STORE_WRITE, "store.fetch", "store.keys"
 VERSION = "store.version"
 LONG = "store.long"
 """Wraps another method whose arguments are so large that they must be fetched in chunks."""
@@ -191,8 +191,11 @@ class Forward:
         while peer := await answering_owner(plane, owners, wanted.until, needed=needed):
             owners.remove(peer)
             now = plane.clock.monotonic()
-            wait_s = plane.backlog.forwarding_wait_s(peer, now)
-            if refusal := plane.backlog.check(core.name, wait_s, wanted.until, now):
+            wait_s = plane.backlog.wait_s(plane.replica, peer, now, is_forwarded=True)
+            links = 2 if wanted.wait_for > 1 else 1  # the owner must replicate the update as well
+            if refusal := plane.backlog.check(core.name, links * wait_s, wanted.until, now):
+                continue
+            if wanted.wait_for > 1 and (refusal := plane.backlog.refusal_of(peer, now)):
                 continue
             plane.silence.on_update(peer)
             left_s = plane.left(wanted.until)
@@ -210,7 +213,7 @@ class Forward:
                 _flat(past),
                 past.strong,
                 past.stamp,
-                int(left_s * 900),
+                int((left_s - wait_s) * 900),  # the owner counts from the arrival
             ]
             try:
                 with plane.backlog.forwarding(peer, call[-1]):
@@ -223,7 +226,8 @@ class Forward:
             except NotCommitted as error:
                 if isinstance(error, StaleReplica) or not plane.left(wanted.until):
                     raise
-                refusal = error if isinstance(error, Overloaded) else None
+                if refusal := error if isinstance(error, Overloaded) else None:
+                    plane.backlog.on_refused(peer, refusal, plane.clock.monotonic())
                 continue
             except Unavailable as error:
                 if error.outcome == "not_applied":

@@ -353,7 +353,9 @@ class Writes:
         plane, replica, now = self._plane, self._plane.replica, self._plane.clock.monotonic()
         owners = self._core.homes(key)
         peers = [p for p in replica.outgoing.peers.values() if p.greeted and p.host in owners]
-        waits_s = plane.backlog.replication_waits_s(peers, replica.actor, replica.writer.head, now)
+        waits_s = sorted(
+            plane.backlog.wait_s(replica, peer.host, now, is_forwarded=False) for peer in peers
+        )
         wait_s = max(waits_s[: wanted.wait_for - 1], default=0.0)
         if refusal := plane.backlog.check(self._core.name, wait_s, wanted.until, now):
             await fail_soon(plane.group.own_loop.create_future(), refusal)
