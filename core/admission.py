@@ -157,7 +157,7 @@ class Admission:
             return None
         slack_s = deadline - now - cost_s
         if wait_s > slack_s - min(self._reserve(flow, now).seconds, slack_s / 2):
-            return self._refuse(now, flow, wait_s + cost_s, deadline)
+            return self._refuse(now, flow, wait_s + cost_s, deadline, min(cost_s, wait_s))
         self._statistics.observe(wait_s)
         return None
 
@@ -210,7 +210,7 @@ class Admission:
                 or left_s < ahead_s + cost_s + NEAR_S
                 or (is_proven and needs_s > 2 * left_s)
             ):
-                refused.append((item, self._refuse(now, flow, needs_s, deadline)))
+                refused.append((item, self._refuse(now, flow, needs_s, deadline, cost_s)))
             else:
                 self._free_at[flow] = free_at = free_at + cost_s
         self.review_at = now + max(REVIEW_S, count * REVIEW_ITEM_S)
@@ -225,7 +225,9 @@ class Admission:
         reserve = self._reserves.get(flow)
         return reserve if reserve is not None and now < reserve.until else _Reserve()
 
-    def _refuse(self, now: float, flow: Hashable, needs_s: float, deadline: float) -> Overloaded:
+    def _refuse(
+        self, now: float, flow: Hashable, needs_s: float, deadline: float, cost_s: float
+    ) -> Overloaded:
         self._statistics.refused += 1
         if now > self._swept_at + FORGET_S:
             self._swept_at = now
@@ -233,8 +235,10 @@ class Admission:
         left_s, (reserve_s, refusals, _) = max(0.0, deadline - now), self._reserve(flow, now)
         # A caller with a short deadline must not cause a long reserve for the others.
         limit_s = min(RESERVE_MAX_S, left_s / 2)
-        grown_s = min(limit_s, reserve_s + limit_s / RESERVE_STEPS)
-        self._reserves[flow] = _Reserve(max(reserve_s, grown_s), refusals + 1, now + FORGET_S)
+        grown_s = min(limit_s, reserve_s + max(limit_s / RESERVE_STEPS, cost_s))
+        self._reserves[flow] = _Reserve(
+            max(reserve_s, grown_s), refusals + 1, now + FORGET_S + cost_s
+        )
         return Overloaded(
             f"{self._what} is overloaded: the call would need about {needs_s:.2f} s more, too much "
             f"of the {left_s:.2f} s until its deadline, so it was not started; retry later",

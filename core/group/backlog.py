@@ -16,6 +16,8 @@ from quorate.core.machine.request_ids import scope_of
 
 COMMAND_WORK_BYTES: Final = 1024
 """What a command costs apart from its size, for estimating waits."""
+OPENING_MAX_S: Final = 2.0
+"""A window may seem to open for ever while other hosts compete for the leader's links."""
 
 
 def flow_of(command: tuple[Any, ...]) -> Hashable:
@@ -45,7 +47,7 @@ class WriteBacklog:
         self.longest: Hashable = None
         """The flow with the most waiting work at the last review."""
         self._service = ServiceTime()
-        self._served_at = 0.0
+        self._served_at = self._blocked_at = 0.0
         self.is_standing = False
         """Whether commands are waiting because the window is full."""
 
@@ -64,7 +66,7 @@ class WriteBacklog:
     def on_blocked(self, now: float) -> None:
         """Record that the window has no room for all waiting commands."""
         if not self.is_standing:
-            self.is_standing, self._served_at = True, now
+            self.is_standing, self._served_at, self._blocked_at = True, now, now
 
     def on_served(self, commands: int, size_bytes: int, now: float, *, is_opening: bool) -> None:
         """Record results that arrived while commands were waiting.
@@ -75,7 +77,8 @@ class WriteBacklog:
             now: The monotonic time.
             is_opening: Whether the send window is still growing.
         """
-        if not is_opening:  # until then the window, and not the group, limits the rate
+        # While the window is opening, it limits the rate, and the group does not.
+        if not is_opening or now > self._blocked_at + OPENING_MAX_S:
             self._service.observe(self._served_at, now, size_bytes + commands * COMMAND_WORK_BYTES)
         self._served_at = now
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.core.group.pending import Pending
 
-BYTES_PER_S_MIN: Final = 512 * 1024
+BYTES_PER_S_MIN: Final = 256 * 1024
 """The throughput that the window assumes until it has measured more."""
 WINDOW_BATCHES, BATCH_BYTES_MIN = 8, 48 * 1024
 QUEUEING_S: Final = 0.25
@@ -65,7 +65,8 @@ class SendWindow:
         window_s = min(QUEUEING_S + LATENCY_RATIO * base_s, WINDOW_MAX_S)
         pipeline_bytes = min(PIPELINE_COMMANDS * pending.size_bytes, bytes_per_s * PIPELINE_S)
         pipeline_bytes = max(pipeline_bytes, SHARE_COMMANDS * pending.size_bytes)
-        size_bytes = max(max(bytes_per_s, BYTES_PER_S_MIN) * window_s, pipeline_bytes)
+        assumed_bytes = BYTES_PER_S_MIN * min(QUEUEING_S + LATENCY_RATIO * self._sync_s, window_s)
+        size_bytes = max(bytes_per_s * window_s, assumed_bytes, pipeline_bytes)
         self.size_bytes = min(int(size_bytes), self._bytes_max)
         return self.size_bytes < self._bytes_max and latency_s < OPENING_RATIO * window_s
 
