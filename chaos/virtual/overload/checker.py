@@ -92,10 +92,13 @@ class Checker:
             yield f"only {len(refused)} of {len(failed)} failures were Overloaded"
         if bare := [call for call in refused if not getattr(call.error, "retry_after", None)]:
             yield f"{len(bare)} refusals had no retry_after, first {bare[0]}"
-        quick = sum(call.ended - call.began <= QUICK_S for call in refused)
+        # Calls that were already waiting when their line found itself overloaded are refused late.
+        noticed_at = {call.caller: call.ended for call in sorted(refused, key=lambda c: -c.ended)}
+        later = [call for call in refused if call.began >= noticed_at[call.caller]]
+        quick = sum(call.ended - call.began <= QUICK_S for call in later)
         # With `retry=`, the caller asks to back off before it sees a refusal.
-        if not self.scenario.retry and quick < QUICK_SHARE_MIN * len(refused):
-            yield f"only {quick} of {len(refused)} refusals came within {QUICK_S:g} s"
+        if not self.scenario.retry and quick < QUICK_SHARE_MIN * len(later):
+            yield f"only {quick} of {len(later)} refusals came within {QUICK_S:g} s"
 
     def _effect_violations(self) -> Iterator[str]:
         scenario, effects = self.scenario, Counter(self.applied)

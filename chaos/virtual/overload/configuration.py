@@ -16,8 +16,7 @@ WARM_UP_S = 2.0
 ROUND_TRIP_S = 0.002
 SEGMENT_BYTES = 16 * 1024
 """If a full socket's bytes arrived together, a heartbeat would wait twice as long as with TCP."""
-LINK_BYTES_PER_S = (1_500_000, 2_000_000, 2_500_000)
-"""On a narrower link, a lease renewal can wait in full sockets until the lease has expired."""
+LINK_BYTES_PER_S = (300_000, 1_000_000, 2_500_000)
 WRITES = ("key", "strong store", "eventual store", "job", "publish")
 PAIRS = (
     *product(("agent", "agent with state"), ("constant turns", "variable turns")),
@@ -67,8 +66,6 @@ def draw_options(seed: int, *, hosts: int | None = None, **choices: Any) -> Opti
     drawn_hosts = rng.choice((1, 3, 3, 3, 5))
     hosts = hosts or drawn_hosts
     pairs = [pair for pair in PAIRS if hosts > 1 or "links" not in pair]
-    if hosts > 3:  # forwarding starves the replication that `wait_for` needs; see docs/overload.md
-        pairs.remove(("eventual store", "links"))
     drawn = Scenario(
         *rng.choice(pairs),
         service_s=rng.randint(70, 150) / 1000,

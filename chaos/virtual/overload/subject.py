@@ -132,7 +132,7 @@ class OverloadSubject(Subject):
                 call.error = error.with_traceback(None)  # its frames hold a large value
             call.ended = self.world.now
             self.world.transcript.trace(call)
-            if self._phase == "closed loop" and len(self._checker.calls) < CLOSED_LOOP_CALLS:
+            if call.phase == "closed loop" and len(self._checker.calls) < CLOSED_LOOP_CALLS:
                 self._start_call()
 
         self.world.machines[call.caller].spawn(record())
