@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded
 from quorate.core.group.pending import ProposerLimits
-from quorate.core.group.requests import STORE_WRITE, URGENT
+from quorate.core.group.requests import lane_of
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.leader import heartbeat_of
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth, ServerTls, SharedSecret
@@ -80,11 +80,12 @@ class RequestSender:
 
     def send(self, peer: str, message: dict[str, Any]) -> bool:
         """Queue a request or a response. Return False if it was certainly not sent."""
-        if message.get("method") == STORE_WRITE and UPDATES_LANE in self._mesh.about(peer):
-            return self._relay.send(peer, message, Lane.UPDATES)
-        if URGENT not in message:
-            return self._relay.send(peer, message)
-        # Earlier releases would drop the requests that an urgent one has overtaken.
+        lane = lane_of(message)
+        # Earlier releases would drop a request that another has overtaken.
+        if lane is Lane.UPDATES and UPDATES_LANE not in self._mesh.about(peer):
+            lane = Lane.NORMAL
+        if lane is not Lane.URGENT:
+            return self._relay.send(peer, message, lane)
         overtakes = message["type"] == "res" or URGENT_REQUESTS in self._mesh.about(peer)
         return self._mesh.send(peer, message, Lane.URGENT if overtakes else Lane.NORMAL)
 

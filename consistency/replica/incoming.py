@@ -164,10 +164,7 @@ class Incoming:
         knowledge = self._knowledge
         if knowledge.actors.get(actor) != peer:
             self._counts["unknown"] += 1
-            self._hooks.on_problem(
-                f"rejected updates from host {peer!r}: it has not announced actor {actor}"
-            )
-            self._send(peer, message("who"), False)
+            self._send(peer, message("who"), False)  # a push can overtake its actor's `hello`
             return False
         seen = knowledge.seen.get(actor, 0)
         came = self._holding.upto(actor, seen)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Generator
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.core.admission import (
@@ -27,6 +27,13 @@ PAUSE_S: Final = 0.5
 """A longer gap between two updates is not measured, because the peer may have been idle."""
 UPDATE_BYTES: Final = 256
 """What a forwarded update costs apart from its value."""
+
+
+class _Refusal(NamedTuple):
+    error: Overloaded
+    timeout_s: float
+    """The time that the refused update had. One with much more time may succeed."""
+    until: float
 
 
 class _Progress:
@@ -58,8 +65,8 @@ class StoreBacklog:
         self._progress = defaultdict[str, _Progress](_Progress)
         self._open_bytes = defaultdict[str, int](int)
         self._answered_bytes = defaultdict[str, int](int)
-        self._refusals: dict[str, tuple[float, Overloaded]] = {}
-        """Each owner's last refusal, and when to stop backing off from that owner."""
+        self._refusals: dict[str, _Refusal] = {}
+        """The last refusal of each owner."""
 
     def wait_s(self, replica: StoreReplica, host: str, now: float, *, is_forwarded: bool) -> float:
         """Return how long an update would wait on its way to a host.
@@ -97,17 +104,18 @@ class StoreBacklog:
             now, store, wait_s, (deadline - now) * LINK_MARGIN_RATIO, deadline
         )
 
-    def on_refused(self, owner: str, refusal: Overloaded, now: float) -> None:
-        """Back off from an owner that cannot replicate the updates that it receives."""
-        self._refusals[owner] = now + min(refusal.retry_after or 0.0, FORGET_S), refusal
+    def on_refused(self, owner: str, error: Overloaded, timeout_s: float, now: float) -> None:
+        """Back off from an owner that has refused an update with this timeout."""
+        until = now + min(error.retry_after or 0.0, FORGET_S)
+        self._refusals[owner] = _Refusal(error, timeout_s, until)
 
-    def refusal_of(self, owner: str, now: float) -> Overloaded | None:
+    def refusal_of(self, owner: str, timeout_s: float, now: float) -> Overloaded | None:
         """Return the error for an update that would cross the link only to be refused, or None."""
-        until, refusal = self._refusals.get(owner, (now, None))
-        if refusal is None or now >= until:
+        last = self._refusals.get(owner)
+        if last is None or now >= last.until or timeout_s > 2 * last.timeout_s:
             return None
         self.statistics.refused += 1
-        return Overloaded(str(refusal), retry_after=refusal.retry_after)
+        return Overloaded(str(last.error), retry_after=last.error.retry_after)
 
     @contextmanager
     def forwarding(self, owner: str, value: object) -> Generator[None]:

@@ -195,10 +195,10 @@ class Forward:
             links = 2 if wanted.wait_for > 1 else 1  # the owner must replicate the update as well
             if refusal := plane.backlog.check(core.name, links * wait_s, wanted.until, now):
                 continue
-            if wanted.wait_for > 1 and (refusal := plane.backlog.refusal_of(peer, now)):
+            left_s = plane.left(wanted.until)
+            if wanted.wait_for > 1 and (refusal := plane.backlog.refusal_of(peer, left_s, now)):
                 continue
             plane.silence.on_update(peer)
-            left_s = plane.left(wanted.until)
             options = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
             if wanted.request_id:
                 options.append(wanted.request_id)
@@ -227,7 +227,7 @@ class Forward:
                 if isinstance(error, StaleReplica) or not plane.left(wanted.until):
                     raise
                 if refusal := error if isinstance(error, Overloaded) else None:
-                    plane.backlog.on_refused(peer, refusal, plane.clock.monotonic())
+                    plane.backlog.on_refused(peer, refusal, left_s, plane.clock.monotonic())
                 continue
             except Unavailable as error:
                 if error.outcome == "not_applied":

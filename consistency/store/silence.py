@@ -17,8 +17,8 @@ from typing import Any, Final
 
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.group.group import Group
-from quorate.core.group.requests import STORE_PING
 
+PING: Final = "store.ping"
 SILENT_S: Final = 0.2
 """A host is silent if it leaves a ping unanswered for this long, plus two round-trip times."""
 RECENT_S: Final = 0.5
@@ -56,7 +56,7 @@ class Silence:
         self._failed_at: dict[str, float] = {}
         self.stalled: set[str] = set()
         """The peers whose last answer to a ping reported a stalled disk."""
-        group.requests.handle(STORE_PING, lambda peer, args, reply: reply(disk_has_stalled()))
+        group.requests.handle(PING, lambda peer, args, reply: reply(disk_has_stalled()))
 
     def on_update(self, peer: str) -> None:
         """Record that an update is being sent to `peer`."""
@@ -108,7 +108,7 @@ class Silence:
         if pings and now - pings[-1] < PING_AGAIN_S:
             return True
         try:
-            answer = self._requests.ask_nowait(peer, STORE_PING, [], PING_TIMEOUT_S)
+            answer = self._requests.ask_nowait(peer, PING, [], PING_TIMEOUT_S)
         except QuorateError:
             return False
         pings.append(now)

@@ -32,6 +32,7 @@ from quorate.core.errors import (
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.transport import KEEPALIVE
 from quorate.core.old_releases import MALFORMED, NO_METHOD, UNSUPPORTED, Unsupported, from_old_host
+from quorate.core.wire.limits import Lane
 
 URGENT = "urgent"
 """The field that marks a message which must not wait behind data."""
@@ -40,8 +41,8 @@ RETRY_AFTER = "retry_after"
 HEDGE = "keepalive.hedge"
 PING, COMPARE = "leader.ping", "leader.compare"
 SURVEY, REPLACE = "leader.survey", "leader.replace"
-STORE_PING, STORE_WRITE = "store.ping", "store.write"
-URGENT_METHODS = frozenset((KEEPALIVE, HEDGE, PING, COMPARE, SURVEY, REPLACE, STORE_PING))
+URGENT_METHODS = frozenset((KEEPALIVE, HEDGE, PING, COMPARE, SURVEY, REPLACE))
+STORE_WRITE = "store.write"
 PENDING_REQUESTS_MAX = 4096
 ANSWERING_REQUESTS_MAX = 256
 DEADLINE_MS_MAX = 24 * 3_600_000
@@ -60,6 +61,13 @@ Reply = Callable[[object], None]
 """Call once with the result, or with a `QuorateError`."""
 Handler = Callable[[str, list[Any], Reply], None]
 """Takes (peer, arguments, reply), starts the work, and replies now or later."""
+
+
+def lane_of(message: dict[str, Any]) -> Lane:
+    """Return the lane of a request or a response, for a peer that supports all lanes."""
+    if URGENT in message:
+        return Lane.URGENT
+    return Lane.UPDATES if message.get("method") == STORE_WRITE else Lane.NORMAL
 
 
 async def answer(work: Awaitable[object], reply: Reply) -> None:
@@ -166,8 +174,8 @@ class Requests:
         self._asked: dict[int, _PendingRequest] = {}
         self._answering: dict[str, int] = {}
         self.run_id = run_id
-        self._heard: dict[tuple[str, str], dict[int, int]] = {}
-        """The highest request ID received, by (peer, stream) and incarnation. The current
+        self._heard: dict[tuple[str, Lane], dict[int, int]] = {}
+        """The highest request ID received, by (peer, lane) and incarnation. The current
         incarnation is last.
         """
         self._next_id = 1 + run_id
@@ -270,8 +278,7 @@ class Requests:
         ):
             self._counts["malformed"] += 1
             return
-        stream = URGENT if URGENT in message else STORE_WRITE if method == STORE_WRITE else ""
-        if not self._is_new(peer, message.get("run", 0), id_, stream):
+        if not self._is_new(peer, message.get("run", 0), id_, lane_of(message)):
             self._counts["repeated"] += 1
             return
         arguments = cast(list[Any], args)
@@ -301,15 +308,15 @@ class Requests:
                 self._counts["malformed"] += 1
                 reply(UsageError(f"{method}: {MALFORMED} ({type(error).__name__})"))
 
-    def _is_new(self, peer: str, run: Any, id_: int, stream: str) -> bool:
+    def _is_new(self, peer: str, run: Any, id_: int, lane: Lane) -> bool:
         """Return False for a late duplicate or an abandoned request (hazard S2 of `docs/raft.md`).
 
-        The requests of one incarnation and one stream arrive in order, so any that is out of order
+        The requests of one incarnation and one lane arrive in order, so any that is out of order
         is one of those.
         """
         if peer == self._host_id:
             return True
-        runs = self._heard.setdefault((peer, stream), {})
+        runs = self._heard.setdefault((peer, lane), {})
         if type(run) is not int:
             return False
         if run in runs:

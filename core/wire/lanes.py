@@ -1,8 +1,8 @@
 """The send queues of one link: bounded priority lanes.
 
-URGENT is sent first. The others take turns, so that none starves, except that BULK never overtakes
-CALLS, because agents use both. Each lane keeps its order. A long message is chunked as it is sent,
-so an urgent message waits for one chunk at most.
+URGENT is sent first. The others take turns, except that BULK waits until CALLS is empty, because
+agents use both. Each lane keeps its order. A long message is chunked as it is sent, so an
+urgent message waits for one chunk at most.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from quorate.core.wire.dialled import Dialled
 from quorate.core.wire.frames import Kind, ProtocolError, number_frame
 from quorate.core.wire.handshake import NONCE_BYTES, Code, Dialler, Established, Refusal
 from quorate.core.wire.lanes import Lanes
-from quorate.core.wire.limits import Lane
+from quorate.core.wire.limits import SOCKET_BYTES, Lane
 from quorate.core.wire.pacer import Pacer
 from quorate.core.wire.reach import Reach
 
@@ -90,9 +90,8 @@ class Link:
         """Queue one encoded message. False when the link is down or the lane is full."""
         if not self.up or not self._lanes.put(payload, lane):
             return False
-        if not self._flush_planned and not self._paused:
-            self._flush_planned = True
-            self._shared.plan_flush(self._flush)
+        if not self._flush_planned:
+            self._plan_flush()
         return True
 
     def queued_bytes(self, lane: Lane) -> int:
@@ -171,6 +170,9 @@ class Link:
     async def close(self) -> None:
         """Close the connection. No callbacks run afterwards."""
         self._on_about = self._on_down = self._on_up = self._on_problem = _nothing
+        if self.up and self._connection is not None and not self._paused:
+            # The last replies and tells may be waiting only for the window.
+            self._connection.write(b"".join(self._lanes.take(SOCKET_BYTES)))
         task, self._task = self._task, None
         if task is not None:
             task.cancel()

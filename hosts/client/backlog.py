@@ -72,15 +72,26 @@ class ReplyBacklog:
     """
 
     def __init__(self, statistics: LineStatistics) -> None:
-        self.large_bytes: dict[str, int] = {}
+        self._large_bytes: dict[str, int] = {}
         """The size of the last large reply by call name, since the backlog began."""
         self._admission = Admission("the connection to this client", statistics)
-        self.service = ServiceTime(is_reviewed=False)
+        self._service = ServiceTime(is_reviewed=False)
+
+    def on_large_reply(self, name: str, size_bytes: int) -> None:
+        """Record that a call with this name has had a large reply."""
+        self._large_bytes[name] = size_bytes
+
+    def on_sent(self, began: float, now: float, size_bytes: int, *, is_last: bool) -> None:
+        """Record how long a frame took to send, and whether it was the last one waiting."""
+        if is_last:
+            self._large_bytes.clear()
+        else:
+            self._service.observe(began, now, size_bytes)
 
     def admit(self, request: Request, unsent_bytes: int, now: float) -> Overloaded | None:
         """Return the error for a call whose reply would be late behind `unsent_bytes`, or None."""
-        if request.name not in self.large_bytes:  # such as a lease renewal, which adds no load
+        if request.name not in self._large_bytes:  # such as a lease renewal, which adds no load
             return None
-        unit_s, deadline = self.service.unit_s(now), now + request.amount / 1000
-        cost_s = (self.large_bytes[request.name] + SOCKET_BYTES) * unit_s
+        unit_s, deadline = self._service.unit_s(now), now + request.amount / 1000
+        cost_s = (self._large_bytes[request.name] + SOCKET_BYTES) * unit_s
         return self._admission.check(now, request.name, unsent_bytes * unit_s, cost_s, deadline)

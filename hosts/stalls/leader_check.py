@@ -34,7 +34,10 @@ BROKEN_LINK_S: Final = 2.0
 EXCUSED_S: Final = 3.0
 """How long a blocked loop explains any delay."""
 BUSY_BYTES_PER_S: Final = 300_000
-"""With this much traffic on a link, full sockets can explain its delay."""
+"""With this much traffic on a link, full sockets can explain its delay.
+
+They fill on hosts of earlier releases, and until the pacer has followed a sudden slowdown.
+"""
 SUCCESSION_S: Final = 15.0
 """If a leader is slow this soon after a predecessor that has recovered, load is the cause."""
 OVERLOADED_S: Final = 300.0

@@ -95,10 +95,9 @@ class CallHandler:
 
     async def next_frame(self) -> bytes:
         """Wait for the next frame to send. Call it as soon as the previous frame was sent."""
-        if self._unsent.empty():
-            self._backlog.large_bytes.clear()
-        else:
-            self._backlog.service.observe(self._sending_since, self._now(), self._sending_bytes)
+        self._backlog.on_sent(
+            self._sending_since, self._now(), self._sending_bytes, is_last=self._unsent.empty()
+        )
         *_, data = await self._unsent.get()
         self._sending_since, self._sending_bytes = self._now(), len(data) + FRAME_BYTES
         self._unsent_bytes -= self._sending_bytes
@@ -237,7 +236,7 @@ class CallHandler:
         machine = self._host.machine
         reply = frames.Reply(kind, request.id, machine.revision, machine.applied_index, body)
         if kind == frames.ANSWER and len(body) > SHORT_BYTES:
-            self._backlog.large_bytes[request.name] = len(body)
+            self._backlog.on_large_reply(request.name, len(body))
         self._queue(frames.write(reply), is_urgent=is_urgent)
         return len(body)
 

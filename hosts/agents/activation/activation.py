@@ -35,7 +35,7 @@ from quorate.core.tracing import CARRIED, in_use
 from quorate.hosts.agents.activation.attempts import RESENT, counts, label_error
 from quorate.hosts.agents.activation.backlog import STANDING_S, MailboxAdmission
 from quorate.hosts.agents.activation.meter import Meter
-from quorate.hosts.agents.activation.pace import ASK_S, ROUND_S, Pace
+from quorate.hosts.agents.activation.pace import ASK_S, ROUND_S, SMOOTHING_RATIO, TurnGate
 from quorate.hosts.agents.activation.pools import Pools
 from quorate.hosts.agents.activation.ranked_mailbox import RankedMailbox
 from quorate.hosts.model.classes import AgentClass, Method
@@ -72,7 +72,7 @@ class ActivationHost(Protocol):
     """The services that an activation needs from its host."""
 
     world: AgentWorld
-    pace: Pace
+    pace: TurnGate
     pools: Pools
     crashes: Crashes
     mailboxes: LineStatistics
@@ -148,6 +148,7 @@ class Activation:
         "read_only",
         "record",
         "restored",
+        "shared_started",
         "shared_turns",
         "spec",
         "start_counts",
@@ -197,7 +198,7 @@ class Activation:
         self.turn: Turn | None = None
         """The exclusive turn that runs now."""
         self.shared_turns: dict[Turn, asyncio.Task[None]] = {}
-        self.turns = 0
+        self.turns = self.shared_started = 0
         self.commits = 0
         """The number of turns that committed changes."""
         self.busy_s = 0.0
@@ -439,6 +440,8 @@ class Activation:
                 if queue and batch_s > ROUND_S:  # only calls in the mailbox can still be refused
                     batch_s = 0.0
                     await asyncio.sleep(min(self.cpu_s or ASK_S, ROUND_S))
+                    if not pace.closed:  # these calls wait instead of computing
+                        self.cpu_s *= 1 - SMOOTHING_RATIO
             else:
                 pace.started += 1
                 await self._exclusive(message, method, at)
@@ -708,6 +711,7 @@ class Activation:
 
     def _begin_shared(self, message: Message, method: Method) -> None:
         turn = Turn(self, message, 0.0, shared=True)
+        self.shared_started += 1
         work = self._shared(turn, message, method)
         name = f"agent {self.name} {message.method}"
         self.shared_turns[turn] = self.host.world.loop.create_task(work, name=name)

@@ -26,7 +26,7 @@ from quorate.core.errors import (
 )
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
-from quorate.hosts.agents.activation.pace import Pace
+from quorate.hosts.agents.activation.pace import TurnGate
 from quorate.hosts.agents.activation.pools import Pools
 from quorate.hosts.model.failed_starts import reason_of
 from quorate.hosts.model.failures import as_agent_error
@@ -89,7 +89,7 @@ class Activations:
         """
         self.world = world
         self.now = world.group.clock.monotonic
-        self.pace = Pace(world.loop, self.now)
+        self.pace = TurnGate(world.loop, self.now)
         self.mailboxes = LineStatistics()
         has_threads = isinstance(world.group.clock, SystemClock)  # the simulator has none
         self.pools = Pools(world.loop, self.now, classes.pools, threads=has_threads)

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, TypeVar
 
 T = TypeVar("T")
-Gate = Callable[[float], Awaitable[None]] | None
+BeforeResume = Callable[[float], Awaitable[None]] | None
 
 
 class Meter:
@@ -23,7 +23,9 @@ class Meter:
         self.used_s = 0.0
 
     @types.coroutine
-    def drive(self, work: Coroutine[Any, Any, T], gate: Gate = None) -> Generator[Any, Any, T]:
+    def drive(
+        self, work: Coroutine[Any, Any, T], gate: BeforeResume = None
+    ) -> Generator[Any, Any, T]:
         """Await `work`, and add the time that it runs to `used_s`.
 
         Args:

@@ -39,7 +39,7 @@ NEW_CALLS_MAX: Final = 8
 """How many calls of an agent count until one is measured, because they may all be short."""
 
 
-class Flow(Protocol):
+class GatedAgent(Protocol):
     """An agent, as the gate sees it. `Activation` describes the attributes."""
 
     queue: deque[Message]
@@ -48,7 +48,7 @@ class Flow(Protocol):
     cpu_s: float
 
 
-class Pace:
+class TurnGate:
     """The gate for all turns of one host.
 
     Before a turn: `if at > pace.ask_at or pace.closed: await pace.enter(agent, at)`.
@@ -83,7 +83,7 @@ class Pace:
         self._is_first = False
         """Whether no turn has been admitted in this round. Every round admits at least one."""
         self._tickets = 0
-        self._waiting: list[tuple[float, int, asyncio.Future[None], Flow]] = []
+        self._waiting: list[tuple[float, int, asyncio.Future[None], GatedAgent]] = []
         """A heap of waiting tasks, by finish tag and then in arrival order."""
         self._cycle = 0.0
         """The virtual time of the fair queue."""
@@ -104,7 +104,7 @@ class Pace:
         self.started = 0
         """How many turns have begun in this round."""
 
-    def admit(self, agent: Flow, message: Message) -> Overloaded | None:
+    def admit(self, agent: GatedAgent, message: Message) -> Overloaded | None:
         """Decide whether other agents' turns leave enough time for a message that arrives.
 
         Args:
@@ -126,7 +126,7 @@ class Pace:
         turn_s, deadline = self._service.unit_s(now), deadline_of(message)
         return self._admission.check(now, message.method, turns * turn_s, turn_s, deadline)
 
-    async def enter(self, agent: Flow, at: float, cpu_s: float = 0.0) -> None:
+    async def enter(self, agent: GatedAgent, at: float, cpu_s: float = 0.0) -> None:
         """Wait until an agent may run its next step.
 
         Args:
@@ -160,7 +160,7 @@ class Pace:
         # The clock always advances, so that a stream of newcomers cannot starve a waiting agent.
         self._cycle = min(tag, max(self._cycle + cost / (len(self._waiting) + 1), tag - cost))
 
-    async def drive(self, agent: Flow, turn: Turn, work: Coroutine[Any, Any, Any]) -> Any:
+    async def drive(self, agent: GatedAgent, turn: Turn, work: Coroutine[Any, Any, Any]) -> Any:
         """Measure a turn, and make its method pass the gate whenever it resumes.
 
         Args:
@@ -175,7 +175,8 @@ class Pace:
         async def before_resume(step_s: float) -> None:
             if turn.in_user_code:
                 # Its start paid for a usual turn. A small charge lets shorter turns go first.
-                cpu_s = step_s if meter.used_s > 2 * self._cpu_s else agent.cpu_s / 10
+                small_s = min(agent.cpu_s, self._cpu_s) / 10
+                cpu_s = step_s if meter.used_s > 2 * self._cpu_s else small_s
                 await self.enter(agent, self._now(), max(cpu_s, CPU_MIN_S))
 
         meter = Meter(self._now)
@@ -189,7 +190,7 @@ class Pace:
         """Return the share of a cycle that this much time is charged. Unknown times cost one."""
         return cpu_s / self._cpu_s if 0 < cpu_s < self._cpu_s else 1.0
 
-    def _turns_of(self, agent: Flow) -> float:
+    def _turns_of(self, agent: GatedAgent) -> float:
         """Return the waiting work of an agent, in mean turns."""
         calls = len(agent.queue) + agent.at_gate
         return calls * self._cost(agent.cpu_s) if agent.cpu_s else min(calls, NEW_CALLS_MAX)

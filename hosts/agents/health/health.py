@@ -49,7 +49,7 @@ class Look(NamedTuple):
     lag_s: float
     """The worst event loop lag since the last sample."""
     turns: int
-    """The number of finished turns."""
+    """The number of exclusive turns that have finished, and of shared turns that have started."""
     queued: int
     """The number of waiting messages."""
     running_s: float

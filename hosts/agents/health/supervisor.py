@@ -167,7 +167,7 @@ class Supervisor:
             at=now,
             late=now < self._late_until,
             lag_s=max(self._lag_s, self._lag_before_s),
-            turns=activation.turns,
+            turns=activation.turns + activation.shared_started,
             queued=len(activation.queue),
             running_s=running_s,
             turn_limit_s=limit_s,

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.hosts.agents.activation.pace import Pace
+from quorate.hosts.agents.activation.pace import TurnGate
 from tests.combined.overload.load import at_once, cluster_of, counted, offer, outcome, slowest_s
 
 TURN_S = 0.012
@@ -39,6 +39,10 @@ class Computer(quorate.Agent):
     async def shared_later(self):
         await asyncio.sleep(0.001)  # tidy-ok: virtual time
         use_processor(TURN_S)
+
+    @quorate.shared
+    async def poll(self, seconds):
+        await asyncio.sleep(seconds)  # tidy-ok: virtual time
 
     async def converse(self, awaits):
         for _ in range(awaits):
@@ -121,7 +125,7 @@ def test_a_saturated_host_refuses_quickly_and_serves_a_bystander(method, agents,
 
 
 def test_injected_bug_with_equal_turns_the_bystander_waits_for_everybody(monkeypatch):
-    monkeypatch.setattr(Pace, "_cost", lambda *_: 1.0)
+    monkeypatch.setattr(TurnGate, "_cost", lambda *_: 1.0)
     *_, others = overload("compute", 100, 2)
     assert median_s(others, "ok") > 1
 
@@ -200,3 +204,37 @@ def test_a_method_that_waits_at_the_gate_can_be_cancelled():
 
     name, seen = run(main())
     assert name != "ok" and seen == ["ended"]
+
+
+def test_one_slow_turn_does_not_throttle_later_polls():
+    async def main():
+        async with agents_on_one_host(1) as (agent,):
+            poll = asyncio.ensure_future(agent.poll(1))
+            await asyncio.sleep(0.1)  # tidy-ok: virtual time
+            await agent.shared(seconds=0.03)
+            await poll
+            return await at_once(lambda: agent.options(timeout=10).poll(6), 500)
+
+    outcomes = run(main())
+    assert counted(outcomes).keys() == {"ok"} and slowest_s(outcomes, "ok") < 7
+
+
+def test_one_heavy_turn_does_not_slow_every_later_await():
+    async def main():
+        async with agents_on_one_host(101) as (agent, *crowd):
+
+            async def keep_busy(other):
+                while True:
+                    await outcome(lambda: other.compute(0.005))
+
+            tasks = [asyncio.create_task(keep_busy(other)) for other in crowd]
+            await asyncio.sleep(3)  # tidy-ok: virtual time
+            await agent.compute(0.05)
+            result = await outcome(lambda: agent.options(timeout=60).converse(50))
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+            return result
+
+    name, seconds = run(main())
+    assert name == "ok" and seconds < 6

@@ -11,8 +11,7 @@ import pytest
 from quorate import NotCommitted, OutcomeUnknown, StaleReplica
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica.redo_log import STALL_MEMORY_S
-from quorate.consistency.store.silence import FAILURE_MEMORY_S, RECENT_S, Silence
-from quorate.core.group.requests import STORE_PING
+from quorate.consistency.store.silence import FAILURE_MEMORY_S, PING, RECENT_S, Silence
 from tests.consistency.store.test_forwarding import key_not_of, owners, settled
 from tests.scenarios import FAST, run_scenario
 
@@ -241,7 +240,7 @@ def test_a_read_ends_when_the_links_to_all_owners_are_found_down() -> None:
 def test_owners_that_are_slow_or_do_not_know_pings_are_still_used() -> None:
     async def scenario(s: Scene) -> None:
         for peer in s.owners:
-            del s.cluster.hosts[peer].group.requests._handlers[STORE_PING]  # pyright: ignore[reportPrivateUsage]
+            del s.cluster.hosts[peer].group.requests._handlers[PING]  # pyright: ignore[reportPrivateUsage]
             s.cluster.world.network.links[peer, "a"].fault.slow_s = 0.6
         await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
         assert (await s.store.put(s.key, 1, wait_for=3)).replicas[0] in s.owners
@@ -259,5 +258,16 @@ def test_a_new_store_is_read_before_its_owners_have_heard_of_it(replicas: int) -
             for key in range(4):
                 store = host.store(f"new-{host.id}-{key}", replicas=replicas)
                 assert await store.get(str(key), level="local") is None
+
+    play(scenario)
+
+
+def test_updates_are_forwarded_while_the_owners_answer_through_a_relay() -> None:
+    async def scenario(scene: Scene) -> None:
+        scene.block(scene.owners, requests_arrive=True)
+        await asyncio.sleep(10)  # tidy-ok: virtual time
+        receipt = await scene.store.put(scene.key, 1, wait_for=2, timeout=2)
+        assert len(receipt.replicas) >= 2
+        scene.heal()
 
     play(scenario)

@@ -336,3 +336,16 @@ def test_a_heartbeat_thread_is_heard_and_takes_no_place() -> None:
             assert not b.heard.problems and not a.heard.problems
 
     run(scenario())
+
+
+def test_messages_that_wait_for_the_window_are_sent_at_close() -> None:
+    async def scenario() -> None:
+        a, b = make("a"), make("b")
+        async with cluster(a, b):
+            for _ in range(200):
+                assert a.send("b", {"body": bytes(1000)})
+            a.flush()
+            await a.close()
+            await until(lambda: len(b.heard.messages) == 200, "all messages")
+
+    run(scenario())

@@ -4,7 +4,7 @@ import asyncio
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.activation.pace import Pace
+from quorate.hosts.agents.activation.pace import TurnGate
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -21,7 +21,7 @@ def test_expired_calls_do_not_each_wait_for_a_turn(monkeypatch):
                 host.agents.register(Slow)
             await cluster.hosts["a"].agents.start(Slow, "slow", hints={"host": "a"})
             slow = cluster.hosts["b"].agents.get(Slow, "slow")
-            monkeypatch.setattr(Pace, "enter", lambda *_, **__: pause(0.1))  # a busy event loop
+            monkeypatch.setattr(TurnGate, "enter", lambda *_, **__: pause(0.1))  # a busy event loop
             first = asyncio.ensure_future(slow.work(2))
             await pause(0.5)
             calls = (slow.options(timeout=0.5).work(0) for _ in range(100))
