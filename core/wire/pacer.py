@@ -17,11 +17,14 @@ from typing import Final, NamedTuple
 
 from quorate.core.wire.frames import Kind, number_frame
 from quorate.core.wire.lanes import Lanes
+from quorate.core.wire.limits import SOCKET_BYTES
 
 FIRST_MARK: Final = 1 << 62
 """A ping with this number or a higher one is a mark. The excess is its offset in the stream."""
 QUEUEING_S: Final = 0.015
 """How long bytes may wait in buffers, in addition to one round trip."""
+FAULTY_BYTES_PER_S: Final = 250_000
+"""A slower link keeps its queue, so that pings reveal it and its host is relieved of its work."""
 FIRST_WINDOW_BYTES: Final = 64 * 1024
 MARKS_PER_WINDOW: Final = 4
 SPACING_BYTES_MIN, SPACING_BYTES_MAX = 2 * 1024, 64 * 1024
@@ -117,5 +120,7 @@ class Pacer:
             unexplained_s = min(s.round_trip_s - s.ahead_bytes / bytes_per_s for s in samples)
             self._latency_s = max(self._latency_s, unexplained_s)
         window_bytes = int(bytes_per_s * (2 * self._latency_s + QUEUEING_S))
+        if bytes_per_s < FAULTY_BYTES_PER_S:
+            window_bytes = max(window_bytes, SOCKET_BYTES)
         self.window_bytes = max(window_bytes, MARKS_PER_WINDOW * SPACING_BYTES_MIN)
         self._spacing_bytes = min(self.window_bytes // MARKS_PER_WINDOW, SPACING_BYTES_MAX)

@@ -80,9 +80,9 @@ def test_every_refusal_must_say_when_to_retry(checker: Checker) -> None:
 
 
 def test_refusals_must_be_quick_unless_the_caller_retries(checker: Checker) -> None:
-    for call in refused(checker)[:19]:
+    for call in refused(checker)[-19:]:
         call.ended += 4
-    assert only_violation(checker) == "only 71 of 90 refusals came within 1 s"
+    assert only_violation(checker) == "only 69 of 88 refusals came within 1 s"
     checker.scenario = replace(SCENARIO, retry=3)
     assert not list(checker.violations())
 
@@ -163,3 +163,9 @@ def test_the_mutant_is_found(mutant: Mutant) -> None:
     task = Task(("overload",), plant=mutant.name, hosts=1)
     findings = (text for seed in range(3) for text in task.run(task.options(seed)).findings)
     assert any("the goodput was" in text for text in findings)
+
+
+def test_calls_that_waited_before_the_first_refusal_may_be_refused_late(checker: Checker) -> None:
+    for call in refused(checker)[:19]:
+        call.ended += 4
+    assert not list(checker.violations())

@@ -59,7 +59,7 @@ class Path:
         return arrived / (self.now - began), queue_s
 
 
-@pytest.mark.parametrize("bytes_per_s", [100e3, 2e6, 50e6])
+@pytest.mark.parametrize("bytes_per_s", [300e3, 2e6, 50e6])
 @pytest.mark.parametrize("round_trip_s", [0.0005, 0.02, 0.2])
 def test_a_link_is_busy_and_its_queue_is_short(bytes_per_s, round_trip_s):
     path = Path(bytes_per_s, round_trip_s)
