@@ -83,10 +83,10 @@ class Weather:
 class Connection:
     """One connection of a link."""
 
-    def __init__(self, decoder: Decoder, generation: int = 0) -> None:
+    def __init__(self, decoder: Decoder, lanes: Lanes, generation: int) -> None:
         self.generation = generation
         self.decoder = decoder
-        self.pacer = Pacer()
+        self.pacer = Pacer(lanes)
         self.in_flight_bytes = 0
         self.last_arrival = 0.0
         self.closed = False
@@ -144,14 +144,15 @@ class Link:
         connection = self.connection
         if connection is None:
             return
-        weather, now = self._network.weather, self._network.queue.now
+        weather = self._network.weather
         window_bytes = weather.socket_bytes_max or SOCKET_BYTES_MAX
         while self.lanes and connection.in_flight_bytes < window_bytes:
-            room_bytes = window_bytes - connection.in_flight_bytes
-            bytes_max = min(room_bytes, weather.segment_bytes or room_bytes)
+            bytes_max = window_bytes - connection.in_flight_bytes
+            if weather.segment_bytes:
+                bytes_max = min(bytes_max, weather.segment_bytes)
             if weather.socket_bytes_max is None:
                 frames = self.lanes.take(bytes_max)
-            elif not (frames := connection.pacer.take(self.lanes, bytes_max, now)):
+            elif not (frames := connection.pacer.take(bytes_max, self._network.queue.now)):
                 return
             data = b"".join(frames)
             connection.in_flight_bytes += len(data)
@@ -346,7 +347,7 @@ class Network:
             return
         decoder = Decoder(self.limits)
         decoder.restrict(FROM_DIALLER, self.limits.frame_bytes_max)
-        link.connection = Connection(decoder, link.generation)
+        link.connection = Connection(decoder, link.lanes, link.generation)
         link.connection.last_arrival = self.queue.now
         life = source.life
         life.run(lambda: source.on_link(link.target, up=True))

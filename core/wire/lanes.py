@@ -108,15 +108,17 @@ class Lanes:
             frames.append(control.popleft())
         taken = 0
         queued = self.queued_bytes
+        queues = self._queues
         for lane in _URGENT_ONLY if is_blocked else self._order:
-            queue = self._queues[lane]
-            if not queue:
+            if not (queue := queues[lane]):
                 continue
             if not self._long_messages[lane] and taken + queued[lane] <= bytes_max:
                 frames += cast("deque[bytes]", queue)
                 queue.clear()
                 taken += queued[lane]
                 queued[lane] = 0
+                if not any(queues):
+                    break
             while queue:
                 head = queue[0]
                 if type(head) is bytes:

@@ -73,7 +73,8 @@ class Link:
         self._on_down = on_down
         self._on_problem = on_problem
         self._lanes = Lanes(shared.limits)
-        self._pacer = Pacer()
+        self._batch_bytes = shared.limits.chunk_bytes // 2
+        self._pacer = Pacer(self._lanes)
         self._connection: Dialled | None = None
         self._attempt = 0
         self._dialling: asyncio.Timeout | None = None
@@ -129,12 +130,10 @@ class Link:
         connection = self._connection
         if connection is None or not self.up:
             return
-        half_chunk = self._shared.limits.chunk_bytes // 2
         written = 0
         lanes, now_s = self._lanes, self._shared.clock.monotonic()
-        while not self._paused and lanes and (frames := self._pacer.take(lanes, half_chunk, now_s)):
+        while not self._paused and lanes and (frames := self._pacer.take(self._batch_bytes, now_s)):
             data = frames[0] if len(frames) == 1 else b"".join(frames)
-            self._shared.counters.bytes_out += len(data)
             self._shared.counters.frames_out += len(frames)
             connection.write(data)
             written += len(data)
@@ -143,6 +142,7 @@ class Link:
                 self._shared.loop.call_soon(self._flush)
                 break
         self.bytes_out += written
+        self._shared.counters.bytes_out += written
         if self._writable:
             self._release()
 
@@ -291,7 +291,7 @@ class Link:
         self._connection = None
         was_up, self.up, self._paused = self.up, False, False
         self._lanes.clear()
-        self._pacer = Pacer()
+        self._pacer = Pacer(self._lanes)
         self.reach.forget_pings()
         self._release()
         if was_up:

@@ -50,27 +50,23 @@ class _Sample(NamedTuple):
 class Pacer:
     """Limits the unacknowledged bytes of one connection. Urgent messages ignore the limit."""
 
-    def __init__(self) -> None:
-        self.window_bytes = FIRST_WINDOW_BYTES
-        self._spacing_bytes = FIRST_WINDOW_BYTES // MARKS_PER_WINDOW
+    def __init__(self, lanes: Lanes) -> None:
+        self._lanes = lanes
+        self._set_window(FIRST_WINDOW_BYTES)
         self._sent_bytes = self._marked_bytes = self._acked_bytes = 0
-        self._marked_at = self._acked_at = -math.inf
+        self._mark_due_at = self._acked_at = -math.inf
+        self.is_blocked = False
+        """Whether only urgent messages may be sent."""
         self._has_backlog = False
         self._latency_s = math.inf
         """The round-trip time without queueing."""
         self._marks: deque[_Mark] = deque()
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
 
-    @property
-    def is_blocked(self) -> bool:
-        """Whether only urgent messages may be sent."""
-        return self._sent_bytes - self._acked_bytes >= self.window_bytes
-
-    def take(self, lanes: Lanes, bytes_max: int, now: float) -> list[bytes]:
+    def take(self, bytes_max: int, now: float) -> list[bytes]:
         """Dequeue the frames that may be written now.
 
         Args:
-            lanes: The queues of the connection.
             bytes_max: About how many bytes to return at most.
             now: The monotonic time.
 
@@ -79,22 +75,20 @@ class Pacer:
             unless they are urgent.
         """
         spacing_bytes = self._spacing_bytes
-        lanes.limit_chunks(spacing_bytes)
-        frames = lanes.take(min(bytes_max, spacing_bytes), is_blocked=self.is_blocked)
-        self._sent_bytes += sum(map(len, frames))
-        if (
-            self._sent_bytes - self._marked_bytes >= spacing_bytes
-            or now >= self._marked_at + MARK_INTERVAL_S
-        ):
+        frames = self._lanes.take(min(bytes_max, spacing_bytes), is_blocked=self.is_blocked)
+        sent_bytes = self._sent_bytes = self._sent_bytes + sum(map(len, frames))
+        self.is_blocked = sent_bytes - self._acked_bytes >= self.window_bytes
+        if sent_bytes - self._marked_bytes >= spacing_bytes or now >= self._mark_due_at:
             frames.append(self._mark(now))
-        self._has_backlog = self._has_backlog and bool(lanes)
+        if self._has_backlog:
+            self._has_backlog = bool(self._lanes)
         return frames
 
     def _mark(self, now: float) -> bytes:
         """Return a frame that asks the peer to acknowledge everything that was taken so far."""
         offset = self._marked_bytes = self._sent_bytes
         self._marks.append(_Mark(offset, now, offset - self._acked_bytes, self._has_backlog))
-        self._marked_at, self._has_backlog = now, True
+        self._mark_due_at, self._has_backlog = now + MARK_INTERVAL_S, True
         return number_frame(Kind.PING, FIRST_MARK + offset)
 
     def on_ack(self, number: int, now: float) -> None:
@@ -111,6 +105,7 @@ class Pacer:
             self._samples.append(_Sample(bytes_per_s, now - mark.sent_at, mark.ahead_bytes))
         if len(self._samples) >= SAMPLES_MIN:
             self._resize()
+        self.is_blocked = self._sent_bytes - self._acked_bytes >= self.window_bytes
 
     def _resize(self) -> None:
         samples = self._samples
@@ -122,5 +117,9 @@ class Pacer:
         window_bytes = int(bytes_per_s * (2 * self._latency_s + QUEUEING_S))
         if bytes_per_s < FAULTY_BYTES_PER_S:
             window_bytes = max(window_bytes, SOCKET_BYTES)
-        self.window_bytes = max(window_bytes, MARKS_PER_WINDOW * SPACING_BYTES_MIN)
-        self._spacing_bytes = min(self.window_bytes // MARKS_PER_WINDOW, SPACING_BYTES_MAX)
+        self._set_window(max(window_bytes, MARKS_PER_WINDOW * SPACING_BYTES_MIN))
+
+    def _set_window(self, window_bytes: int) -> None:
+        self.window_bytes = window_bytes
+        self._spacing_bytes = min(window_bytes // MARKS_PER_WINDOW, SPACING_BYTES_MAX)
+        self._lanes.limit_chunks(self._spacing_bytes)

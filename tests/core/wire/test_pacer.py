@@ -20,7 +20,8 @@ class Path:
         self.bytes_per_s, self.round_trip_s = bytes_per_s, round_trip_s
         self.iteration_s = 0.0
         """The receiver reads only at multiples of this time."""
-        self.pacer, self.lanes = Pacer(), Lanes(WireLimits())
+        self.lanes = Lanes(WireLimits())
+        self.pacer = Pacer(self.lanes)
         self.now = self.busy_until = 0.0
         self.acks, self.order = [], count()
         self.lanes.put(b"heartbeat", Lane.URGENT)
@@ -28,7 +29,7 @@ class Path:
         self.acknowledge()
 
     def write(self):
-        frames = self.pacer.take(self.lanes, 32 * 1024, self.now)
+        frames = self.pacer.take(32 * 1024, self.now)
         for frame in frames:
             self.busy_until = max(self.busy_until, self.now) + len(frame) / self.bytes_per_s
             if frame[4] == Kind.PING:
