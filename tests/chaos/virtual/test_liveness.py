@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 
 import pytest
@@ -13,6 +14,7 @@ from quorate.chaos.virtual.liveness.configuration import Conditions, draw_option
 from quorate.chaos.virtual.seeds import Task
 from quorate.core.errors import UsageError
 from quorate.core.group.lease_keeper import LeaseKeeper
+from quorate.core.group.requests import KEEPALIVE, Requests
 from quorate.core.wire.relay import Relay
 
 TASK = Task(("liveness",))
@@ -133,12 +135,25 @@ def test_the_checker_sees_an_agent_fail_over() -> None:
     assert TASK.run(options).counts["agent_moves"] == 1
 
 
-def test_renewals_without_hedging_cost_a_healthy_host_its_agent(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize("is_hedged", [True, False])
+def test_only_hedging_keeps_agents_in_place_while_renewals_are_stuck(
+    is_hedged: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(LeaseKeeper, "_on_hedge", lambda self, peer, args, reply: reply(None))
-    report = TASK.run(TASK.options(REGRESSIONS["renewals behind large writes"]))
-    assert "healthy host" in report.findings[0]
+    ask, asked_at = Requests.ask, []
+
+    async def ask_late(self, peer, method, args, timeout_s):
+        if method == KEEPALIVE and peer != self._host_id:
+            now = asyncio.get_running_loop().time()
+            asked_at.append(now)
+            if 3 < now - asked_at[0] < 5.2:
+                await asyncio.sleep(asked_at[0] + 5.2 - now)
+        return await ask(self, peer, method, args, timeout_s)
+
+    monkeypatch.setattr(Requests, "ask", ask_late)
+    if not is_hedged:
+        monkeypatch.setattr(LeaseKeeper, "_on_hedge", lambda self, peer, args, reply: reply(None))
+    options = draw_options(0, seconds=5, faults=["broken_link"], hosts=5, leader_is_faulty=False)
+    assert TASK.run(options).counts["agent_moves"] == (0 if is_hedged else 1)
 
 
 def test_the_busy_link_of_a_host_with_narrow_links_is_not_relayed(

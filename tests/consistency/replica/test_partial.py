@@ -90,7 +90,7 @@ def test_updates_of_an_unknown_actor_are_refused() -> None:
     body = encode_batch(Batch(99, 0, 1, 5, [update]))
     town["a"].replica.on_message("b", message("push", b=[body], w=[0, 0]))
     assert town["a"].get("k") is None
-    assert any("99" in text for text in town["a"].notes.problems)
+    assert town["a"].replica.statistics()["incoming"]["unknown"] == 1
     stranger = town["c"].replica.actor
     with pytest.raises(UsageError, match="claims to be actor"):
         town["a"].replica.on_message("b", message("hello", h={stranger: 1}, v={}, r=True))

@@ -19,7 +19,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
-from quorate.hosts.agents.activation.pace import Pace
+from quorate.hosts.agents.activation.pace import TurnGate
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.health.backups import Backups
 from quorate.hosts.agents.health.restarts import Restarts
@@ -124,7 +124,7 @@ class MiniEngine:
         self.now = host.group.clock.monotonic
         self.problems: list[str] = []
         loop: Any = world.mini.loop
-        self.pace = Pace(loop, self.now)
+        self.pace = TurnGate(loop, self.now)
         self.mailboxes = LineStatistics()
         self.world = SimpleNamespace(
             group=host.group,
