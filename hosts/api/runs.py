@@ -19,6 +19,7 @@ from quorate.hosts.api.fields import (
     NULLABLE,
     After,
     Amount,
+    Empty,
     Header,
     Limit,
     Object,
@@ -29,6 +30,7 @@ from quorate.hosts.api.fields import (
 )
 from quorate.hosts.api.operation import EVENTS, Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pages import Page, budget, cursor, first_of
+from quorate.hosts.api.repeating import unless_finished
 from quorate.hosts.cli import agent_tables, run_timeline, tables
 from quorate.hosts.cli.terminal import word
 
@@ -426,6 +428,59 @@ async def retry(call: Call, request: RetryRun) -> Id:
     """Retry a run."""
     await (await find(call, request)).retry(request.step, **call.change)
     return Id(request.id)
+
+
+class DeletedRun(Struct):
+    deleted: bool
+
+
+@Operation(
+    "runs.delete",
+    f"DELETE {RUN}",
+    python="Run.delete",
+    command=Command(
+        "run delete", show=lambda body, _: "deleted" if body["deleted"] else "it does not exist"
+    ),
+)
+async def delete(call: Call, request: OneRun) -> DeletedRun:
+    """Delete an ended run with its steps, messages and output."""
+    run = call.host.runs.get(request.id)
+    return DeletedRun(await unless_finished(call, f"run.delete\0{request.id}", run.delete))
+
+
+class RunRetention(Struct):
+    seconds: Seconds
+
+
+class SetRetention(Struct):
+    seconds: Annotated[Seconds, "How long a run is kept after it has ended"]
+
+
+def _show_retention(body: Any, args: object) -> str:
+    return f"ended runs are kept for {body['seconds']:.15g} s"
+
+
+@Operation(
+    "runs.retention",
+    "GET /v1/run-retention",
+    python="Runs.retention",
+    command=Command("run retention", show=_show_retention),
+)
+async def retention(call: Call, request: Empty) -> RunRetention:
+    """Get the retention of ended runs."""
+    return RunRetention(await call.host.runs.retention(timeout=call.timeout))
+
+
+@Operation(
+    "runs.set_retention",
+    "PUT /v1/run-retention",
+    python="Runs.set_retention",
+    command=Command("run set-retention", show=_show_retention),
+)
+async def set_retention(call: Call, request: SetRetention) -> RunRetention:
+    """Set the retention of ended runs for the whole cluster."""
+    await call.host.runs.set_retention(request.seconds, **call.change)
+    return RunRetention(request.seconds)
 
 
 # --- Schedules ------------------------------------------------------------------------------------

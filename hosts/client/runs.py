@@ -24,6 +24,7 @@ from quorate.hosts.agents.runs.runs import (
     _Call,  # pyright: ignore[reportPrivateUsage]  # of the class that is inherited from
     _check_limit,  # pyright: ignore[reportPrivateUsage]  # the same
     _taken,  # pyright: ignore[reportPrivateUsage]  # the same
+    check_retention,
 )
 from quorate.hosts.agents.runs.schedules import Schedule
 from quorate.hosts.agents.runs.timeline import PAGE_ENTRIES_MAX, check_page
@@ -109,6 +110,12 @@ class RemoteRun(Run[R]):
     async def retry(self, step: str = "", **change: Unpack[Change]) -> None:
         self.heard = await self._way.order("run.retry", self.id, step, **change)
 
+    async def delete(self, *, timeout: float | None = None) -> bool:
+        name, seconds = WIRE_PREFIX + "runs.delete", self._way.seconds(timeout)
+        answer = await self._way.link.change(name, seconds, None, {"id": self.id})
+        self.heard = NotFound(f"run {self.id!r} was deleted")
+        return answer["deleted"]
+
     def watch(self, *, after: int = 0) -> RunWatch:
         return cast(RunWatch, Following(self._way.link, "run.watch", self.id, cursor=after))
 
@@ -185,6 +192,13 @@ class RemoteRuns(Runs):
         if isinstance(rows, Page):
             return rows
         return Page(rows, following(rows, limit // 2, lambda one: one.name))
+
+    async def retention(self, *, timeout: float | None = None) -> float:
+        return (await self._request("runs.retention", timeout))["seconds"]
+
+    async def set_retention(self, seconds: float, **change: Unpack[Change]) -> None:
+        fields = {"seconds": check_retention(seconds)}
+        await self._way.order(WIRE_PREFIX + "runs.set_retention", fields, **change)
 
     def get(self, id: str) -> Run[Any]:
         return RemoteRun(self._way, check_id(id), None)

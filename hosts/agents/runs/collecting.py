@@ -1,7 +1,8 @@
-"""Deletes ended runs by age.
+"""Deletes ended runs, by age or on request.
 
 The leader's host finds them through a replicated index by the cluster time of their end, and goes
 on until none is due. A transaction deletes many runs, and nothing if one of them changed meanwhile.
+A run's own row goes last, so a new run with its ID never finds the old steps.
 """
 
 from __future__ import annotations
@@ -23,11 +24,13 @@ from quorate.hosts.agents.runs.rows import (
     RunRow,
     agent_and_id,
     read_run,
+    stamped,
 )
 from quorate.hosts.model.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.core.machine.commands import Command
+    from quorate.core.machine.machine import Machine
     from quorate.core.machine.records import KvRecord
     from quorate.hosts.model.environment import AgentWorld
 
@@ -36,7 +39,14 @@ ENDED: Final = "quorate.runs.ended"
 PARTS: Final = (STEPS, MAIL, PIECES)
 """The namespaces of the other rows of a run, whose keys start with `id*`."""
 KEPT_S: Final = 7 * 86_400.0
-"""How long an ended run is retained."""
+"""How long an ended run is retained by default."""
+RETENTION_MIN_S: Final = 60.0
+"""Leaves a caller that waits for the result time to read it, even across an election."""
+RETENTION_MAX_S: Final = 100 * 365 * 86_400.0
+SETTINGS: Final = "quorate.runs.settings"
+RETENTION_KEY: Final = "retention"
+RETENTION_VERSION: Final = 8
+"""From this command version on, every possible leader reads the stored retention."""
 INDEX_AGAIN_S: Final = 86_400.0
 """Hosts of earlier releases do not index the runs that they end, so a slow pass does."""
 INDEX_PAGES_MAX: Final = 50
@@ -55,7 +65,7 @@ def closing(listed: KvRecord, run: RunRow | None) -> Command:
         listed: Its row among the open runs. The command does nothing if that has changed.
         run: The ended run, or None if it was deleted.
     """
-    same = commands.compare(listed.key, "version", "=", listed.version, ns=OPEN_RUNS)
+    same = commands.compare(listed.key, "mod", "=", listed.mod_revision, ns=OPEN_RUNS)
     indexed = [] if run is None else [indexing(agent_and_id(listed.key)[1], run)]
     return commands.txn([same], [commands.delete(listed.key, OPEN_RUNS), *indexed])
 
@@ -67,6 +77,40 @@ def _ended_key(ended_ms: int, id_: str) -> str:
 def indexing(id_: str, run: RunRow) -> Command:
     """Return the write that adds an ended run to the index."""
     return commands.put(_ended_key(run.changed_ms, id_), codec.dumps(None), ns=ENDED)
+
+
+def retention_s(machine: Machine) -> float:
+    """Return how long the cluster retains an ended run."""
+    row = machine.kv_get(RETENTION_KEY, SETTINGS)
+    return KEPT_S if row is None else codec.loads(row.value)
+
+
+def is_being_deleted(machine: Machine, id_: str) -> bool:
+    """Return whether `next_deletes` has deleted some rows of a run, but not yet all."""
+    return machine.kv_get(_ended_key(0, id_), ENDED) is not None
+
+
+def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
+    """Return the next transaction's writes for deleting the ended run that has this row.
+
+    A run that needs several transactions is first indexed under the time 0. The leader then
+    finishes an interrupted deletion, and `retry()` refuses the run.
+    """
+    id_, room = record.key, DELETES_AT_ONCE - 3
+    deletes = list(islice(_part_deletes(machine, id_), room))
+    if len(deletes) < room:
+        times_ms = (0, read_run(record.value).changed_ms)
+        unlist = [commands.delete(_ended_key(at_ms, id_), ENDED) for at_ms in times_ms]
+        return [*deletes, *unlist, commands.delete(id_, RUNS)]
+    if is_being_deleted(machine, id_):
+        return deletes
+    # Writing the run's row again makes a concurrent `retry()` fail its comparison.
+    mark = commands.put(_ended_key(0, id_), codec.dumps(None), ns=ENDED)
+    return [mark, commands.put(id_, stamped(read_run(record.value).encode()), ns=RUNS)]
+
+
+def _part_deletes(machine: Machine, id_: str) -> Iterator[Command]:
+    return (commands.delete(row.key, ns) for ns in PARTS for row in machine.kv_rows(f"{id_}*", ns))
 
 
 class RunCleanup(LeaderTask):
@@ -98,7 +142,8 @@ class RunCollector(RunCleanup):
             await asyncio.sleep(0)
         start = ""
         while self._group.leads and not self._group.time.is_stale:
-            stop = _ended_key(self._group.time.now_ms() - int(KEPT_S * 1000), "")
+            retention_ms = int(retention_s(self._group.machine) * 1000)
+            stop = _ended_key(max(1, self._group.time.now_ms() - retention_ms), "")
             first = self._group.machine.kv_range(start=start, stop=stop, ns=ENDED, limit=1)
             if not first:
                 return
@@ -156,11 +201,11 @@ class RunCollector(RunCleanup):
         same = commands.compare(id_, "mod", "=", row.mod_revision, ns=RUNS)
         if run.status not in OVER:
             yield same, [unlist]
-        elif _ended_key(run.changed_ms, id_) != listed.key:  # it was retried, and ended again
-            yield same, [unlist, indexing(id_, run)]
+        elif listed.key not in (_ended_key(0, id_), _ended_key(run.changed_ms, id_)):
+            yield same, [unlist, indexing(id_, run)]  # it was retried, and ended again
         else:
             room = DELETES_AT_ONCE - 2
-            parts = (commands.delete(key, ns) for ns in PARTS for key in self._keys(id_, ns))
+            parts = _part_deletes(machine, id_)
             deletes = list(islice(parts, room))
             if len(deletes) < room:
                 yield same, [*deletes, commands.delete(id_, RUNS), unlist]
@@ -168,6 +213,3 @@ class RunCollector(RunCleanup):
             while deletes:
                 yield same, deletes
                 deletes = list(islice(parts, room))
-
-    def _keys(self, id_: str, namespace: str) -> Iterator[str]:
-        return (row.key for row in self._group.machine.kv_rows(f"{id_}*", namespace))

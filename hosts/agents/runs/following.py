@@ -111,7 +111,7 @@ async def check_suspension(group: Group, id_: str) -> None:
         StepsChanged: The run stays suspended.
     """
     record, run = find_run(group, id_)
-    same = commands.compare(id_, "version", "=", record.version, ns=RUNS)
+    same = commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)
     with suppress(Unavailable):
         await group.propose(commands.txn([same], [waking(id_, run)]), 1000, None)
         while True:

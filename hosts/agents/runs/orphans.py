@@ -134,7 +134,7 @@ class OrphanedRuns(RunCleanup):
         now_ms = self._group.time.now_ms()
         failed = run._replace(status="failed", error=why, changed_ms=now_ms, suspended="")
         command = commands.txn(
-            [commands.compare(id_, "version", "=", record.version, ns=RUNS)],
+            [commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)],
             [
                 commands.put(id_, stamped(failed.encode()), ns=RUNS),
                 commands.delete(listed.key, OPEN_RUNS),

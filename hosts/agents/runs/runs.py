@@ -10,12 +10,16 @@ from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 
+from quorate.core import codec
 from quorate.core.errors import NotCommitted, RunStarted, UsageError
 from quorate.core.group.once import Change
+from quorate.core.group.rows import check_number
+from quorate.core.machine import commands, results
 from quorate.core.pages import LocalPages, Pages, paged
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
+from quorate.hosts.agents.runs import collecting
 from quorate.hosts.agents.runs.keys import check_key
 from quorate.hosts.agents.runs.listing import Listing, Order, Query
 from quorate.hosts.agents.runs.run import Run
@@ -81,6 +85,12 @@ def _taken(call: object, what: str, misplaced: tuple[object, ...]) -> _Call:
 def _check_limit(limit: object) -> None:
     if type(limit) is not int or not 0 < limit <= PAGE_ROWS_MAX:
         raise UsageError(f"limit= must be an integer from 1 to {PAGE_ROWS_MAX}, not {limit!r:.60}")
+
+
+def check_retention(seconds: float) -> float:
+    """Return the retention as a float. Raises `UsageError`."""
+    low, high = collecting.RETENTION_MIN_S, collecting.RETENTION_MAX_S
+    return float(check_number("the retention of runs in seconds", seconds, low, high))
 
 
 class Runs:
@@ -282,6 +292,44 @@ class Runs:
                 return found
             after = part[-1].name
             await asyncio.sleep(0)
+
+    async def retention(self, *, timeout: float | None = None) -> float:
+        """Return how long the cluster keeps a run after it has ended.
+
+        Args:
+            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
+
+        Returns:
+            The retention in seconds. It is 7 days unless `set_retention` has changed it.
+
+        Raises:
+            Unavailable: The cluster did not answer in time.
+        """
+        return collecting.retention_s(await self._group.read_point("linearizable", timeout))
+
+    async def set_retention(self, seconds: float, **change: Unpack[Change]) -> None:
+        """Set how long the cluster keeps a run after it has ended.
+
+        The setting is stored, and also applies to the runs that have already ended.
+
+        Args:
+            seconds: The retention, from 60 seconds to 100 years.
+            **change: `timeout` in seconds, `request_id` and `retry`.
+
+        Raises:
+            UsageError: `seconds` is out of range.
+            Unavailable: The cluster did not answer in time, or a member runs a release with a
+                fixed retention.
+        """
+        group, value = self._group, codec.dumps(check_retention(seconds))
+        if remedy := group.versions.why_not(collecting.RETENTION_VERSION):
+            raise NotCommitted(
+                f"the retention of runs needs a release that supports it on every member: {remedy}"
+            )
+        put = commands.put(collecting.RETENTION_KEY, value, ns=collecting.SETTINGS)
+        options = change.get("timeout"), change.get("request_id"), change.get("retry")
+        _, _, answer = await group.once.propose(collecting.SETTINGS, put, len(value), *options)
+        results.raise_for(answer, "set the retention of runs")
 
     def get(self, id: str) -> Run[Any]:
         """Return a handle for a run, without checking that the run exists.

@@ -291,11 +291,11 @@ class RunsHere(Deliveries):
         pause_s, timer = self._backoffs.pop(id_, (0.0, None))
         if timer is not None:
             timer.cancel()
-        if run.status in OVER:
+        if running.has_continued or running.journal.is_deleted:
+            self._look_up(name, id_)
+        elif run.status in OVER:
             self._counts["done"] += 1
             self._spawn(self._close(name, id_), f"close run {id_}")
-        elif running.has_continued:
-            self._look_up(name, id_)
         else:
             waits = run.suspended and not run.cancelled and not running.journal.was_woken()
             pause_s = min(SUSPENDED_MAX_S, max(AGAIN_S, 2 * pause_s)) if waits else AGAIN_S
@@ -354,7 +354,7 @@ class RunsHere(Deliveries):
         if record is None or running.rests_until(IN_MEMORY_S) != until_ms:
             return
         command = commands.txn(
-            [commands.compare(key, "version", "=", record.version, ns=OPEN_RUNS)],
+            [commands.compare(key, "mod", "=", record.mod_revision, ns=OPEN_RUNS)],
             [commands.put(key, codec.dumps(until_ms), ns=OPEN_RUNS)],
         )
         with suppress(QuorateError):

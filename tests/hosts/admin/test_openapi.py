@@ -115,6 +115,7 @@ async def _make(ask: Tour) -> None:
     run_id = (await ask("POST /v1/runs", {**call, "delay": 3600}))["id"]
     await ask("POST /v1/runs/{id}/retry", {}, id="nothing", no=404)
     await ask("POST /v1/runs/{id}/cancel", id=run_id)
+    await ask("PUT /v1/run-retention", {"seconds": 3600})
     await ask("PUT /v1/schedules/{name}", {**call, "every": 86_400})
     await ask("PUT /v1/topics/{name}", {"ttl": 3600})
     await ask("POST /v1/topics/{name}/messages?consistency=strong", {"subject": "s", "value": 1})
@@ -143,8 +144,9 @@ async def _end(ask: Tour) -> None:
     await ask("POST /v1/agents:stop-matching", {"text": "y"})
     await ask("POST /v1/leases/{lease}/keepalive", lease=lease)
     await ask("POST /v1/queues/{name}/jobs/{id}/cancel", id="nothing")
+    await ask("DELETE /v1/runs/{id}", id="nothing")
     for path, methods in PAGE["paths"].items():
-        if "delete" in methods and "{member}" not in path:
+        if "delete" in methods and "{member}" not in path and f"DELETE {path}" not in ask.asked:
             await ask(f"DELETE {path}", lease=lease)
 
 

@@ -90,6 +90,8 @@ CHANGES: dict[str, tuple[str, object]] = {
     "post_v1_runs_id_send": ("runs/post_v1_runs/send", {"name": "note"}),
     "post_v1_runs_id_cancel": ("runs/post_v1_runs/cancel", None),
     "post_v1_runs_id_retry": ("runs/post_v1_runs/retry", None),
+    "delete_v1_runs_id": ("runs/nothing", None),
+    "put_v1_run_retention": ("run-retention", {"seconds": 3600}),
     "put_v1_schedules_name": ("schedules/daily", {**WAIT, "every": 86_400}),
     "delete_v1_schedules_name": ("schedules/daily", None),
     "post_v1_queues_name_jobs": ("queues/other/jobs", {"value": 1}),

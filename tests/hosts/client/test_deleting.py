@@ -1,7 +1,13 @@
-"""Topics, limits and breakers can be deleted from a client and over HTTP."""
+"""Topics, limits, breakers and runs can be deleted from a client and over HTTP."""
+
+import asyncio
 
 import aiohttp
+import pytest
 
+from quorate.core.errors import NotFound, Refused, UsageError
+from quorate.hosts.cli.main import main
+from tests.hosts.agents.runs.test_retention import Echo
 from tests.hosts.client.world import connected, scenario
 
 
@@ -29,3 +35,31 @@ async def test_from_a_client_and_over_http():
         }.items():
             async with http.delete(f"http://{host.admin_address}/v1/{path}") as got:
                 assert await got.json(content_type=None) == expected
+
+
+@scenario
+async def test_runs_and_their_retention_from_a_client_and_the_command_line(capsys):
+    async with connected() as (host, client):
+
+        async def command(*words):
+            arguments = ["run", *words, "--admin", str(host.admin_address)]
+            return await asyncio.to_thread(main, arguments), capsys.readouterr().out.strip()
+
+        await client.runs.set_retention(120, retry=2)
+        with pytest.raises(UsageError):
+            await client.runs.set_retention(1)
+        assert await command("retention") == (0, "ended runs are kept for 120 s")
+        assert await command("set-retention", "3600") == (0, "ended runs are kept for 3600 s")
+        assert await client.runs.retention() == 3600
+        echo = await host.agents.start(Echo, "echo")
+        run = await client.runs.start(client.agents.get(Echo, "echo").wait())
+        with pytest.raises(Refused):
+            await run.delete()
+        await run.send("go")
+        await run
+        assert [await run.delete(), await run.delete()] == [True, False]
+        with pytest.raises(NotFound):
+            run.describe()
+        await (await host.runs.start(echo.echo(1), request_id="r"))
+        assert await command("delete", "r") == (0, "deleted")
+        assert await command("delete", "r") == (0, "it does not exist")
