@@ -74,6 +74,7 @@ nav:
       - backup.md
       - security.md
       - monitoring.md
+      - disk-space.md
   - Concepts:
       - cluster.md
       - clients.md

@@ -24,8 +24,7 @@ CopyReply = Callable[[BaseException | None], object]
 class Copier:
     """Runs each copy on its own thread, which also calls the reply. Raises `lmdb.Error`."""
 
-    def __init__(self, env: lmdb.Environment) -> None:
-        self._env = env
+    def __init__(self) -> None:
         self._threads: list[Thread] = []
         self._running = 0
 
@@ -33,13 +32,13 @@ class Copier:
     def busy(self) -> bool:
         return self._running > 0
 
-    def start(self, path: Path, reply: CopyReply) -> None:
+    def start(self, env: lmdb.Environment, path: Path, reply: CopyReply) -> None:
         self._threads = [thread for thread in self._threads if thread.is_alive()]
-        work = (path, self._env.begin(), reply)
+        work = (env, path, env.begin(), reply)
         thread = Thread(target=self._run, args=work, name=f"copy {path.name}", daemon=True)
-        self._threads.append(thread)
-        self._running += 1
         thread.start()
+        self._threads.append(thread)  # only now, because `wait` may run on another thread
+        self._running += 1
 
     def ended(self) -> None:
         """Record, on the owning thread, that one copy has finished."""
@@ -49,9 +48,11 @@ class Copier:
         for thread in self._threads:
             thread.join()
 
-    def _run(self, path: Path, transaction: Transaction, reply: CopyReply) -> None:
+    def _run(
+        self, env: lmdb.Environment, path: Path, transaction: Transaction, reply: CopyReply
+    ) -> None:
         try:
-            copy_store(self._env, transaction, path)
+            copy_store(env, transaction, path)
         except Exception as error:
             path.unlink(missing_ok=True)
             reply(error)

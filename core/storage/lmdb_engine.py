@@ -11,6 +11,7 @@ thread. That thread syncs the data pages, then the meta page, and begins the nex
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
@@ -33,9 +34,10 @@ from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.storage.folder import free_bytes
 from quorate.core.storage.lmdb_errors import explain_commit
 from quorate.core.storage.lmdb_map import LmdbMap
-from quorate.core.storage.lmdb_open import open_store
+from quorate.core.storage.lmdb_open import FORMAT_TABLE, open_store
 from quorate.core.storage.lmdb_reader import LmdbReader
 from quorate.core.storage.lmdb_writer import LmdbWriter, Op
+from quorate.core.storage.rewrite import OpenFile, Rewrite
 
 CallLater = Callable[[float, Callable[[], object]], object]
 """Runs a callback on the owning thread after some seconds (`loop.call_later`)."""
@@ -80,19 +82,20 @@ class LmdbEngine:
         self.path = Path(path)
         self._call_later = call_later
         self._low_space_bytes = low_space_bytes
-        store = open_store(
-            self.path,
-            tables=tables,
+        self._faults = faults
+        self._open_store = partial(
+            open_store,
+            tables=tuple(tables),
             format_version=format_version,
             identity=identity or {},
             once=once or {},
-            map_size_bytes=min(map_size_bytes, map_size_max_bytes),
             behind_redo=behind_redo,
         )
+        store = self._open_store(self.path, map_size_bytes=min(map_size_bytes, map_size_max_bytes))
         self.store = store
         self.map = LmdbMap(store.env, map_size_max_bytes)
         self._reader = LmdbReader(store.env, store.tables, self.path)
-        self._copier = Copier(store.env)
+        self._copier = Copier()
         self._committer = Committer(store.env, faults, self.path)
         self._writer: LmdbWriter | None = None
         self.refusal: QuorateError | None = None
@@ -102,6 +105,12 @@ class LmdbEngine:
         self._watched = False
         self._waiting: list[Callable[[], object]] = []
         self._after_copy: list[Callable[[], None]] = []
+        self._rewrite: Rewrite | None = None
+        self._after_rewrite: list[Done] = []
+        self._is_held = False
+        """Whether the commit in flight waits for the end of a rewrite."""
+        self._rewrite_failure: QuorateError | None = None
+        """Why the file must not be written. The owner learns it from its next commit."""
         self._counts = {"commits": 0, "records": 0, "bytes": 0, "replays": 0, "full": 0}
         self._closed = False
         tell_children(self)
@@ -131,8 +140,7 @@ class LmdbEngine:
             self._writer = writer
             self._answers.soon(partial(done, None))
             return
-        self._in_flight = (writer, done)
-        self._submit(writer)
+        self._start(writer, done)
 
     def commit_blocking(self) -> None:
         while self._in_flight is not None and self.refusal is None:
@@ -144,8 +152,7 @@ class LmdbEngine:
         if not writer.ops:
             self._writer = writer
             return
-        self._in_flight = (writer, outcomes.append)
-        self._submit(writer)
+        self._start(writer, outcomes.append)
         while not outcomes:
             self._answers.wait()
         if outcomes[0] is not None:
@@ -157,13 +164,18 @@ class LmdbEngine:
         A busy owning thread calls this on each turn (see `JobThread.let_start`). It waits briefly
         (`_HAND_OVER_S`) for the storage thread, and never for the disk.
         """
-        if self._in_flight is None:
+        if not self.is_committing:
             return
         self._committer.thread.let_start(_HAND_OVER_S)
         if self._answers.take():
             return
         if self.store.env.info()["last_txnid"] >= self._commit_id:
             self._answers.wait(_HAND_OVER_S)
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether a commit has started on the file and not ended."""
+        return self._in_flight is not None and not self._is_held
 
     def _take_writer(self) -> LmdbWriter:
         writer = self._writer
@@ -174,11 +186,19 @@ class LmdbEngine:
 
     # --- the steps of a commit --------------------------------------------------------------------
 
+    def _start(self, writer: LmdbWriter, done: Done) -> None:
+        writer.close()
+        self._in_flight = (writer, done)
+        self._is_held = self._rewrite is not None and self._rewrite.holds
+        if self._rewrite_failure is not None:
+            self._answers.leave(partial(self._finish, self._rewrite_failure, None))
+        elif not self._is_held:
+            self._submit(writer)
+
     def _submit(self, writer: LmdbWriter) -> None:
         """Pass the transaction to the storage thread, or replay it on a larger map if it
         overflowed.
         """
-        writer.close()
         if writer.overflowed:
             self._committer.abort(writer.transaction, self._answer(self._replay))
         else:
@@ -208,6 +228,8 @@ class LmdbEngine:
         self._counts["commits"] += 1
         self._counts["records"] += len(writer.ops)
         self._counts["bytes"] += writer.bytes
+        if self._rewrite is not None:
+            self._rewrite.record(writer)
         if (
             fresh is not None
             and self.refusal is None
@@ -255,6 +277,8 @@ class LmdbEngine:
         """End a commit: install the next writer, then call `done`. All commits end here."""
         writer, done = self._current()
         self._in_flight = None
+        if self._rewrite is not None:
+            self._rewrite.on_commit_ended()
         if len(writer.ops) > _FREED_AT_ONCE and self._answers.has_loop:
             self._answers.soon(partial(self._free_slowly, writer.ops))
         if isinstance(outcome, StorageFailed):
@@ -327,6 +351,79 @@ class LmdbEngine:
     def last(self, table: str) -> Record | None:
         return next(iter(self.scan(table, reverse=True, limit=1)), None)
 
+    # --- returning free pages to the file system --------------------------------------------------
+
+    def live_bytes(self) -> int:
+        """Return the size of the pages that hold records, which a rewrite would keep."""
+        return sum(map(self.size_bytes, self.store.tables))
+
+    def rewrite(self, done: Done) -> None:
+        """Replace the data file with a copy that has no free pages, or join a running rewrite.
+
+        Reads and commits continue. `done` gets None, `StorageFull`, `Overloaded` (too much was
+        written meanwhile), `Stopped` or `StorageFailed`. Only a folder that cannot be synced makes
+        the store unusable.
+        """
+        if self.refusal is not None:
+            self._answers.leave(partial(done, self.refusal))
+            return
+        self._rewrite = self._rewrite or Rewrite(self, self._answers, self._on_rewritten)
+        self._after_rewrite.append(done)
+
+    def rewrite_blocking(self) -> None:
+        """Rewrite synchronously and raise any error, for startup."""
+        outcomes: list[Exception | None] = []
+        self.rewrite(outcomes.append)
+        while not outcomes:
+            self._answers.wait()
+        if outcomes[0] is not None:
+            raise outcomes[0]
+
+    def file_mark(self) -> str:
+        """Return the mark that tells a log's file from its copies, or "" for another store."""
+        return self.store.file_mark(self.path) if FORMAT_TABLE in self.store.tables else ""
+
+    def open_copy(self, folder: Path, mark: str) -> OpenFile:
+        """Open a rewrite's copy, which inherits `mark`. This runs on the rewrite's thread."""
+        store = self._open_store(folder, map_size_bytes=self.map.size_bytes)
+        try:
+            if mark:
+                store.inherit_mark(folder, mark)
+        except BaseException:
+            store.close()
+            raise
+        return OpenFile(store, Committer(store.env, self._faults, self.path))
+
+    def adopt(self, copy: OpenFile, transaction: Transaction) -> OpenFile:
+        """Continue in a rewrite's copy, with its open transaction. Return the old file."""
+        old = OpenFile(replace(self.store, lock=copy.store.lock), self._committer)
+        env, tables = copy.store.env, copy.store.tables
+        self.store.env, self.store.tables, self._committer = env, tables, copy.committer
+        self._reader = LmdbReader(env, tables, self.path)
+        self.map.move(env)
+        try:
+            (self._writer or self._current()[0]).move(tables, transaction)
+        except lmdb.Error as error:
+            self._rewrite_failure = self._begin_failed(error)
+        return old
+
+    def release(self, failure: QuorateError | None) -> None:
+        """Start the commit that a rewrite held back. After a `failure`, commits fail with it."""
+        self._rewrite_failure = self._rewrite_failure or failure
+        if self._is_held:
+            self._start(*self._current())
+
+    def close_file(self, file: OpenFile) -> None:
+        """Close a file once its commit and the copies that may read it have ended."""
+        file.committer.thread.stop()
+        self._copier.wait()
+        file.store.close()
+
+    def _on_rewritten(self, error: Exception | None) -> None:
+        waiting, self._after_rewrite, self._rewrite = self._after_rewrite, [], None
+        for done in waiting:
+            done(error)
+
     # --- copies, statistics and shutdown ----------------------------------------------------------
 
     def copy_to(self, path: Path, done: Done) -> None:
@@ -338,7 +435,7 @@ class LmdbEngine:
             self._answers.leave(partial(self._copied, path, done, error))
 
         try:
-            self._copier.start(path, reply)
+            self._copier.start(self.store.env, path, reply)
         except lmdb.Error as error:
             self._answers.soon(partial(done, explain_commit(error, path.parent, 0)))
 
@@ -381,9 +478,10 @@ class LmdbEngine:
             return
         self._closed = True
         self._become(Stopped(f"the store in {self.path} is closed"))
-        self._committer.thread.stop()
-        self._copier.wait()
-        self.store.close()
+        if self._rewrite is not None:
+            self._copier.wait()
+            self._rewrite.close()
+        self.close_file(OpenFile(self.store, self._committer))
 
     # --- thread handoff ---------------------------------------------------------------------------
 

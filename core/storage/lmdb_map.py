@@ -33,6 +33,10 @@ class LmdbMap:
         self.grown = 0
         self._lent = False
 
+    def move(self, env: lmdb.Environment) -> None:
+        """Manage the map of the file that has replaced the previous one."""
+        self._env, self.size_bytes = env, env.info()["map_size"]
+
     def used_bytes(self) -> int:
         """Return the size of the data file, including freed pages that await reuse."""
         return (self._env.info()["last_pgno"] + 1) * self._page_bytes

@@ -17,12 +17,14 @@ from quorate.core.errors import UsageError, WrongDataFolder
 from quorate.core.storage.committer import sync_meta_page
 from quorate.core.storage.engine import Writer
 from quorate.core.storage.file_errors import KEEP_FOLDER, damaged, file_error
+from quorate.core.storage.file_mark import file_mark
 from quorate.core.storage.folder import (
     DATA_FILE,
     FolderLock,
     check_data_file,
     make_folder,
     read_marker,
+    remove_tree,
     sync_folder,
     sync_names,
     write_marker,
@@ -39,6 +41,8 @@ ENGINE_NAME = "lmdb-0.9"
 RECORD_FORMAT = 1
 LIB_VERSION = 0
 """Selects LMDB 0.9. py-lmdb 3 bundles two engines with incompatible files."""
+REWRITE_PREFIX = "rewrite-"
+"""How the name of the folder starts in which `rewrite.py` builds a new data file."""
 
 _FORMAT_KEY = b"format"
 _REDO = "redo 1"
@@ -47,6 +51,8 @@ _COMMANDS, _RELEASE = "commands", "release"
 neither field refuse the store, and show both in their error.
 """
 _IDENTITY_KEY = b"identity"
+_ORIGIN_KEY = b"origin"
+"""In a rewritten log: {the mark of this file: the mark of the file that it continues}."""
 
 
 @dataclass(slots=True)
@@ -83,6 +89,20 @@ class OpenStore:
         if mark is not None:
             facts[_REDO] = f"{mark.salt.hex()} {mark.number}"
         writer.put(FORMAT_TABLE, _FORMAT_KEY, json.dumps(facts, sort_keys=True).encode())
+
+    def file_mark(self, folder: Path) -> str:
+        """Return the mark of a log's data file, which changes with a copy but not a rewrite."""
+        mark = file_mark(folder / DATA_FILE)
+        with self.env.begin() as transaction:
+            origin = _read(transaction, self.tables[FORMAT_TABLE][1], _ORIGIN_KEY, folder)
+        return str((origin or {}).get(mark, mark))
+
+    def inherit_mark(self, folder: Path, mark: str) -> None:
+        """Make `file_mark` return `mark` for this very file. No transaction may be open."""
+        origin = {file_mark(folder / DATA_FILE): mark}
+        with self.env.begin(write=True) as transaction:
+            _write(transaction, self.tables[FORMAT_TABLE][1], _ORIGIN_KEY, origin)
+        sync_meta_page(self.env)
 
     def close(self) -> None:
         self.env.close()
@@ -136,6 +156,8 @@ def _open_locked(
     map_size_bytes: int,
     lock: FolderLock,
 ) -> OpenStore:
+    for leftover in folder.glob(f"{REWRITE_PREFIX}*"):
+        remove_tree(leftover)
     marker = read_marker(folder)
     found = check_data_file(folder, initialised=marker is not None)
     used = 0 if found is None else (found.last_page + 1) * found.page_size_bytes

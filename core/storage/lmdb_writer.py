@@ -92,10 +92,10 @@ class LmdbWriter(Writer):
 
     def delete(self, table: str, key: bytes) -> None:
         if 0 < len(key) <= KEY_BYTES_MAX:
-            self._apply_or_remember((self._database(table), key, key + b"\0", False))
+            self.apply((self._database(table), key, key + b"\0", False))
 
     def delete_range(self, table: str, start: bytes, stop: bytes | None) -> None:
-        self._apply_or_remember((self._database(table), start, stop, False))
+        self.apply((self._database(table), start, stop, False))
 
     @property
     def frees(self) -> bool:
@@ -117,7 +117,16 @@ class LmdbWriter(Writer):
         except lmdb.Error as error:
             self._overflow(error)
 
-    def _apply_or_remember(self, op: Op) -> None:
+    def move(self, tables: dict[str, Table], transaction: Transaction) -> None:
+        """Continue in another environment, with all operations so far."""
+        databases = same_databases(self._tables, tables)
+        self.ops = [(databases[op[0]], *op[1:]) for op in self.ops]
+        self._tables = tables
+        self._transaction = None if self._closed else transaction
+        self.replay(transaction)
+
+    def apply(self, op: Op) -> None:
+        """Add an operation whose record already has its checksum."""
         transaction = self._transaction
         if transaction is None:
             self._remember(op)
@@ -144,6 +153,11 @@ class LmdbWriter(Writer):
             return self._tables[table][1]
         except KeyError:
             raise no_table(table, self._tables) from None
+
+
+def same_databases(old: dict[str, Table], new: dict[str, Table]) -> dict[Any, Any]:
+    """Map the database handles of one environment to those of another."""
+    return {database: new[name][1] for name, (_, database) in old.items()}
 
 
 def apply_op(transaction: Transaction, op: Op) -> None:

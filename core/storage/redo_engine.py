@@ -64,7 +64,7 @@ class RedoEngine:
         **more: Any,
     ) -> None:
         self.path, self._tables, self._call_later = path, tuple(tables), call_later
-        lmdb = self._lmdb = LmdbEngine(
+        lmdb = self.lmdb = LmdbEngine(
             path,
             tables=self._tables,
             post=post,
@@ -118,12 +118,12 @@ class RedoEngine:
 
         That commit goes directly to LMDB, because they check its format before the redo files.
         """
-        if version > self._lmdb.store.command_version:
-            self._lmdb.store.require_commands(version)
+        if version > self.lmdb.store.command_version:
+            self.lmdb.store.require_commands(version)
 
     @property
     def _is_format_stored(self) -> bool:
-        return self._stored_facts is self._lmdb.store.facts
+        return self._stored_facts is self.lmdb.store.facts
 
     def commit(self, done: Done) -> None:
         if self._refusal is not None or (self._writer is not None and not self._writer.writes):
@@ -147,7 +147,7 @@ class RedoEngine:
             if self._in_file:
                 self._answers.wait()
             else:
-                self._lmdb.commit_blocking()
+                self.lmdb.commit_blocking()
         if self._refusal is not None:
             raise self._refusal
         if self._marked or (self._writer is not None and self._writer.writes):
@@ -155,7 +155,7 @@ class RedoEngine:
             self._begin(outcome.append)
             self._go_through(go_on=False)
             if not outcome:
-                self._lmdb.commit_blocking()
+                self.lmdb.commit_blocking()
             if outcome[0] is not None:
                 raise outcome[0]
 
@@ -198,7 +198,7 @@ class RedoEngine:
             writer = self._flight[0]
             go_on = go_on and self._files is not None and self._has_room(writer.bytes)
             mark = Mark(os.urandom(SALT_BYTES), 0) if go_on else None
-            self._hand_over(writer, mark, partial(self._went_through, mark, self._lmdb.store.facts))
+            self._hand_over(writer, mark, partial(self._went_through, mark, self.lmdb.store.facts))
 
     def _went_through(
         self, mark: Mark | None, facts: dict[str, object], error: Exception | None
@@ -207,7 +207,7 @@ class RedoEngine:
             self._stored_facts = facts
             self._active, self._frozen = Layer(self._tables), None
             self._mark, self._marked, self._at, self._due = mark, mark is not None, 0, False
-        self._refusal = self._refusal or self._lmdb.refusal
+        self._refusal = self._refusal or self.lmdb.refusal
         self._finish(error)
 
     def _finish(self, error: Exception | None) -> None:
@@ -241,24 +241,24 @@ class RedoEngine:
     def _hand_over(self, more: RedoWriter, mark: Mark | None, done: Done) -> None:
         """Commit to LMDB everything that it lacks, plus `more` and the new mark."""
         try:
-            writer = need(self._lmdb.writer())
+            writer = need(self.lmdb.writer())
             for layer in (self._frozen, self._active):
                 for part in layer.slices(layer.records) if layer else ():
                     put_all(writer, part)
             more.repeat_on(writer)
             if mark or self._marked or not self._is_format_stored:
-                self._lmdb.store.put_redo_mark(writer, mark)
+                self.lmdb.store.put_redo_mark(writer, mark)
         except Exception as error:  # this runs in a callback, where an exception would be lost
             self._refusal = StorageFailed(f"the store in {self.path} cannot be written: {error}")
             done(self._refusal)
         else:
-            self._lmdb.commit(done)
+            self.lmdb.commit(done)
 
     def _followed(self, error: Exception | None) -> None:
         self._following = False
         if error is None:
             self._frozen = None
-        self._refusal = self._refusal or self._lmdb.refusal
+        self._refusal = self._refusal or self.lmdb.refusal
         if error or self._refusal or not self._has_room(0):
             self._mark = None
         if self._flight is not None and not self._in_file:
@@ -268,7 +268,7 @@ class RedoEngine:
 
     def _has_room(self, more_bytes: int) -> bool:
         try:
-            room_bytes = min(self._lmdb.map.room_bytes(), free_bytes(self.path))
+            room_bytes = min(self.lmdb.map.room_bytes(), free_bytes(self.path))
         except OSError:  # the folder has been renamed
             return False
         return room_bytes > ROOM_FILES * FILE_BYTES_MAX + 2 * more_bytes
@@ -277,7 +277,7 @@ class RedoEngine:
 
     def poll(self) -> None:
         if not self._in_file:
-            self._lmdb.poll()
+            self.lmdb.poll()
         elif self._files is not None:
             self._files.thread.let_start(HAND_OVER_S)
             self._answers.take()
@@ -295,7 +295,7 @@ class RedoEngine:
     # --- reading ----------------------------------------------------------------------------------
 
     def get(self, table: str, key: bytes) -> bytes | None:
-        value = self._lmdb.get(table, key)
+        value = self.lmdb.get(table, key)
         for layer in (self._frozen, self._active):
             value = layer.tables[table].records.get(key, value) if layer else value
         return value
@@ -311,21 +311,21 @@ class RedoEngine:
     ) -> list[Record]:
         layers = [one for one in (self._frozen, self._active) if one and one.records]
         if not layers or table not in self._tables:
-            return self._lmdb.scan(table, start, stop, reverse=reverse, limit=limit)
-        return scan_layers(self._lmdb, layers, table, (start, stop), reverse=reverse, limit=limit)
+            return self.lmdb.scan(table, start, stop, reverse=reverse, limit=limit)
+        return scan_layers(self.lmdb, layers, table, (start, stop), reverse=reverse, limit=limit)
 
     def last(self, table: str) -> Record | None:
         return next(iter(self.scan(table, reverse=True, limit=1)), None)
 
     def size_bytes(self, table: str) -> int:
-        return self._lmdb.size_bytes(table) + self._ahead_bytes()
+        return self.lmdb.size_bytes(table) + self._ahead_bytes()
 
     def _ahead_bytes(self) -> int:
         return self._active.bytes + (self._frozen.bytes if self._frozen else 0)
 
     def statistics(self) -> dict[str, object]:
         own = {"redo_commits": self._redone, "redo_bytes": self._ahead_bytes()}
-        return self._lmdb.statistics() | own
+        return self.lmdb.statistics() | own
 
     # --- shutdown ---------------------------------------------------------------------------------
 
@@ -339,7 +339,7 @@ class RedoEngine:
         files, self._files = self._files, None
         if files is not None:
             files.close()
-        self._lmdb.close()
+        self.lmdb.close()
 
 
 class RedoWriter(Writer):

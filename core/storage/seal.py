@@ -19,7 +19,6 @@ from typing import Final, NamedTuple
 from quorate.core import codec, platform
 from quorate.core.errors import StorageFull
 from quorate.core.storage.file_errors import damaged, file_error
-from quorate.core.storage.file_mark import file_mark
 from quorate.core.storage.folder import DATA_FILE, sync_folder
 from quorate.core.storage.private import new_file
 from quorate.core.storage.redo_engine import RedoEngine
@@ -60,6 +59,7 @@ class Seal:
         self._log, self._folder = log, log.path
         stored = self._read()
         try:
+            self._file_mark = log.lmdb.file_mark()
             self.overwritten = self._is_broken(stored)
         except OSError as error:
             raise file_error(error, self._folder, "opening") from error
@@ -70,7 +70,7 @@ class Seal:
     @property
     def mark(self) -> str:
         """A string that changes whenever the log is found to be a copy or overwritten."""
-        mark, overwrites = file_mark(self._folder / DATA_FILE), self._record.overwrites
+        mark, overwrites = self._file_mark, self._record.overwrites
         return f"{mark}.{overwrites}" if overwrites else mark
 
     def renew(self, *, running: bool) -> None:

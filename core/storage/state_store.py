@@ -82,6 +82,11 @@ class StateStore:
         self._epoch = 0
         self._counts = {"flushes": 0, "flushed_records": 0, "full": 0}
 
+    @property
+    def engine(self) -> Engine:
+        """The engine that holds the flushed records. `replace` changes it."""
+        return self._engine
+
     # --- the hot path -----------------------------------------------------------------------------
 
     def get(self, table: str, key: bytes) -> bytes | None:

@@ -64,6 +64,10 @@ HELP = {
     "quorate_overload_lines_refused_total": "Calls that a waiting line refused with Overloaded",
     "quorate_overload_breaker_refused_total": "Agent calls that an open circuit breaker refused",
     "quorate_build_info": "Always 1, labelled with the version of this host",
+    "quorate_disk_file_bytes": "Size of each database file in this host's data folder",
+    "quorate_disk_feature_bytes": "Live data of each feature on this host",
+    "quorate_disk_namespace_bytes": "Live data of the largest namespaces and stores on this host",
+    "quorate_disk_free_pages_bytes": "Space in the database files that compaction would return",
     "quorate_has_leader": "1 while this host knows a leader",
     "quorate_is_leader": "1 while this host is the leader",
     "quorate_leaders_total": "Elections whose winner this host has observed",
@@ -95,6 +99,8 @@ async def scrape(http: web.Request, call: Call, request: Scrape) -> web.Response
     if names is None and SCRAPER in http.headers:
         names = "all"
     stalled = await host.survey.stalled.find() if host.status()["in_service"] else None
+    if host.status()["in_service"]:
+        host.runtime.disk.refresh()
     found = await _statistics_of(host)
     queues = found.get("agents", {}).pop("queues", {})
     text = generate_latest(_Collector(host, {**found, "admin": http.app[COUNTS]()}, names, stalled))

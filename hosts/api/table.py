@@ -21,6 +21,7 @@ WIRE_PREFIX: Final = "api."
 RESOURCES: Final = (
     *("health", "cluster", "clients", "members", "snapshots", "kv", "registry", "leases", "stores"),
     *("partition", "agents", "hosts", "queues", "runs", "topics", "guards", "server", "group"),
+    "disk",
 )
 COMMANDS: Final = {
     "health": ("health", ""),
@@ -36,6 +37,7 @@ COMMANDS: Final = {
     "upgrade": ("cluster", "finalize an upgrade that was postponed"),
     "snapshot": ("snapshots", ""),
     "snapshots": ("snapshots", ""),
+    "disk": ("disk", "disk space: show what uses it, and return free pages"),
     "reachability": ("cluster", ""),
     "statistics": ("cluster", ""),
     "clients": ("clients", ""),

@@ -42,6 +42,7 @@ from quorate.core.storage.redo_engine import RedoEngine
 from quorate.core.storage.seal import Seal
 from quorate.core.storage.state_store import StateStore
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION
+from quorate.hosts.datadir.free_pages import rewrite_at_start
 from quorate.hosts.datadir.private import keep_private
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.settings.native import machine_maker
@@ -124,6 +125,7 @@ class DataFolder:
             )
             self.journal.on_add, self._guarded_up_to = self._guard_entry, GUARDED_VERSION - 1
             self.guard_state()
+            rewrite_at_start(self.log.lmdb, self.state.store.engine)
         except BaseException:
             self.log.close()
             raise
@@ -172,8 +174,8 @@ class DataFolder:
             StorageFull, Overloaded: The snapshot cannot be made now.
         """
         state, journal = self.state, self.journal
-        await _done(state.flush)
-        await _done(lambda done: state.export(lambda i: journal.configuration_at(i)[1], done))
+        await completion(state.flush)
+        await completion(lambda done: state.export(lambda i: journal.configuration_at(i)[1], done))
         latest = state.latest()
         if latest is None:
             raise InvariantBroken("a snapshot was exported but cannot be found")
@@ -237,6 +239,7 @@ class StoreFolder:
         # The replica caches states itself, so the state store keeps no clean records.
         scheduler = cast(Scheduler, loop)
         self.state = StateStore(self._engine, scheduler, tables=STATE_TABLES, clean_records_max=0)
+        rewrite_at_start(self.log.lmdb, self._engine)
 
     def copy_to(self, path: Path, done: Done) -> None:
         """Copy the last flushed states into the new file `path`."""
@@ -257,7 +260,7 @@ def has_stores(path: Path) -> bool:
     return (path / STORES).is_dir()
 
 
-def _done(start: Callable[[Done], None]) -> asyncio.Future[None]:
+def completion(start: Callable[[Done], None]) -> asyncio.Future[None]:
     """Call `start` with a completion callback, and return a future for the outcome."""
     future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 

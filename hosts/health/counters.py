@@ -38,6 +38,7 @@ def statistics_of(runtime: Runtime) -> dict[str, Any]:
         "caches": runtime.caches.statistics(),
         "partition": runtime.partition.statistics(),
         "replication": {"peers": runtime.replication.lag()},
+        "disk": runtime.disk.statistics() | runtime.compactor.statistics(),
         "lasting": runtime.group.lasting.statistics(),
         "overload": {
             "lines": {name: line.statistics() for name, line in lines.items()},

@@ -10,6 +10,7 @@ import shutil
 from contextlib import suppress
 from typing import Any, Final
 
+from quorate.core.errors import QuorateError
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX
 from quorate.core.raft.lag import SLOW_DISK
 from quorate.hosts.runtime import Runtime
@@ -53,9 +54,11 @@ def _store_owners(runtime: Runtime) -> list[str]:
 
 
 def _disk(runtime: Runtime) -> dict[str, int] | None:
-    """Return the free and total bytes of the data folder's disk, or None if they are unknown."""
-    with suppress(OSError):
+    """Return the disk's free and total bytes and the largest copy of a file, or None if unknown."""
+    with suppress(OSError, QuorateError):
         usage = shutil.disk_usage(runtime.folder.path)
         if usage.total:
-            return {"free_bytes": usage.free, "size_bytes": usage.used + usage.free}
+            copies = [file.live_bytes() for file in runtime.disk.files().values()]
+            space = {"free_bytes": usage.free, "size_bytes": usage.used + usage.free}
+            return space | {"copy_bytes": max(copies, default=0)}
     return None

@@ -20,9 +20,9 @@ from quorate.hosts.partition.view import HEARD_S
 BEHIND_ENTRIES: Final = 1000
 BEHIND_UPDATES: Final = 10_000
 LOW_BYTES: Final = 256 << 20
-LOW_RATIO: Final = 0.05
-ENOUGH_BYTES: Final = 2 << 30
-"""This much free space is never reported as low, however large the disk is."""
+LOW_RATIO: Final = 0.1
+ENOUGH_BYTES: Final = 10 << 30
+"""This much free space is never reported as low, unless compaction needs more."""
 CLOCK_APART_S: Final = 5.0
 LASTING_ERRORS_SHOWN: Final = 3
 QUEUES_SHOWN: Final = 3
@@ -250,15 +250,21 @@ def _of_host(found: Findings, host: str, report: Report) -> Iterator[Found]:
         )
     else:
         yield from _of_lag(found, host, report)
-        low_bytes = disk and min(max(LOW_BYTES, LOW_RATIO * disk["size_bytes"]), ENOUGH_BYTES)
-        if disk and disk["free_bytes"] < low_bytes:
+        if disk and disk["free_bytes"] < _low_bytes(disk):
             what = f"the disk of host {host} has only {disk['free_bytes'] >> 20} MiB left"
-            yield Found("disk_low", [host], what, "Free some space, or enlarge the disk.")
+            remedy = "Free some space, or enlarge the disk. `quorate disk usage` shows the data."
+            yield Found("disk_low", [host], what, remedy)
     ahead_s = report.get("clock_ahead_s", 0)
     if abs(ahead_s) >= CLOCK_APART_S:
         how = f"{_span(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'}"
         what = f"the clock of host {host} is {how} that of {found.host}"
         yield Found("clock", [host], what, "Synchronize the clocks of all hosts with NTP.")
+
+
+def _low_bytes(disk: dict[str, int]) -> float:
+    """Return the free space below which a disk is low. Compaction must still have room then."""
+    share_bytes = min(LOW_RATIO * disk["size_bytes"], ENOUGH_BYTES)
+    return max(share_bytes, LOW_BYTES + disk.get("copy_bytes", 0))
 
 
 def _of_lag(found: Findings, host: str, report: Report) -> Iterator[Found]:

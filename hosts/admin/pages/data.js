@@ -1,4 +1,4 @@
-// Stores and topics.
+// Stores, topics and disk space.
 
 function storesView(all, { store, after }) {
   const counted = (one, field) => shown(one[field]) + (one[field + "_more"] ? "+" : "");
@@ -43,4 +43,25 @@ function topicsView(all, { after }) {
     table(["Topic", "Messages", "Size", "Retention", "Consumer groups", "Handlers"], page.topics.map(cells),
       "No topic has messages.", "topics"),
     pager(page.after)]));
+}
+
+function diskView(all) {
+  const sizes = (title, named, id) => table([title, "Size"],
+    Object.entries(named).filter(([, size]) => size).map(([name, size]) => [name, bytes(size)]),
+    "None.", id);
+  const compact = order("Compact", {
+    where: "disk:compact",
+    question: `Compact the files of host ${all.host}?\n\nThe host keeps serving.`,
+    done: ({ files }) => `Host ${all.host} compacted ${count(files.length, "file")}.`,
+  });
+  return live("disk", disk => [
+    pair(
+      card(["Disk space", remark(`on host ${disk.host}`)], sizes("Contents", {
+        "Live data": disk.live_bytes, History: disk.history_bytes, Logs: disk.log_bytes,
+        "Free pages": disk.free_pages_bytes }, "disk-contents"), all.leader && row(compact)),
+      card("Files", sizes("File", disk.file_bytes, "disk-files"))),
+    pair(
+      card("Live data by feature", sizes("Feature", disk.feature_bytes, "disk-features")),
+      card("Largest namespaces", sizes("Namespace", disk.namespace_bytes, "disk-namespaces"))),
+  ]);
 }

@@ -3,7 +3,7 @@
 const VIEWS = {
   cluster: clusterView, agents: agentsView, stores: storesView, topics: topicsView,
   queues: queuesView, runs: runsView, locks: locksView, guards: guardsView, clients: clientsView,
-  partitions: partitionsView, events: eventsView,
+  disk: diskView, partitions: partitionsView, events: eventsView,
 };
 const SIGNS = { ok: "✓", warning: "!", critical: "✕", plain: "…" };
 const STALE_S = 15;

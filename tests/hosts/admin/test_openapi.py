@@ -133,6 +133,7 @@ async def _make(ask: Tour) -> None:
     await ask("POST /v1/queues/{name}/jobs:batch", {"values": [1, 2], "key": "k", "expires": 600})
     await ask("POST /v1/queues/{name}/jobs:purge", {"status": "failed"})
     await ask("POST /v1/queues/{name}/jobs:retry")
+    await ask("POST /v1/disk:compact")
     await ask("POST /v1/snapshots")
     await ask("POST /v1/backup")
 

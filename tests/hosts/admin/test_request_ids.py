@@ -130,11 +130,18 @@ CHANGES: dict[str, tuple[str, object]] = {
     "delete_v1_members_member": ("members/c", None),
     "post_v1_leader_transfer": ("leader:transfer", {}),
     "post_v1_upgrade_finalize": ("upgrade:finalize", None),
+    "post_v1_disk_compact": ("disk:compact", None),
     "post_v1_snapshots": ("snapshots", None),
     "post_v1_backup": ("backup", None),
 }
 """Operation -> a request that may come twice; in the order in which they are sent."""
-TELLS_OF_THE_HOST = ("post_v1_snapshots", "post_v1_backup", "stores", "topics_name_messages")
+TELLS_OF_THE_HOST = (
+    "post_v1_snapshots",
+    "post_v1_backup",
+    "stores",
+    "topics_name_messages",
+    "disk_compact",
+)
 
 
 def test_whatever_changes_something_may_be_sent_again_to_another_host() -> None:

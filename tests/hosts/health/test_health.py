@@ -150,6 +150,8 @@ def test_what_reports_tell_beside():
     for change, said in (
         ({"disk": {"free_bytes": 1 << 30, "size_bytes": 1 << 40}}, "only 1024 MiB left"),
         ({"disk": {"free_bytes": 1 << 30, "size_bytes": 1 << 32}}, "is healthy"),
+        ({"disk": {"free_bytes": 9 << 30, "size_bytes": 1 << 40}}, "only 9216 MiB left"),
+        ({"disk": {"free_bytes": 1 << 30, "size_bytes": 1 << 32, "copy_bytes": 1 << 30}}, "left"),
         ({"commit_index": usual["applied_index"] + 2000}, "b is 2,000 entries behind"),
         ({"store_peers": {"a": {"connected": True, "behind_updates": 10**5}}}, "updates behind"),
         ({"clock_ahead_s": -600}, "10 minutes behind that of a"),
