@@ -131,6 +131,9 @@ async def links_are_cut_and_heal(reader, cluster):
     await reader.sees("h1", "host c is down or cut off")
     for host, price in (("a", 4), ("c", 5)):
         await cluster.hosts[host].store("prices").put("tea", price)
+    await reader.presses("nav a", "Disk")
+    await reader.sees("#disk-contents", "Live data")
+    await reader.sees("#disk-files", "state")
     await reader.presses("nav a", "Partitions")
     await until(lambda: "c" in cluster.hosts["a"].partition.status().unreachable)
     await reader.sees("#view", "partitioned")
