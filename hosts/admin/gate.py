@@ -104,7 +104,7 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
             who = "with the token" if tokens else "without a token"
             if len(tokens) > 1:
                 who += f" of {request[ROLE]}"
-            request.app[TRACE].order(request, who, end)
+            request.app[TRACE].order(request, operation.name, who, end)
 
     async def answer(
         request: web.Request, handler: Next, operation: Operation | None

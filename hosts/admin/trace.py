@@ -1,4 +1,4 @@
-"""The admin API's audit log and counters: every write request, and every refusal.
+"""The admin API's audit log and counters: every administrative change, and every refusal.
 
 A log line gives the role, the source address and the operation, and never a token, a value or an
 argument. Lines that an unauthenticated client can cause are rate-limited, followed by a count of
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
@@ -31,6 +32,15 @@ TOLD: Final = (
 )
 """The body fields that identify a write's target. Arguments and values are never logged."""
 
+DATA_WRITES: Final = re.compile(
+    r"""(api\.)?( kv\.(put|delete) | leases\.\w+ | group\.propose | stores?\.(put|delete|change)
+    | agents\.(start|stop|call|ask|tell|stream|update_meta|keep_dead)
+    | (jobs|queues|topics?)\.(put|put_many|publish|take|exchange|report|settle)
+    | (queues|topics)\.(done|fail|extend|release) | runs?\.(start|start_keyed|send) )""",
+    re.VERBOSE,
+)
+"""The operations that an application calls in its ordinary work. All others are administrative."""
+
 TEXT_CHARS_MAX: Final = 300
 
 
@@ -43,9 +53,10 @@ def _sometimes(what: str) -> Sometimes[str]:
 
 
 class Trace:
-    """The audit log and counters of one admin server."""
+    """The audit log and counters of one admin server. `logs_data` includes the `DATA_WRITES`."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, logs_data: bool = False) -> None:
+        self._logs_data = logs_data
         if orders.level == logging.NOTSET:
             orders.setLevel(logging.INFO)
         self._refusals = _sometimes("refused")
@@ -55,9 +66,11 @@ class Trace:
         """The HTTP server's logger, which gets a traceback for each malformed request."""
         self.http.addHandler(_Into(self.not_understood))
 
-    def order(self, request: web.Request, who: str, end: object) -> None:
-        """Log a write request. `who` describes the token, and `end` the result."""
+    def order(self, request: web.Request, operation: str, who: str, end: object) -> None:
+        """Count and log a write request. `who` describes the token, and `end` the result."""
         self._orders += 1
+        if not self._logs_data and DATA_WRITES.fullmatch(operation):
+            return
         if orders.isEnabledFor(logging.INFO):
             where = address_of(request)
             orders.info("%s from %s, %s: %s", _what(request), where, who, end)

@@ -254,6 +254,11 @@ def _host(commands: Subparsers) -> None:
         help="log level of quorate and of the packages of --agents (default: info)",
     )
     host.add_argument(
+        "--audit-data-writes",
+        action="store_true",
+        help="record ordinary writes in the audit log, beside administrative changes",
+    )
+    host.add_argument(
         "--log-format",
         choices=("text", "json"),
         default="text",

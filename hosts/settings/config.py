@@ -108,6 +108,8 @@ class Settings:
 
     The API also uses at most two fifths of the process's file descriptor limit.
     """
+    audit_data_writes: bool = False
+    """Whether the audit log also records ordinary writes, such as puts, calls and jobs."""
 
     standstill_max_s: float = 5.0
     """How long the event loop may stall before other hosts take over this host's leadership and

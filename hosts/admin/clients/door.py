@@ -61,7 +61,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
         if end == Forbidden.__name__:
             trace.refused(request, f"a client's {name} with the token of {call.role}")
         else:
-            trace.order(request, f"a client's {name}", end)
+            trace.order(request, name.partition(" ")[0], f"a client's {name}", end)
 
     call.host.check()
     request_handler = CallHandler(call.host, call.role, on_order)
