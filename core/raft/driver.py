@@ -29,9 +29,10 @@ from quorate.core.raft.outbox import Message
 from quorate.core.raft.reads import ReadPoints
 from quorate.core.raft.refusals import Refusal
 from quorate.core.raft.state import ReplicatedState, Snapshot
-from quorate.core.raft.transfer import SnapshotReceiver, SnapshotSender
+from quorate.core.raft.transfer import SnapshotReceiver, SnapshotSender, SnapshotSweeper
 
 STORAGE_RETRY_S = 0.5
+SNAPSHOT_CHECK_S = 1.0
 HOUSEKEEP_S = 0.01
 LAG_CHECK_S = 0.04
 SYNC_OVERDUE_S = 0.05
@@ -71,11 +72,13 @@ class RaftDriver:
             self.engine, state, lambda peer, m: net.send(peer, m, bulk=True)
         )
         self.receiver = SnapshotReceiver(self.engine, state, self.engine.outbox.post, self._install)
+        self._sweeper = SnapshotSweeper(state, self.sender, self.receiver)
         self.maintenance = Maintenance(
             self.engine, state, self.sender.held_index, clock, self._state_flushed
         )
         self.engine.on_configuration = hooks.on_configuration
         self.engine.on_notice = hooks.on_notice
+        self._check_snapshots_at = 0.0
         self._running = False
         self._planned = self._in_turn = False
         self._timer: Timer | None = None
@@ -375,6 +378,10 @@ class RaftDriver:
             self.maintenance.tend(now)
         if now - self._lag_checked_at >= LAG_CHECK_S:
             self._check_lag(now)
+        if now >= self._check_snapshots_at:
+            self._check_snapshots_at = now + SNAPSHOT_CHECK_S
+            self.sender.end_hopeless_transfers(now)
+            self._sweeper.tend(now)
 
     def _check_flush(self, now: float, flush_s: float) -> None:
         """Report a flush that hangs, and give up the leadership if another voter's disk works.

@@ -57,6 +57,7 @@ class MachineState:
         machine: Callable[[StateStore], Machine] = Machine,
     ) -> None:
         self._generations = generations
+        self._generation = generation
         self._engine = generations.open(generation)
         self.store = StateStore(self._engine, scheduler, tables=TABLES)
         self.machine = machine(self.store)
@@ -172,11 +173,16 @@ class MachineState:
         self.snapshots.finish(snapshot.id, finished)
 
     def switch(self, generation: str) -> None:
+        self._generation = generation
         self._engine = self._generations.open(generation)
         self.store.replace(self._engine).close()
         self.machine.reload()
         self._durable = (self.machine.applied_index, self.machine.applied_term)
         self._generations.remove_others(generation)
+
+    def discard_snapshots(self) -> None:
+        self.snapshots.discard()
+        self._generations.remove_others(self._generation)
 
     # --- lifecycle --------------------------------------------------------------------------------
 

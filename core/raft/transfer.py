@@ -8,6 +8,7 @@ sent, the follower gets only heartbeats and chunks (S16).
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 from quorate.core import codec
@@ -19,6 +20,10 @@ from quorate.core.raft.state import ReplicatedState, Snapshot
 
 FAILED_TRANSFER_PAUSE_S = 2.0
 """A follower that could not use a snapshot is offered one again after this long."""
+ABSENCE_MAX_S = 30.0
+"""A transfer ends when its follower has been disconnected and silent for this long."""
+UNUSED_MAX_S = 300.0
+"""Snapshot files are deleted when no transfer has used them for this long."""
 
 Send = Callable[[str, Message], object]
 
@@ -53,6 +58,22 @@ class SnapshotSender:
             p.transfer.index for p in self._engine.progress.values() if p.transfer is not None
         ]
         return min(indices, default=None)
+
+    def end_hopeless_transfers(self, now: float) -> None:
+        """End the transfers that would otherwise keep log entries without limit.
+
+        If the log grows by more than the snapshot's size during a transfer, the follower receives
+        more slowly than the group writes. It starts again with a newer snapshot.
+        """
+        engine = self._engine
+        excess_bytes = engine.journal.bytes_since_base - engine.settings.trailing_bytes_max
+        for progress in engine.progress.values():
+            if (transfer := progress.transfer) is None:
+                continue
+            is_absent = not progress.connected and now - progress.heard_at >= ABSENCE_MAX_S
+            is_outdated = transfer.index <= engine.journal.base_index
+            if is_absent or (is_outdated and excess_bytes > 2 * transfer.size):
+                progress.snapshot_failed()
 
     def _start(self, peers: list[str], now: float) -> None:
         snapshot = self._state.latest()
@@ -152,12 +173,14 @@ class SnapshotReceiver:
         self._preparing: str | None = None
         self._from: str | None = None
         self.failures = 0
+        self.chunks = 0
 
     def on_chunk(self, peer: str, message: Message) -> None:
         snapshot = self._described(message)
         if not self._engine.accept_leader(peer, message["term"]):
             return
         self._from = peer
+        self.chunks += 1
         if snapshot.index <= self._engine.commit_index:
             self._answer(snapshot, "installed", snapshot.size)
             return
@@ -221,6 +244,10 @@ class SnapshotReceiver:
     def busy(self) -> bool:
         return self._preparing is not None
 
+    def reset(self) -> None:
+        """Forget the partial snapshot, whose file has been deleted."""
+        self._receiving = None
+
     def _answer(self, snapshot: Snapshot, state: str, offset: int) -> None:
         if self._from is not None:
             message = {
@@ -232,3 +259,30 @@ class SnapshotReceiver:
                 "folder": self._engine.journal.folder_id,
             }
             self._send(self._from, message)
+
+
+class SnapshotSweeper:
+    """Deletes a member's snapshot files once they have been unused for `UNUSED_MAX_S`.
+
+    Each is a whole copy of the state, and a new one can be made at any time.
+    """
+
+    def __init__(
+        self, state: ReplicatedState, sender: SnapshotSender, receiver: SnapshotReceiver
+    ) -> None:
+        self._state = state
+        self._sender = sender
+        self._receiver = receiver
+        self._activity: tuple[Snapshot | None, int] | None = None
+        self._due_at = 0.0
+
+    def tend(self, now: float) -> None:
+        """Note whether the snapshots are in use, and delete them if that is due."""
+        activity = self._state.latest(), self._receiver.chunks
+        in_use = self._receiver.busy or self._sender.held_index() is not None
+        if in_use or activity != self._activity:
+            self._activity, self._due_at = activity, now + UNUSED_MAX_S
+        elif now >= self._due_at:
+            self._due_at = math.inf
+            self._state.discard_snapshots()
+            self._receiver.reset()

@@ -35,6 +35,7 @@ from quorate.core.storage.folder import (
 from quorate.core.storage.generations import StateGenerations
 from quorate.core.storage.private import new_file
 from quorate.core.storage.snapshots import (
+    SNAPSHOTS_KEPT,
     Done,
     ExportDone,
     InstallDone,
@@ -248,6 +249,11 @@ class SnapshotStore:
             self._partial, self._next_offset = None, 0
         self._remove(snapshot_id, "part-manifest", "part")
 
+    def discard(self) -> None:
+        if self._partial is not None:
+            self.drop_partial(self._partial["id"])
+        self._thin_out(0)
+
     # --- the folder -------------------------------------------------------------------------------
 
     def _recover(self) -> None:
@@ -289,8 +295,8 @@ class SnapshotStore:
         self._complete[manifest["id"]] = manifest
         self._thin_out()
 
-    def _thin_out(self) -> None:
-        for name in surplus(list(self._complete.values())):
+    def _thin_out(self, keep: int = SNAPSHOTS_KEPT) -> None:
+        for name in surplus(list(self._complete.values()), keep):
             del self._complete[name]
             if self._reading is not None and self._reading[0] == name:
                 self._close_reading()

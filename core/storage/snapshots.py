@@ -88,6 +88,10 @@ class Snapshots(Protocol):
 
     def drop_partial(self, snapshot_id: str) -> None: ...
 
+    def discard(self) -> None:
+        """Delete the complete snapshots and the partial one."""
+        ...
+
     def statistics(self) -> dict[str, object]: ...
 
 

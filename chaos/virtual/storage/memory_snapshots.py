@@ -162,6 +162,10 @@ class MemorySnapshotStore:
         if self._kept.partial is not None and self._kept.partial[0]["id"] == snapshot_id:
             self._kept.partial = None
 
+    def discard(self) -> None:
+        self._kept.partial = None
+        self._kept.complete.clear()
+
     def crash(self) -> None:
         """Cancel all pending callbacks."""
         self._crashed = True
