@@ -42,13 +42,15 @@ def record_of(key: str, data: bytes) -> KvRecord:
 class KvSpace:
     """The key-value space. `count` is the number of keys in all namespaces."""
 
-    __slots__ = ("_attachments", "_fx", "_get", "_put", "count", "expiry", "large")
+    __slots__ = ("_attachments", "_fx", "_get", "_put", "_resume", "count", "expiry", "large")
 
     def __init__(self, fx: Effects, attachments: Attachments, count: int) -> None:
         self._fx = fx
         self._get = fx.get
         self._put = fx.put
         self._attachments = attachments
+        self._resume = (b"", 0, b"")
+        """(prefix, revision, first remaining key) of an unfinished `delete_prefix`."""
         self.count = count
         self.expiry = ExpiryIndex(fx)
         self.large = LargeValues(fx, self.expiry)
@@ -119,8 +121,11 @@ class KvSpace:
         """[revision, number deleted, whether more are left]"""
         _, _, ns, prefix, keys_max = command
         fx = self._fx
-        start = stored_key(ns, prefix)
-        stop = prefix_stop(start)
+        start = base = stored_key(ns, prefix)
+        stop = prefix_stop(base)
+        # A scan is slow over deletions that are not flushed yet, so start after them.
+        if self._resume[:2] == (base, fx.revision):
+            start = self._resume[2]
         skip = len(ns.encode()) + 1
         deleted = 0
         while True:
@@ -129,11 +134,13 @@ class KvSpace:
                 fx.revision += 1
             for stored, data in page:
                 if deleted == keys_max:
+                    self._resume = (base, fx.revision, stored)
                     return [fx.revision, deleted, True]
                 self.erase(ns, stored[skip:].decode(), stored, data)
                 deleted += 1
             if len(page) < SCAN_PAGE_RECORDS:
                 return [fx.revision, deleted, False]
+            start = page[-1][0] + b"\0"
 
     def compare_and_set(self, command: list[Any]) -> Result:
         """Return `[revision, version]`, or compare_failed with the current `[version,
