@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from itertools import islice
 from typing import Final
+from weakref import WeakValueDictionary
 
 from quorate.core.errors import (
     Forbidden,
@@ -40,13 +42,16 @@ class RemoteGroups:
         self.transport, self.leases = transport, leases
         self.process = Process(transport, transport.link.loop, apart)
         self.is_leaving = self.is_stopped = False
-        self._shares: dict[Which, RemoteShare] = {}
+        self._shares = WeakValueDictionary[Which, RemoteShare]()
+        """A share lasts for as long as it has a member or a running task."""
+        self.generations = Counter[Which]()
+        """They outlast the shares, because the cluster refuses a lower one under the same lease."""
 
     def share(self, which: Which) -> RemoteShare:
-        if which not in self._shares:
-            self._shares[which] = RemoteShare(self, which)
+        if (share := self._shares.get(which)) is None:
+            share = self._shares[which] = RemoteShare(self, which)
             sigterm.protect(self)
-        return self._shares[which]
+        return share
 
     @property
     def is_busy(self) -> bool:
@@ -61,7 +66,7 @@ class RemoteGroups:
         self.is_leaving = True
         for share in self._shares.values():
             share.is_leaving = True
-        await hand_back_all(self._shares.values())
+        await hand_back_all([*self._shares.values()])
 
     def stop(self) -> None:
         """Make waiting members raise `Stopped`."""
@@ -80,7 +85,6 @@ class RemoteShare(Consumers):
         self.is_leaving = groups.is_leaving
         self.options: dict[str, float] = {}
         """The topic's options, until a host has received them."""
-        self._generation = 0
         self._is_asked = False
         """Whether a member has changed something since the last round was sent."""
         self._is_in_doubt = False
@@ -151,7 +155,7 @@ class RemoteShare(Consumers):
         now, suspects = self._now(), self.process.suspects
         state: State = {
             "lease": self._lease,
-            "generation": self._generation,
+            "generation": self._groups.generations[self._which],
             "revision": self._link.revision,
             "first": self.first,
             "asking": self._wanted,
@@ -207,7 +211,7 @@ class RemoteShare(Consumers):
         except (UsageError, Forbidden):
             raise
         except QuorateError:
-            self._generation += 1
+            self._groups.generations[self._which] += 1
             self._is_in_doubt = True
             raise
         self._is_in_doubt = False

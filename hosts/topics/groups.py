@@ -47,6 +47,8 @@ class Sharing(NamedTuple):
     give_up: Callable[[Row, str], None]
     """Reports that a message was dead-lettered, and why."""
     process: Process
+    shares: dict[tuple[str, str], Share]
+    """The shares that the host notifies of changes, by `Share.key`."""
 
 
 class Round:
@@ -98,6 +100,7 @@ class Share(Consumers):
 
     def look_soon(self) -> None:
         self._is_settled = False
+        self._host.shares[self.key] = self
         self.background.soon(self._consume, self._topic, self._name)
 
     def look_within(self, seconds: float) -> None:
@@ -166,12 +169,20 @@ class Share(Consumers):
             return self.look_soon()
         self._is_settled = True
         self.notification.notify()
-        if self._has_room(plan) and not self._is_deferring:
+        if kept is None and not (self.asking or self.working or self.held):
+            self._retire()
+        elif self._has_room(plan) and not self._is_deferring:
             if self._passed < log.last:
                 self.look_soon()
             else:
                 self._waiter = Waiter(log, self._pattern, self.look_soon)
         return None
+
+    def _retire(self) -> None:
+        """Stop following a deleted group. `look_soon` starts again."""
+        self._passed = 0
+        if self._host.shares.get(self.key) is self:  # a delegated share is never listed
+            del self._host.shares[self.key]
 
     async def _find_lease(self) -> int:
         return (await self._host.session()).id

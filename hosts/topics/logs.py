@@ -33,6 +33,8 @@ CACHED_PACKS_MAX: Final = 64
 LOOK_ENTRIES: Final = 2000
 """The number of entries that are scanned before yielding to the event loop."""
 UNUSED_S: Final = 300.0
+SWEEP_S: Final = 30.0
+"""An empty index, as of a deleted topic, is cheap to load again and goes after only this long."""
 _POSITION: Final = itemgetter(0)
 _SIZE: Final = itemgetter(4)
 
@@ -200,7 +202,7 @@ class Logs:
             log = self.open.get(topic)
             if log is None:
                 log = self.open[topic] = Log(self._background, topic, self._packs)
-                self._background.within(UNUSED_S, self._sweep)
+                self._background.within(SWEEP_S, self._sweep)
             log.used_at = self._now()
             if not log.complete:
                 log.read_page()
@@ -222,14 +224,20 @@ class Logs:
             await asyncio.sleep(0)
 
     async def _sweep(self) -> None:
-        since = self._now() - UNUSED_S
+        now, machine = self._now(), self._background.group.machine
         self.open = {
-            topic: log for topic, log in self.open.items() if log.waiters or log.used_at > since
+            topic: log
+            for topic, log in self.open.items()
+            if log.waiters or now - log.used_at < (UNUSED_S if log.entries else SWEEP_S)
         }
-        self.groups = {key: index for key, index in self.groups.items() if key[0] in self.open}
+        self.groups = {
+            key: index
+            for key, index in self.groups.items()
+            if key[0] in self.open and machine.kv_get(rows.key_of(rows.GROUP, *key), rows.NAMESPACE)
+        }
         self._packs.clear()
         if self.open:
-            self._background.within(UNUSED_S, self._sweep)
+            self._background.within(SWEEP_S, self._sweep)
 
     def forget(self) -> None:
         """Drop all indexes and wake their waiters, after a snapshot or at shutdown."""

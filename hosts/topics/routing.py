@@ -71,7 +71,8 @@ class Router:
         """Clear the caches, because events were missed."""
         self._handlers, self._passed, self._living, self._read_to = {}, {}, {}, ""
 
-    def on_handler(self, topic: str) -> None:
+    def forget_handlers(self, topic: str) -> None:
+        """Drop a topic's cached handlers, because they changed or it has no messages."""
         self._handlers.pop(topic, None)
 
     def on_message(self, topic: str) -> None:

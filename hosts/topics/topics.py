@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from itertools import islice
 from typing import Any, Final
+from weakref import WeakValueDictionary
 
 from quorate.core import codec
 from quorate.core.errors import InvariantBroken
@@ -64,6 +65,9 @@ class Topics:
         self._retention = Retention(background, self.logs, self._router)
         self.deleter = Deleter(background, self.logs, self.early, self.declared, self._retention)
         self._shares: dict[tuple[str, str], Share] = {}
+        """The shares that follow the log. One whose group was deleted leaves until it is used."""
+        self._known_shares = WeakValueDictionary[tuple[str, str], Share]()
+        """Also those that only a member refers to: two for one group would undo their claims."""
         self._process = Process(world.group, world.loop, world.group.suspects)
         self._delegated = Delegated()
         self.takes = Takes(background, self.delegated)
@@ -94,10 +98,10 @@ class Topics:
     ) -> Member:
         """Return a new member of a consumer group, which starts at `place` if it is new."""
         first, key = self._start_of(topic, place)[0], (topic, rows.id_of(group, pattern))
-        if key not in self._shares:
-            self._shares[key] = Share(self._sharing(), topic, group, pattern)
-            self._shares[key].is_leaving = self._is_leaving
-        return Member(self._shares[key], first, retry, timeout_s)
+        if (share := self._known_shares.get(key)) is None:
+            share = self._known_shares[key] = Share(self._sharing(), topic, group, pattern)
+            share.is_leaving = self._is_leaving
+        return Member(share, first, retry, timeout_s)
 
     def delegated(self, which: Which, state: State) -> AbstractContextManager[DelegatedShare]:
         """Act for a client or an HTTP worker in a consumer group. Raises `UsageError`."""
@@ -110,7 +114,14 @@ class Topics:
         return self._delegated.share(self._sharing(), which, state)
 
     def _sharing(self) -> Sharing:
-        return Sharing(self.background, self.logs, self.session, self.events.give_up, self._process)
+        return Sharing(
+            self.background,
+            self.logs,
+            self.session,
+            self.events.give_up,
+            self._process,
+            self._shares,
+        )
 
     def _start_of(self, topic: str, place: Place | None) -> Place:
         self.background.check()
@@ -174,7 +185,7 @@ class Topics:
         elif kind == rows.FLOOR and name in self.logs.open:
             self.logs.open[name].on_floor(0 if value is None else codec.loads(value))
         elif kind == rows.HANDLER:
-            self._router.on_handler(name)
+            self._router.forget_handlers(name)
         elif kind == rows.GROUP and not value:
             self._delegated.forget((name, rest[0]))
             for share in self._shares_of((name, rest[0])):
@@ -229,14 +240,14 @@ class Topics:
 
     def _set_leaving(self, *, is_leaving: bool) -> None:
         self._is_leaving = is_leaving
-        for share in self._shares.values():
+        for share in self._known_shares.values():
             share.is_leaving = is_leaving
 
     async def hand_back(self) -> None:
         """Let handlers finish, and hand back the other messages, in a graceful shutdown."""
         self.stop_taking()
         if self._shares and not self.background.stopped:
-            await self._group.own_loop.bring(partial(hand_back_all, self._shares.values()))
+            await self._group.own_loop.bring(partial(hand_back_all, [*self._shares.values()]))
 
     def interrupt(self) -> None:
         """End the grace period of the handlers now."""

@@ -95,7 +95,7 @@ class Breaker:
         Raises:
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
-        return await self._guards.circuit(self.name, {}).delete(timeout)
+        return await self._guards.delete(self._guards.circuit(self.name, {}), timeout)
 
     __enter__ = needs_async_with("a breaker")
 

@@ -54,7 +54,7 @@ class Circuit(GuardState):
     """The state of one breaker in this process."""
 
     def __init__(self, way: GroupTransport, name: str) -> None:
-        super().__init__(way, Rows(way, BREAKERS, name, f"breaker {name!r}"))
+        super().__init__(way, name, Rows(way, BREAKERS, name, f"breaker {name!r}"))
         self._found: dict[str, Row] = {}
         self._rest_seen = (0, 0.0)
         """The lease of the rest period, and when this process first saw it."""

@@ -23,7 +23,8 @@ Options = dict[str, Any]
 class GuardState(ABC):
     """The base class for one guard's options and background task in this process."""
 
-    def __init__(self, way: GroupTransport, rows: Rows) -> None:
+    def __init__(self, way: GroupTransport, name: str, rows: Rows) -> None:
+        self.name = name
         self._way = way
         self._now = way.clock.monotonic
         self._deadlines = Deadlines(way)
@@ -38,6 +39,11 @@ class GuardState(ABC):
     def idle(self) -> bool:
         """Whether this state can be discarded without losing anything."""
         return self.task is None or self.task.done()
+
+    @property
+    def has_options(self) -> bool:
+        """Whether this process has passed options since the guard was last deleted here."""
+        return bool(self._named)
 
     def name_options(self, options: Options) -> bool:
         """Record a handle's options, and return whether they are new in this process."""

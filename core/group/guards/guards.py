@@ -45,6 +45,21 @@ class Guards:
         circuit.name_options(options)
         return circuit
 
+    async def delete(self, guard_state: LocalQuota | Circuit, timeout: float | None) -> bool:
+        """Delete a guard, and then its local state. Return whether the cluster had stored it."""
+        existed = await guard_state.delete(timeout)
+        self._discard(guard_state)
+        return existed
+
+    def _discard(self, guard_state: LocalQuota | Circuit) -> None:
+        known = self._circuits if isinstance(guard_state, Circuit) else self._local_quotas
+        if guard_state.has_options:  # it is in use again
+            return
+        if tasks := _at_work([guard_state]):
+            tasks[0].add_done_callback(lambda _: self._discard(guard_state))
+        elif guard_state.idle and known.get(guard_state.name) is guard_state:
+            del known[guard_state.name]
+
     def on_new_group(self) -> None:
         """The cluster was restored or wiped, and may lack the options of the guards in use."""
         for guard_state in (*self._local_quotas.values(), *self._circuits.values()):

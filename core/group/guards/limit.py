@@ -80,7 +80,7 @@ class Limit:
         Raises:
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
-        return await self._guards.local_quota(self.name, {}).delete(timeout)
+        return await self._guards.delete(self._guards.local_quota(self.name, {}), timeout)
 
     async def _take(self, size: int, seconds: float | None, wait: bool) -> tuple[LocalQuota, Slice]:
         local_quota = self._guards.local_quota(self.name, self._options)

@@ -68,7 +68,7 @@ class LocalQuota(GuardState):
     """The state of one rate limit in this process."""
 
     def __init__(self, way: GroupTransport, leases: Leases, name: str) -> None:
-        super().__init__(way, Rows(way, LIMITS, name, f"limit {name!r}"))
+        super().__init__(way, name, Rows(way, LIMITS, name, f"limit {name!r}"))
         self._leases = leases
         self._ledger = Ledger()
         self._amount = 0

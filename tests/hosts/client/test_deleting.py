@@ -1,12 +1,17 @@
 """Topics, limits, breakers and runs can be deleted from a client and over HTTP."""
 
 import asyncio
+import gc
 
 import aiohttp
 import pytest
 
 from quorate.core.errors import NotFound, Refused, UsageError
+from quorate.core.group.guards.circuit import Circuit
+from quorate.core.group.guards.local_quota import LocalQuota
 from quorate.hosts.cli.main import main
+from quorate.hosts.client.groups import RemoteShare
+from tests import churn
 from tests.hosts.agents.runs.test_retention import Echo
 from tests.hosts.client.world import connected, scenario
 
@@ -63,3 +68,19 @@ async def test_runs_and_their_retention_from_a_client_and_the_command_line(capsy
         await (await host.runs.start(echo.echo(1), request_id="r"))
         assert await command("delete", "r") == (0, "deleted")
         assert await command("delete", "r") == (0, "it does not exist")
+
+
+@scenario
+async def test_a_client_frees_deleted_groups_and_guards():
+    async with connected() as (_, client):
+        await churn.topics(client, "x")
+        await churn.guards(client, "x")
+
+        def is_ours(thing):
+            if type(thing) is RemoteShare:
+                return thing._link is client._parts.link
+            return type(thing) in (LocalQuota, Circuit) and thing._way is client._parts.way
+
+        while any(map(is_ours, gc.get_objects())):
+            gc.collect()
+            await asyncio.sleep(0.1)  # tidy-ok: no event reports that an object was freed
