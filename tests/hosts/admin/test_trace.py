@@ -32,7 +32,7 @@ def test_an_order_leaves_a_line_that_says_who_from_where_and_what(
         await http.post(f"{url}/v1/members", json=member, headers=RIGHT)
         await http.delete(f"{url}/v1/members/nobody", headers=RIGHT)
 
-    run(scenario, admin_token=TOKEN)
+    run(scenario, admin_token=TOKEN, audit_data_writes=True)
     lines = admin_log(caplog)
     for line, start, end in zip(
         lines,
@@ -49,6 +49,18 @@ def test_an_order_leaves_a_line_that_says_who_from_where_and_what(
     assert not any(secret in line for line in lines for secret in ("a lot", TOKEN))
 
 
+def test_only_administrative_changes_are_logged_by_default(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
+        assert (await http.put(f"{url}/v1/kv/k", json=1)).status == 200
+        await http.delete(f"{url}/v1/members/nobody")
+
+    run(scenario)
+    (line,) = admin_log(caplog)
+    assert line.startswith("DELETE /v1/members/nobody from")
+
+
 def test_looking_leaves_no_line(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
         for path in ("/v1/cluster", "/v1/kv", "/livez", "/metrics"):
@@ -63,7 +75,7 @@ def test_an_order_that_nobody_waits_for_is_told_too(caplog: pytest.LogCaptureFix
         spy(host.kv, "put", side_effect=hang)
         assert (await http.put(f"{url}/v1/kv/k?timeout=0.05", json=1)).status == 504
 
-    run(scenario)
+    run(scenario, audit_data_writes=True)
     assert admin_log(caplog)[0].endswith("without a token: 504")
 
 

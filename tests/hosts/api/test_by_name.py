@@ -19,7 +19,7 @@ class Idle(quorate.Agent):
 @scenario
 async def test_a_job_is_processed_by_name(caplog: pytest.LogCaptureFixture) -> None:
     async with (
-        hosts(admin_tokens=TOKENS) as cluster,
+        hosts(admin_tokens=TOKENS, audit_data_writes=True) as cluster,
         quorate.connect(ports(cluster), token=TOKENS["operate"], **PATIENT) as writer,
         quorate.connect(ports(cluster), token=TOKENS["read"], **PATIENT) as reader,
     ):
@@ -65,5 +65,5 @@ async def test_values_errors_and_the_audit_log(caplog: pytest.LogCaptureFixture)
             await client.request("members.remove", member="b")
         await client.request("kv.put", key="k", value="a secret")
     assert "a client's api.members.remove member='b': " in caplog.text
-    assert "a client's api.kv.put key='k': answered" in caplog.text
+    assert "api.kv.put" not in caplog.text
     assert "a secret" not in caplog.text
