@@ -204,7 +204,7 @@ part_of = StoreReplica.part
 join_register: Any = vars(StateMerger)["_join_register"]
 
 
-def cuts_early(collector: Any, ring: Any) -> Vector:
+def cuts_early(collector: Any) -> Vector:
     """Tombstones are collected as soon as this host has them, and no record of them is kept."""
     return dict(collector._knowledge.applied)
 

@@ -1,21 +1,20 @@
 """Garbage collection of tombstones.
 
 A tombstone is removed only if all of these hold: every owner has it on disk and no older update can
-still arrive (`Knowledge.stable`), the ring is stable, and it does not hide a strong value
-(`StateMerger.pinned`). The *cut* is the version vector up to which tombstones were collected.
+still arrive from any member (`Knowledge.stable`), the ring is stable, and it does not hide a strong
+value (`StateMerger.pinned`). The *cut* is the version vector up to which tombstones were collected.
 `StateMerger` uses it to reject old updates of collected keys.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
 
+from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates, StoreStates
 from quorate.consistency.replica.knowledge import Knowledge
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.states import RegisterState, Vector
-from quorate.consistency.ring.placement import Ring
 from quorate.core.clock import Scheduler
 
 SLICE_KEYS = 200
@@ -25,7 +24,7 @@ VAIN_KEYS_MAX = 500
 
 
 class Collector:
-    """Collects the tombstones of one replica. `ring()` returns the current ring.
+    """Collects the tombstones of one replica.
 
     `run` starts a pass, which continues in slices while it finds keys to collect.
     """
@@ -37,14 +36,14 @@ class Collector:
         merger: StateMerger,
         knowledge: Knowledge,
         scheduler: Scheduler,
-        ring: Callable[[], Ring | None],
+        key_owners: KeyOwners,
     ) -> None:
         self._host_id = host_id
         self._key_states = key_states
         self._merger = merger
         self._knowledge = knowledge
         self._scheduler = scheduler
-        self._ring = ring
+        self._key_owners = key_owners
         self._todo: deque[tuple[StoreStates, str]] = deque()
         self._cut: Vector = {}
         self._marked = 0
@@ -55,11 +54,17 @@ class Collector:
         self._stopped = False
         self.collected_keys = 0
 
-    def cut(self, ring: Ring | None) -> Vector:
-        """Return the stable vector, which is empty while keys are moving."""
+    def cut(self) -> Vector:
+        """Return the stable vector, which is empty while keys are moving.
+
+        An absent member counts even after it has left the ring, because it still accepts writes,
+        and a later delete must win over them when it returns.
+        """
+        ring = self._key_owners.ring
         if ring is None or ring.before is not None or self._host_id not in ring.hosts:
             return {}
-        return self._knowledge.stable(self._host_id, ring.hosts, ring.epoch)
+        members = (self._host_id, *self._key_owners.others())
+        return self._knowledge.stable(self._host_id, members, ring.epoch)
 
     def run(self) -> None:
         """Resume the last pass, or start a new one if the cut or the candidates have changed."""
@@ -67,7 +72,7 @@ class Collector:
             return
         stores = self._key_states.stores.values()
         if not self._todo and any(held.candidates for held in stores):
-            cut, marked = self.cut(self._ring()), sum(held.marked for held in stores)
+            cut, marked = self.cut(), sum(held.marked for held in stores)
             if not cut or ((cut, marked) == (self._cut, self._marked) and not self._put_off):
                 return
             self._cut, self._marked, self._put_off = cut, marked, False
@@ -79,7 +84,7 @@ class Collector:
         self._busy = False
         if self._stopped or not self._todo:
             return
-        if not self.cut(self._ring()):
+        if not self.cut():
             self._todo.clear()  # the ring changed meanwhile
             return
         for _ in range(min(SLICE_KEYS, len(self._todo))):

@@ -116,7 +116,7 @@ class ReplicaParts:
         )
         self.freshness = Freshness(self.knowledge.seen, clock.monotonic)
         self.collector = Collector(
-            host_id, self.key_states, self.merger, self.knowledge, scheduler, lambda: self.ring
+            host_id, self.key_states, self.merger, self.knowledge, scheduler, self.key_owners
         )
         self.flusher = Flusher(
             self.key_states,

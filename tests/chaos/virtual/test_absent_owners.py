@@ -7,6 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.absent import Absent
 from quorate.consistency.ring.maintenance import Maintenance
@@ -14,6 +15,48 @@ from quorate.consistency.ring.mover import Mover
 from tests.chaos.virtual.owners import KEYS, block, collect_tombstones, increment, stall_replication
 from tests.consistency.store.sides import key_owned, rejoin, running
 from tests.scenarios import FAST, run_scenario
+
+
+def cut_of_the_ring(collector):
+    """Ignore absent members as earlier releases do, whose hosts share the cluster in an upgrade."""
+    ring, host = collector._key_owners.ring, collector._host_id
+    if ring is None or ring.before is not None or host not in ring.hosts:
+        return {}
+    return collector._knowledge.stable(host, ring.hosts, ring.epoch)
+
+
+def keys_back_after_a_partition(apart_s):
+    """An isolated host writes keys, and the majority deletes them later."""
+
+    async def scenario():
+        async with VirtualCluster.local(4, store_dead_after_s=3, **FAST) as cluster:
+            store, keys = cluster.hosts["a"].store("s"), [f"session/{n}" for n in range(6)]
+            for key in keys:
+                await store.put(key, "logged in", wait_for=3)
+            await asyncio.sleep(2)
+            block(cluster, "d")
+            await asyncio.sleep(8)
+            for key in keys:
+                await cluster.hosts["d"].store("s").put(key, "seen again")
+            await asyncio.sleep(5)
+            for key in keys:
+                await store.delete(key, wait_for=2)
+            await asyncio.sleep(apart_s)
+            await rejoin(cluster)
+            await asyncio.sleep(20)
+            return [key for key in keys if await store.get(key) is not None]
+
+    return run_scenario(scenario())
+
+
+@pytest.mark.parametrize("apart_s", [1, 60])
+def test_a_later_delete_wins_however_long_the_partition_lasts(apart_s):
+    assert keys_back_after_a_partition(apart_s) == []
+
+
+def test_injected_collection_without_absent_members_brings_keys_back(monkeypatch):
+    monkeypatch.setattr(Collector, "cut", cut_of_the_ring)
+    assert keys_back_after_a_partition(60)
 
 
 def orphans_return(meanwhile):
@@ -62,7 +105,8 @@ async def update(cluster, key):
 
 
 @pytest.mark.parametrize("meanwhile", [update, restart, move_on])
-def test_data_of_owners_that_were_all_away_returns_with_them(meanwhile):
+def test_data_of_owners_that_were_all_away_returns_with_them(meanwhile, monkeypatch):
+    monkeypatch.setattr(Collector, "cut", cut_of_the_ring)
     assert orphans_return(meanwhile)
 
 
@@ -75,6 +119,7 @@ def test_data_of_owners_that_were_all_away_returns_with_them(meanwhile):
     ],
 )
 def test_injected_forgetting_of_orphans_loses_them(meanwhile, owner, name, bug, monkeypatch):
+    monkeypatch.setattr(Collector, "cut", cut_of_the_ring)
     monkeypatch.setattr(owner, name, bug)
     assert not orphans_return(meanwhile)
 
