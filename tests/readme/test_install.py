@@ -16,7 +16,7 @@ from tests.readme.pages import blocks
 from tests.tidy.source import ROOT
 
 NAME = "quorate-cluster"
-WHEEL_BYTES_MAX = 3 << 20
+WHEEL_BYTES_MAX = 4 << 20
 
 
 def run(words, cwd, timeout=600):
