@@ -118,6 +118,8 @@ class AgentState(TypedKeys):
     async def delete(self, key: str, **options: Unpack[WriteOptions]) -> TurnReceipt:
         """Delete a key, or reset it if it holds a CRDT.
 
+        A delete at any level also frees a strong value of 4 KiB or more, in the background.
+
         Args:
             key: The key.
             **options: `consistency`, `wait_for`, `durable`, `session` and `timeout`. See
@@ -505,6 +507,7 @@ class AgentState(TypedKeys):
         """Release the state when its activation ends."""
         if self._committer.is_sending:
             self._progress.unknown = True
+        self._progress.is_closed = True
         self._on_closed(self._progress)
 
     def statistics(self) -> dict[str, object]:

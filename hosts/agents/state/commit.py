@@ -36,7 +36,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.bindings import Committed
 from quorate.core.machine.effects import TOLD
-from quorate.hosts.agents.state import applying, counting
+from quorate.hosts.agents.state import applying, counting, deleted_values
 from quorate.hosts.agents.state.applying import LocalPart
 from quorate.hosts.agents.state.buffer import Row, TurnBuffer
 from quorate.hosts.agents.state.drafts import Dots
@@ -287,6 +287,7 @@ class Committer:
             await self._later(until)
             return None
         update = progress.apply(local, self._deps(buffer))
+        deleted_values.on_applied(progress, local.puts)
         if committed is not None:
             progress.redo_seqs[local.mark.place] = update.seq
             while len(progress.redo_seqs) > 2 * REDO_ENTRIES_MAX:

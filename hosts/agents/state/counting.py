@@ -14,7 +14,8 @@ from quorate.consistency.replica.states import KeyState, RegisterState
 from quorate.core.errors import LimitExceeded
 from quorate.core.machine.large_values import size_of
 from quorate.core.machine.stamped import read_stamped
-from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.agents.state.buffer import LARGE_BYTES_MIN, TurnBuffer
+from quorate.hosts.agents.state.deleted_values import free_later, freed_bytes, is_deleted
 from quorate.hosts.agents.state.keys import NAMESPACE, TURN
 from quorate.hosts.agents.state.progress import Progress
 
@@ -46,6 +47,9 @@ async def look(progress: Progress, buffer: TurnBuffer) -> Used:
             usage.counted_bytes, usage.counted_s = usage.total, now
             after = _after(progress, buffer)
             total = after.local + after.strong
+        for key, value in buffer.puts.items():
+            if value is None and key not in buffer.strong:
+                total -= freed_bytes(progress, key)
         if total > usage.bytes_max and total > usage.total:
             raise LimitExceeded(
                 f"agent {progress.keys.agent!r} would store {total} bytes, state_bytes_max is "
@@ -69,7 +73,7 @@ def _after(progress: Progress, buffer: TurnBuffer) -> Used:
     for key, value in buffer.strong.items():
         before = usage.sizes.get(key)
         if before is None:
-            present = core.record(key).value
+            present = None if is_deleted(progress, key) else core.record(key).value
             before = 0 if present is None else len(key) - prefix + size_of(present)
         sizes[key] = size = 0 if value is None else len(key) - prefix + len(value)
         strong += size - before
@@ -107,8 +111,17 @@ async def _count_local(progress: Progress) -> int:
         await asyncio.sleep(0)
 
 
+def _is_hidden(progress: Progress, key: str) -> bool:
+    """Return whether a weaker delete is the key's newest write. Only an owner can tell."""
+    state = progress.plane.replica.read(progress.core.name, key) if progress.is_home else None
+    return state is not None and not progress.core.view(key).exists
+
+
 async def _count_strong(progress: Progress) -> int:
-    """Count the bytes of the agent's strong records in this host's copy of the Raft group."""
+    """Count the bytes of the agent's strong records in this host's copy of the Raft group.
+
+    Deleted values that an earlier activation could not free are freed now, and are not counted.
+    """
     machine, prefix = progress.plane.group.machine, progress.keys.prefix
     if not progress.plane.strong.has_any(progress.core.name):
         return 0
@@ -117,7 +130,11 @@ async def _count_strong(progress: Progress) -> int:
         page = machine.kv_range(prefix=prefix, start=start, ns=NAMESPACE, limit=PAGE_KEYS)
         for row in page:
             value = read_stamped(row.value)[1]
-            if value is not None and not row.key.startswith(progress.keys.redo):
+            if value is None or row.key.startswith(progress.keys.redo):
+                continue
+            if size_of(value) >= LARGE_BYTES_MIN and _is_hidden(progress, row.key):
+                free_later(progress, row.key)
+            elif not is_deleted(progress, row.key):
                 total += len(row.key) - len(prefix) + size_of(value)
         if len(page) < PAGE_KEYS:
             return total

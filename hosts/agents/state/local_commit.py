@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.replica.writing import Update
+from quorate.hosts.agents.state import deleted_values
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.drafts import BY_STATE
 from quorate.hosts.agents.state.progress import Progress
@@ -60,6 +61,8 @@ def apply_quickly(progress: Progress, buffer: TurnBuffer) -> Update | None:
                 replica.operate(name, key, draft.kind, op, args, floor=least)
         update = replica.put(name, progress.turn_key(), mark.encode())
         progress.applied(mark, update)
+        if None in buffer.puts.values():
+            deleted_values.on_applied(progress, buffer.puts.items())
     finally:
         progress.is_writing = False
     return update

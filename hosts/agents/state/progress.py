@@ -46,6 +46,14 @@ class ClosedRedo(NamedTuple):
     """A local update that follows all their entries, or None until one has been chosen."""
 
 
+class Deleted(NamedTuple):
+    """A strong value that waits to be freed."""
+
+    stamp: int
+    seq: int
+    """A local update that follows its delete."""
+
+
 class Progress:
     """The commit and replication progress of one activation's state."""
 
@@ -55,10 +63,12 @@ class Progress:
         "brought",
         "closed_redo",
         "core",
+        "deleted",
         "fetch",
         "former",
         "found",
         "holder",
+        "is_closed",
         "is_writing",
         "keys",
         "last",
@@ -116,6 +126,9 @@ class Progress:
         """The keys that this host does not own, and has fetched from their owners."""
         self.owner = ""
         """The owner that was last found up to date. It is asked first: a stale one costs a wait."""
+        self.deleted: dict[str, Deleted] = {}
+        """The strong values that weaker deletes have hidden, and that are not freed yet."""
+        self.is_closed = False
 
     @property
     def in_doubt(self) -> bool:

@@ -12,7 +12,7 @@ import asyncio
 from typing import Final
 
 from quorate.core.errors import Fenced, NotCommitted, QuorateError, Refused
-from quorate.hosts.agents.state import applying
+from quorate.hosts.agents.state import applying, deleted_values
 from quorate.hosts.agents.state.marks import Redo
 from quorate.hosts.agents.state.progress import Progress
 
@@ -99,5 +99,6 @@ class Settling:
                     raise
                 await asyncio.sleep(PAUSE_S)
         update = progress.apply(part, None)
+        deleted_values.on_applied(progress, part.puts)
         self.redone += 1
         progress.redo_seqs[one.mark.place] = update.seq
