@@ -14,12 +14,12 @@ from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
 from quorate.core.machine import commands, results
-from quorate.core.machine.effects import EVENT_FIELDS
+from quorate.core.machine.effects import EVENT_FIELDS, STORE_PREFIX
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.stamped import read_stamped
 from quorate.core.retry import backoff_s
 
-NAMESPACE_PREFIX = "s:"
+NAMESPACE_PREFIX = STORE_PREFIX
 BACKOFF_FIRST_S = 0.002
 BACKOFF_MAX_S = 0.1
 NEVER_WRITTEN = 0
@@ -50,11 +50,11 @@ class StrongRecord(NamedTuple):
     value: bytes | None
     """None if the key was deleted."""
     version: int
-    """The number of strong writes of the key. Compare-and-set checks this number."""
+    """Grows with each strong write of the key. Compare-and-set checks this number."""
 
 
 ABSENT = StrongRecord(0, None, NEVER_WRITTEN)
-"""The record of a key that was never written strongly."""
+"""The record of a key that was never written strongly, or whose tombstone was collected."""
 
 
 class StrongWrite(NamedTuple):
@@ -94,7 +94,7 @@ class StrongPlane:
         return self._group.machine.applied_index
 
     def has_any(self, store: str) -> bool:
-        """Return whether the store has any strong record on this host.
+        """Return whether the store has or has had any strong record on this host.
 
         A negative result is cached until an entry changes the store, and a positive one for ever.
         """
@@ -105,7 +105,8 @@ class StrongPlane:
             self.on_applied()
         if store in self._empty:
             return False
-        if machine.kv_range(ns=NAMESPACE_PREFIX + store, limit=1):
+        ns = NAMESPACE_PREFIX + store
+        if machine.kv_range(ns=ns, limit=1) or machine.tombstones.has_any(ns):
             self._populated.add(store)
             return True
         self._empty.add(store)
@@ -149,8 +150,13 @@ class StrongPlane:
 
     def peek(self, store: str, key: str) -> StrongRecord:
         """Return this host's copy of the record, or `ABSENT`."""
-        row = self._group.machine.kv_get(key, NAMESPACE_PREFIX + store)
+        row = self._group.machine.kv_get_or_tombstone(key, NAMESPACE_PREFIX + store)
         return ABSENT if row is None else StrongRecord(*read_stamped(row.value), row.version)
+
+    def may_have_had(self, store: str, key: str) -> bool:
+        """Return whether the key has a record on this host, or may have had a collected one."""
+        floor = self._group.machine.tombstones.floor
+        return bool(self.peek(store, key).version or floor(NAMESPACE_PREFIX + store))
 
     async def read(self, store: str, key: str, timeout_s: float) -> StrongRecord:
         """Read the record linearizably."""
@@ -212,7 +218,8 @@ class StrongPlane:
 
         Version 0 also matches a deleted key, which has a version but no value.
         """
-        if version == NEVER_WRITTEN:
+        is_old = self._group.machine.command_version < commands.TOMBSTONES_VERSION
+        if version == NEVER_WRITTEN and is_old:  # later versions match a tombstone by themselves
             until = self._group.clock.monotonic() + timeout_s
             present = await self.read(store, key, timeout_s)
             timeout_s = max(0.0, until - self._group.clock.monotonic())

@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from quorate.consistency.layers.options import StoreLike, Wanted
 from quorate.consistency.layers.records import Seen
 from quorate.consistency.store.key_versions import KeyVersion
+from quorate.core.machine.effects import STORE_PREFIX
 
-STORE_PREFIX = "s:"
 AskOwners = Callable[[str, str], Awaitable[list[KeyVersion] | None]]
 """(store, key): the key's version on each reachable owner; None if there is no such store."""
 

@@ -81,7 +81,7 @@ class Looking:
         return max(0.0, (self.now_ms() - entry.at_ms) / 1000)
 
     def is_unmoved(self, machine: Machine, seen: Seen) -> bool:
-        row = machine.kv_get(seen.key, seen.namespace)
+        row = machine.kv_get_or_tombstone(seen.key, seen.namespace)
         return (0 if row is None else row.mod_revision) == seen.revision
 
     def seen_now(
@@ -90,7 +90,7 @@ class Looking:
         """Describe the dependencies before a computation, given the versions of store keys."""
         found: list[Seen] = []
         for one, version in zip(wanted, versions, strict=True):
-            row = machine.kv_get(one.key, one.namespace)
+            row = machine.kv_get_or_tombstone(one.key, one.namespace)
             revision = 0 if row is None else row.mod_revision
             found.append(Seen(one.namespace, one.key, revision, version))
         return tuple(found)

@@ -165,8 +165,9 @@ class Writer:
         value: bytes | None,
         deps: Vector | None,
         floor: int,
+        stamp: int = 0,
     ) -> Update:
-        """Write a register, replacing all its local entries."""
+        """Write a register, replacing all its local entries. A `stamp` must exceed theirs."""
         check_key(key)
         size_bytes = 0 if value is None else len(value)
         self._check(key, size_bytes)
@@ -187,7 +188,7 @@ class Writer:
         for entry in state.entries:
             if entry.stamp > floor:
                 floor = entry.stamp
-        stamp = self._hlc.now(floor)
+        stamp = stamp or self._hlc.now(floor)
         actor, seq = self.actor, self.head + 1
         self.head = seq
         context = {**state.context, actor: seq}

@@ -126,13 +126,10 @@ class Reads:
         session.saw(view.saw, index, view.stamp)
 
     def strong_index(self, key: str) -> int:
-        """Return the log index that a read of this key has observed; 0 without a strong record.
-
-        Strong records are never removed, so a key without one has never had one.
-        """
+        """Return the log index that a read of this key has observed, or 0 if there is none."""
         strong = self._plane.strong
         name = self._core.name
-        if strong.has_any(name) and strong.peek(name, key).version:
+        if strong.has_any(name) and strong.may_have_had(name, key):
             return strong.applied_index
         return 0
 

@@ -2,7 +2,8 @@
 
 In each round the leader sends its time to the members, which answer with their wall clock and
 their own count. A tick goes into the log only when keys are due, when the wall clocks have moved,
-or when the recorded time has become old. A tick also records that the last member was upgraded.
+when the recorded time has become old, or when the history needs entries to shrink. A tick also
+records that the last member was upgraded.
 
 Invariants: a leader decides nothing before it has applied all entries of earlier terms, and it
 reports a new era only after the tick that begins it is committed.
@@ -223,7 +224,8 @@ class TimeKeeper:
         # Without agreeing wall clocks, a restart loses the time since the last tick.
         is_idle = wall is not None and group.applied_index == self._tick_index
         is_old = now_ms - record.ms >= (IDLE_TICK_MS if is_idle else BUSY_TICK_MS)
-        if is_old or offset_ms != record.wall_offset_ms or self._new_version():
+        has_work = group.machine.is_trimming_events or self._new_version()
+        if is_old or offset_ms != record.wall_offset_ms or has_work:
             self._tick(record.era, now_ms, offset_ms)
         else:
             self._expire()

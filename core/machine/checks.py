@@ -284,6 +284,15 @@ def _turn_requests(command: Sequence[Any]) -> None:
     _int("generation", generation)
 
 
+def _collect_tombstones(command: Sequence[Any]) -> None:
+    _, _, ns, versions = command
+    _namespace(ns)
+    _int("number of tombstones", len(versions), 0, limits.TOMBSTONES_MAX)
+    for key, version in versions:
+        _name(key, "key")
+        _int("version", version)
+
+
 def _forget_requests(command: Sequence[Any]) -> None:
     _, _, requests = command
     _int("number of requests", len(requests), 0, limits.REQUESTS_SWEPT_ROWS)
@@ -327,7 +336,7 @@ def _with_uploads(command: Sequence[Any]) -> None:
 
 _NEVER_ONCE: Final = frozenset(
     (ops.OPEN_SESSION, ops.CLOSE_SESSION, ops.LEASE_EXPIRE, ops.ONCE, ops.TURN_REQUESTS, ops.TICK)
-) | {ops.FORGET_REQUESTS}
+) | {ops.FORGET_REQUESTS, ops.COLLECT_TOMBSTONES}
 
 CHECKS: Final[dict[int, Check]] = {
     ops.OPEN_SESSION: _open_session,
@@ -337,6 +346,7 @@ CHECKS: Final[dict[int, Check]] = {
     ops.DELETE_PREFIX: _delete_prefix,
     ops.COMPARE_AND_SET: _compare_and_set,
     ops.PUT_STAMPED: _put_stamped,
+    ops.COLLECT_TOMBSTONES: _collect_tombstones,
     ops.TXN: _txn,
     ops.LEASE_GRANT: _lease_grant,
     ops.LEASE_REVOKE: _lease_revoke,

@@ -23,12 +23,15 @@ from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 # `COMMAND_VERSION` grows with every new operation, argument, limit or meaning. 2 added put_stamped,
 # 3 agents (`agent_commands.py`), 4 request IDs and the `count` comparison, 5 cluster time and puts
 # with a `Ttl`, 6 jobs (`job_commands.py`) and the version in a tick, 7 large values
-# (`large_values.py`), and 8 the version in the data folder and the repair of rollbacks.
+# (`large_values.py`), 8 the version in the data folder and the repair of rollbacks, and 9 the table
+# of tombstones (`tombstones.py`).
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
 LARGE_VERSION: Final = 7
 FORGET_VERSION: Final = 8
+TOMBSTONES_VERSION: Final = 9
+HISTORY_SIZE_VERSION: Final = 9
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 
@@ -107,6 +110,11 @@ def put_stamped(
     the key must have exactly that version.
     """
     return (ops.PUT_STAMPED, ns, key, value, stamp, version)
+
+
+def collect_tombstones(ns: str, versions: Sequence[tuple[str, int]]) -> Command:
+    """Delete the tombstone of each (key, version), unless the key has been written since."""
+    return (ops.COLLECT_TOMBSTONES, ns, list(versions))
 
 
 def get(key: str, ns: str = "") -> Command:

@@ -19,8 +19,12 @@ TOLD: Final = "quorate.told"
 """The namespace of durable messages to agents. The agent runtime is notified of writes to it."""
 OPEN_RUNS: Final = "quorate.runs.open"
 """The namespace of unfinished runs. The agent runtime is notified of writes to it."""
+STEPS: Final = "quorate.steps"
+"""The namespace of the journals of runs."""
 TOPICS: Final = "quorate.topics"
 """The namespace of all topics. The key of a message is `m*topic*unique`."""
+STORE_PREFIX: Final = "s:"
+"""The namespace of a store's strong records is its name with this prefix."""
 CLOSED: Final = -1
 
 _PUT_TAGS: Final = {table: b"+" + table.encode() for table in TABLES}
@@ -55,6 +59,7 @@ class Effects:
         "revision",
         "scan",
         "session",
+        "stamped",
         "term",
     )
 
@@ -77,6 +82,8 @@ class Effects:
         self.parts: list[bytes] = []
         """Tag, key, value of every write, for the digest."""
         self.events: list[Any] = []
+        self.stamped: set[int] = set()
+        """The revisions at which stamped records were written."""
         self.lease_changes: list[LeaseChange] = []
         self.agent_changes: list[AgentChange] = []
         self.agent_downs: list[AgentDown] = []
@@ -93,6 +100,7 @@ class Effects:
         self.term = term
         self.parts = []
         self.events = []
+        self.stamped = set()
         self.lease_changes = []
         self.agent_changes = []
         self.agent_downs = []

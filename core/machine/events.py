@@ -1,8 +1,9 @@
 """The event history that watches read. Each row holds whole entries, and recent rows are cached.
 
 A reader gets every event from the requested revision in order, or `Compacted`. The events of one
-revision are never split. Old events are deleted in blocks, based only on the revision.
-`keep_revisions` may differ between hosts, so retention is not part of the digest.
+revision are never split. The oldest rows are deleted when the history exceeds its limit in
+revisions or in bytes. Hosts of different releases keep different amounts, so retention is not part
+of the digest. Changes that cannot be watched, stamped records and topic messages, are left out.
 
 Row boundaries depend only on the entries. The last row grows in memory, is written by `save`, and
 is reloaded after a restart.
@@ -11,24 +12,33 @@ is reloaded after a restart.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Set
+from contextlib import suppress
+from itertools import chain, pairwise
 from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import Compacted
-from quorate.core.machine.effects import EVENT_FIELDS
+from quorate.core.machine.effects import EVENT_FIELDS, STEPS, TOPICS
+from quorate.core.machine.kv import HEADER_BYTES, stored_key
 from quorate.core.machine.limits import (
+    EVENTS_KEEP_BYTES,
     EVENTS_LUMP_REVISIONS,
     EVENTS_PAGE_BYTES,
     EVENTS_RING_BYTES,
     EVENTS_RING_EVENTS,
     EVENTS_ROW_BYTES,
-    SCAN_PAGE_RECORDS,
+    EVENTS_TRIM_BYTES,
 )
 from quorate.core.machine.records import Event
-from quorate.core.machine.store import EVENTS, META, Store
+from quorate.core.machine.store import EVENTS, KV, META, Store
 
 GAPS_KEY: Final = b"gaps"
+LIMIT_NAMESPACE: Final = "quorate.history"
+LIMIT_KEY: Final = "bytes_max"
+"""The key in which an operator's limit is stored, so that it is the same on all hosts."""
+PAGE_ROWS: Final = 4
+"""The number of rows in one scan. A row can hold several megabytes."""
 
 
 def _key(revision: int) -> bytes:
@@ -39,7 +49,8 @@ class EventLog:
     """The stored events.
 
     `oldest_revision` is the first revision that can be read, and `floor` is the first revision of
-    the oldest row.
+    the oldest row. `closed_bytes` is the size of all rows from there, except the open one. Rows
+    before `floor` only wait to be deleted.
     """
 
     __slots__ = (
@@ -52,27 +63,29 @@ class EventLog:
         "_ring_firsts",
         "_ring_sizes",
         "_store",
+        "_trimmed_to",
+        "closed_bytes",
         "floor",
         "gaps",
+        "is_trimming",
         "oldest_revision",
         "open_bytes",
         "revision",
     )
 
     def __init__(
-        self,
-        store: Store,
-        revision: int,
-        keep_revisions: int,
-        oldest_revision: int,
-        floor: int,
-        open_bytes: int = 0,
+        self, store: Store, revision: int, keep_revisions: int, meta: Mapping[str, Any]
     ) -> None:
         self._store = store
         self._keep_revisions = keep_revisions
         self.revision = revision
-        self.oldest_revision = oldest_revision
-        self.floor = floor
+        self.oldest_revision: int = meta.get("events_oldest", 1)
+        self.floor: int = meta.get("events_floor", 0)
+        self.closed_bytes: int = meta.get("events_bytes", 0)
+        self.is_trimming: bool = meta.get("events_trimming", False)
+        """Whether there may be rows to delete. Each entry deletes some."""
+        self._trimmed_to = 0
+        """No row begins before this revision. Scans skip the unflushed deletions there."""
         gaps = store.get(META, GAPS_KEY)
         self.gaps: list[list[int]] = [] if gaps is None else codec.loads(gaps)
         """For each restore or recovery, oldest first: [last trusted revision, next revision]."""
@@ -86,28 +99,72 @@ class EventLog:
         size.
         """
         self._open_records: list[bytes] = []
-        self.open_bytes = open_bytes
-        if open_bytes:
+        self.open_bytes: int = meta.get("events_open_bytes", 0)
+        if self.open_bytes:
             self._open_records = [store.scan(EVENTS, reverse=True, limit=1)[0][1]]
             self._open = codec.loads(self._open_records[0])
+        if "events_bytes" not in meta:
+            self._measure()
 
-    def append(self, events: list[Any], record: bytes, revision: int) -> None:
-        """Add the flattened events of an entry that ended at `revision`. `record` is their
-        encoding.
+    def _measure(self) -> None:
+        """Count the rows that an earlier release has left, newest first and up to the limit."""
+        stop, room_bytes = _key(self._open[0]) if self._open else None, self.bytes_max
+        first = self._open[0] if self._open else self.revision + 1
+        while rows := self._store.scan(EVENTS, b"", stop, reverse=True, limit=1):
+            stop, data = rows[0]
+            if self.closed_bytes + len(data) > room_bytes:
+                self.floor, self.is_trimming = first, True
+                self.oldest_revision = max(self.oldest_revision, first)
+                return
+            self.closed_bytes += len(data)
+            self.floor = first = int.from_bytes(stop)
+
+    @property
+    def bytes_max(self) -> int:
+        """The limit for the size of the history."""
+        row = self._store.get(KV, stored_key(LIMIT_NAMESPACE, LIMIT_KEY))
+        with suppress(codec.Malformed):  # no value may stop the state machine
+            if row is not None and type(limit := codec.loads(row[HEADER_BYTES:])) is int:
+                return limit
+        return EVENTS_KEEP_BYTES
+
+    def meta(self) -> dict[str, Any]:
+        """Return the fields that the constructor reads."""
+        return {
+            "events_oldest": self.oldest_revision,
+            "events_floor": self.floor,
+            "events_open_bytes": self.open_bytes,
+            "events_bytes": self.closed_bytes,
+            "events_trimming": self.is_trimming,
+        }
+
+    def append(self, events: list[Any], record: bytes, revision: int, stamped: Set[int]) -> None:
+        """Add the flattened events of an entry that ended at `revision`.
+
+        `record` is their encoding, and `stamped` has the revisions of its stamped records.
         """
-        self._open += events
-        self._open_records.append(record)
-        self.open_bytes += len(record)
+        namespaces = events[2::EVENT_FIELDS]
+        if stamped or TOPICS in namespaces:
+            events = _watchable(events, stamped)
+            record = codec.dumps(events) if events else b""
+        if LIMIT_NAMESPACE in namespaces:
+            self.is_trimming = True
+        if events:
+            self._open += events
+            self._open_records.append(record)
+            self.open_bytes += len(record)
         if self.open_bytes >= EVENTS_ROW_BYTES:
             self._close_row()
-        self.advance(revision)
+        self.advance(revision, len(record))
 
-    def advance(self, revision: int) -> None:
-        """Note that the state has reached `revision`. Job commands do that without any event."""
+    def advance(self, revision: int, added_bytes: int = 0) -> None:
+        """End an entry at `revision`, which job commands raise without any event."""
         lump_before = self.revision // EVENTS_LUMP_REVISIONS
         self.revision = revision
         if revision // EVENTS_LUMP_REVISIONS != lump_before:
             self._forget_old()
+        if self.is_trimming:
+            self._trim(EVENTS_TRIM_BYTES + added_bytes)
 
     def skip(self, trusted: int, revision: int) -> None:
         """Continue at `revision`; a former group may have used those after `trusted`."""
@@ -124,6 +181,8 @@ class EventLog:
 
     def _close_row(self) -> None:
         self.save()
+        self.closed_bytes += len(self._open_records[0])
+        self.is_trimming |= self.closed_bytes > self.bytes_max
         self._ring.append(self._open)
         self._ring_firsts.append(self._open[0])
         self._ring_sizes.append(self.open_bytes)
@@ -150,19 +209,39 @@ class EventLog:
         for trusted, following in reversed(self.gaps):  # skipped revisions take no room
             if oldest < following:
                 oldest -= following - trusted
-        if oldest <= self.oldest_revision:
-            return
-        self.oldest_revision = oldest
-        self.save()
-        stop = _key(oldest + 1)
-        while True:
-            rows = self._store.scan(EVENTS, _key(self.floor), stop, limit=SCAN_PAGE_RECORDS)
-            for key, _ in rows[:-1]:
-                self._store.delete(EVENTS, key)
-            if rows:
-                self.floor = int.from_bytes(rows[-1][0], "big")  # this row may extend past `oldest`
-            if len(rows) < SCAN_PAGE_RECORDS:
+        if oldest > self.oldest_revision:
+            self.oldest_revision, self.is_trimming = oldest, True
+
+    def _trim(self, work_bytes: int) -> None:
+        """Delete the oldest rows that exceed a limit. The next entry continues a large excess."""
+        bytes_max, deleted_bytes = self.bytes_max, 0
+        for first, size_bytes, following in self._closed_rows():
+            if first >= self.floor:
+                if self.closed_bytes <= bytes_max and following > self.oldest_revision:
+                    break
+                self.closed_bytes -= size_bytes
+                self.floor = following
+                self.oldest_revision = max(self.oldest_revision, following)
+            self._store.delete(EVENTS, _key(first))
+            self._trimmed_to = following
+            deleted_bytes += size_bytes
+            if deleted_bytes >= work_bytes:
                 return
+        self.is_trimming = False
+
+    def _closed_rows(self) -> Iterator[tuple[int, int, int]]:
+        """Yield each closed row's first revision, its size, and the next row's first revision."""
+        end = self._open[0] if self._open else self.revision + 1
+        rows = ((int.from_bytes(key), len(data)) for key, data in self._rows(self._trimmed_to, end))
+        for (first, size_bytes), (following, _) in pairwise(chain(rows, [(end, 0)])):
+            yield first, size_bytes, following
+
+    def _rows(self, first: int, end: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the stored rows that begin at a revision from `first` and before `end`."""
+        start = _key(first)
+        while rows := self._store.scan(EVENTS, start, _key(end), limit=PAGE_ROWS):
+            yield from rows
+            start = rows[-1][0] + b"\0"
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -214,22 +293,29 @@ class EventLog:
             yield from self._ring[bisect_right(firsts, revision) - 1 :]
             return
         before = self._store.scan(EVENTS, b"", _key(revision + 1), reverse=True, limit=1)
-        start = before[0][0] if before else _key(revision)
-        stop = _key(self._open[0]) if self._open else None
-        while True:
-            rows = self._store.scan(EVENTS, start, stop, limit=SCAN_PAGE_RECORDS)
-            for _, data in rows:
-                yield codec.loads(data)
-            if len(rows) < SCAN_PAGE_RECORDS:
-                return
-            start = rows[-1][0] + b"\0"
+        first = int.from_bytes(before[0][0]) if before else revision
+        for _, data in self._rows(first, self._open[0] if self._open else self.revision + 1):
+            yield codec.loads(data)
 
     def statistics(self) -> dict[str, object]:
         return {
             "events_oldest_revision": self.oldest_revision,
+            "events_bytes": self.closed_bytes + self.open_bytes,
+            "events_bytes_max": self.bytes_max,
             "events_in_memory": self._ring_events + len(self._open) // EVENT_FIELDS,
             "events_in_memory_bytes": self._ring_bytes + self.open_bytes,
         }
+
+
+def _watchable(events: list[Any], stamped: Set[int]) -> list[Any]:
+    """Return the flattened events that have readers. Runs count their steps in the history."""
+    watchable: list[Any] = []
+    for at in range(0, len(events), EVENT_FIELDS):
+        revision, kind, ns = events[at : at + 3]
+        is_stamped = revision in stamped and kind == "kv.put"
+        if ns == STEPS or not (is_stamped or ns == TOPICS):
+            watchable += events[at : at + EVENT_FIELDS]
+    return watchable
 
 
 def _events(records: Iterable[list[Any]], first: int) -> Iterator[Event]:

@@ -15,13 +15,13 @@ from quorate.core.machine import attachments as attached
 from quorate.core.machine.attachments import Attachments
 from quorate.core.machine.commands import Ttl
 from quorate.core.machine.compares import holds
-from quorate.core.machine.effects import Effects
+from quorate.core.machine.effects import STORE_PREFIX, Effects
 from quorate.core.machine.expiry import DEADLINE, TTL_LEASE, ExpiryIndex
 from quorate.core.machine.large_values import LargeValues, has_references
 from quorate.core.machine.limits import EXPIRED_BYTES_MAX, EXPIRED_KEYS_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, MALFORMED, Result, failed
-from quorate.core.machine.store import KV, prefix_stop
+from quorate.core.machine.store import KV, TOMBSTONES, prefix_stop
 
 HEADER: Final = Struct(">QQQQ")
 HEADER_BYTES: Final = HEADER.size
@@ -278,6 +278,14 @@ class KvSpace:
             start = page[-1].key + "\0"
 
     # --- reads ------------------------------------------------------------------------------------
+
+    def record_or_tombstone(self, ns: str, key: str) -> KvRecord | None:
+        """Like `record`, but also finds the tombstone of a store's key (`tombstones.py`)."""
+        stored = stored_key(ns, key)
+        data = self._get(KV, stored)
+        if data is None and key and ns.startswith(STORE_PREFIX):
+            data = self._get(TOMBSTONES, stored)
+        return None if data is None else record_of(key, data)
 
     def record(self, ns: str, key: str) -> KvRecord | None:
         data = self._get(KV, f"{ns}\0{key}".encode())

@@ -40,6 +40,9 @@ TXN_RANGE_KEYS_MAX: Final = 1000
 TXN_READ_BYTES_MAX: Final = 1024 * 1024
 """The total size of a transaction's reads. A read beyond it returns `too_large`."""
 DELETE_PREFIX_KEYS_MAX: Final = 1000
+TOMBSTONES_MAX: Final = 1000
+TOMBSTONES_SCAN_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The tombstones that one command collects, and the rows among which it looks for old ones."""
 
 KEY_TTL_MS_MAX: Final = 100 * 365 * 24 * 3600 * 1000
 TIME_MS_MAX: Final = 1 << 60
@@ -129,6 +132,10 @@ LINES_KEPT: Final = 64
 LINES_KEPT_WAITERS_MIN: Final = 8
 """How many queues of locks or elections are cached, and their minimum length."""
 EVENTS_KEEP_REVISIONS: Final = 100_000
+EVENTS_KEEP_BYTES: Final = 256 * 1024 * 1024
+"""The size of the history, unless an operator has stored another limit."""
+EVENTS_TRIM_BYTES: Final = 8 * 1024 * 1024
+"""The size of the old events that one entry deletes, beyond the size of its own."""
 EVENTS_LUMP_REVISIONS: Final = 1024
 EVENTS_ROW_BYTES: Final = 15 * 1024
 """The events of consecutive entries share a row until it reaches this size."""

@@ -54,6 +54,7 @@ from quorate.core.machine.sessions import Gone, Session, Sessions, when_unknown
 from quorate.core.machine.stamped import Stamped
 from quorate.core.machine.store import ELECTIONS, LOCKS, META, Store
 from quorate.core.machine.timekeeping import Timekeeping
+from quorate.core.machine.tombstones import Tombstones
 from quorate.core.machine.txn import Transactions
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION, VERSION
 
@@ -126,14 +127,7 @@ class Machine(MachineReads):
         }
         self._leases = Leases(fx, hung, on_gone, meta.get("leases", 0))
         self._sessions = Sessions(store, meta.get("use_ordinal", 0), meta.get("horizon", 0))
-        self._events = EventLog(
-            store,
-            fx.revision,
-            self._events_keep_revisions,
-            meta.get("events_oldest", 1),
-            meta.get("events_floor", 0),
-            meta.get("events_open_bytes", 0),
-        )
+        self._events = EventLog(store, fx.revision, self._events_keep_revisions, meta)
         self._digest = RollingDigest(
             meta.get("digest", NOTHING), store.get(META, DIGESTS_KEY) or b""
         )
@@ -157,7 +151,8 @@ class Machine(MachineReads):
         deaths = self._agent_deaths = AgentDeaths(fx, rows, owners)
         self._agent_links = AgentLinks(fx, rows, deaths)
         self._agents = Agents(fx, hung, rows, owners, deaths)
-        self._stamped = Stamped(fx, self._kv)
+        self.tombstones = Tombstones(fx, self._kv, lambda: self.command_version)
+        self._stamped = Stamped(fx, self._kv, self.tombstones)
         self._agent_commit = AgentCommit(fx, hung, rows, self._stamped)
 
     def _handler_table(self) -> dict[int, Callable[[list[Any]], Result]]:
@@ -169,6 +164,7 @@ class Machine(MachineReads):
             ops.DELETE_PREFIX: self._kv.delete_prefix,
             ops.COMPARE_AND_SET: self._kv.compare_and_set,
             ops.PUT_STAMPED: self._stamped.put,
+            ops.COLLECT_TOMBSTONES: self.tombstones.collect,
             ops.TXN: self._jobs.guarding(Transactions(self._fx, self._kv).run),
             ops.LEASE_GRANT: self._leases.grant,
             ops.LEASE_REVOKE: self._leases.revoke,
@@ -324,8 +320,8 @@ class Machine(MachineReads):
         parts = fx.parts
         if fx.events:
             parts.append(codec.dumps(fx.events))
-            self._events.append(fx.events, parts[-1], fx.revision)
-        elif fx.revision != self._events.revision:
+            self._events.append(fx.events, parts[-1], fx.revision, fx.stamped)
+        else:
             self._events.advance(fx.revision)
         if len(applied) == 1:
             result = applied[0][2]
@@ -431,9 +427,7 @@ class Machine(MachineReads):
             "log_version": self._time.log_version,
             "use_ordinal": self._sessions.use_ordinal,
             "horizon": self._sessions.horizon,
-            "events_oldest": self._events.oldest_revision,
-            "events_floor": self._events.floor,
-            "events_open_bytes": self._events.open_bytes,
+            **self._events.meta(),
         }
         self._store.put(META, META_KEY, codec.dumps(meta))
         self._store.put(META, DIGESTS_KEY, self._digest.encode())

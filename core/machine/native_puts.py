@@ -61,7 +61,7 @@ class NativeMachine(Machine):
         store.put_many(KV, records)
         self._kv.count += new_keys
         fx.revision += len(applied)
-        self._events.append(fx.events, record, fx.revision)
+        self._events.append(fx.events, record, fx.revision, fx.stamped)
         self._digest.take(digest)
         self.applied_index, self.applied_term = index, term
         self.native_entries += 1

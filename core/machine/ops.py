@@ -17,6 +17,8 @@ GET: Final = 15
 RANGE: Final = 16
 PUT_STAMPED: Final = 17
 """Since version 2."""
+COLLECT_TOMBSTONES: Final = 18
+"""Since version 9."""
 
 LEASE_GRANT: Final = 20
 LEASE_REVOKE: Final = 21

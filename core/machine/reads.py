@@ -40,6 +40,7 @@ from quorate.core.machine.request_ids import RequestIds
 from quorate.core.machine.sessions import Sessions
 from quorate.core.machine.store import prefix_stop
 from quorate.core.machine.timekeeping import Timekeeping, TimeRecord
+from quorate.core.machine.tombstones import Tombstones
 from quorate.core.pages import PAGE_BYTES_MAX, cut
 
 PAGE_STEP_RECORDS = 32
@@ -62,6 +63,8 @@ class MachineReads(AgentReads):
     applied_term: int
     jobs: JobReads
     """The queries of jobs and queues. A snapshot replaces this object."""
+    tombstones: Tombstones
+    """The tombstones of the stores. A snapshot replaces this object."""
     _attachments: Attachments
     _kv: KvSpace
     _leases: Leases
@@ -96,6 +99,10 @@ class MachineReads(AgentReads):
 
     def kv_get(self, key: str, ns: str = "") -> KvRecord | None:
         return self._kv.record(ns, key)
+
+    def kv_get_or_tombstone(self, key: str, ns: str) -> KvRecord | None:
+        """Like `kv_get`, but also finds the tombstone of a store's key."""
+        return self._kv.record_or_tombstone(ns, key)
 
     def kv_range(
         self,
@@ -322,6 +329,16 @@ class MachineReads(AgentReads):
     @property
     def events_oldest_revision(self) -> int:
         return self._events.oldest_revision
+
+    @property
+    def events_bytes_max(self) -> int:
+        """The limit for the size of the history."""
+        return self._events.bytes_max
+
+    @property
+    def is_trimming_events(self) -> bool:
+        """Whether the history exceeds a limit, so that the next entry will delete more of it."""
+        return self._events.is_trimming
 
     @property
     def digest(self) -> bytes:

@@ -14,8 +14,10 @@ from quorate.core import codec
 from quorate.core.machine.effects import TOLD, Effects
 from quorate.core.machine.kv import HEADER, HEADER_BYTES, KvSpace
 from quorate.core.machine.large_values import has_references
+from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import Result, failed
-from quorate.core.machine.store import KV
+from quorate.core.machine.store import KV, TOMBSTONES
+from quorate.core.machine.tombstones import Tombstones
 
 _WIDE: Final = b"\x82\x1b"
 """How a record starts if its stamp takes eight bytes, as every stamp of a clock does."""
@@ -67,34 +69,41 @@ def read_stamped(data: bytes) -> tuple[int, bytes | None]:
 class Stamped:
     """The stamped writes of a key-value space."""
 
-    __slots__ = ("_fx", "_kv")
+    __slots__ = ("_fx", "_kv", "_tombstones")
 
-    def __init__(self, fx: Effects, kv: KvSpace) -> None:
+    def __init__(self, fx: Effects, kv: KvSpace, tombstones: Tombstones) -> None:
         self._fx = fx
         self._kv = kv
+        self._tombstones = tombstones
 
     def put(self, command: list[Any]) -> Result:
         """Return `[revision, version, stamp]`, or compare_failed with `[version, mod_revision]`.
 
-        A key that was never written has version 0.
+        A key that was never written has version 0. Version 0 also matches a store's tombstone,
+        which may be collected at any time.
         """
         _, _, ns, key, value, stamp, expected = command
         fx = self._fx
         if expected >= 0:
-            present = self._kv.record(ns, key)
+            present = self._kv.record_or_tombstone(ns, key)
             found = [0, 0] if present is None else [present.version, present.mod_revision]
-            if expected != found[0]:
+            if expected != found[0] and (expected or not self._is_deleted(ns, present)):
                 return failed("compare_failed", found)
         if ns == TOLD and value is not None:
             fx.agent_told = (*fx.agent_told, key)
         revision = fx.next_revision()
         return [revision, *self.write(revision, ns, key, value, stamp)]
 
+    def _is_deleted(self, ns: str, record: KvRecord | None) -> bool:
+        if record is None or not self._tombstones.applies_to(ns):
+            return False
+        return read_stamped(record.value)[1] is None
+
     def put_many(self, commands: list[list[Any]]) -> list[Result] | None:
         """Apply `plain_puts` with one store read and one write.
 
-        Returns None, without changing anything, if a key has a lease, a TTL or a large value, or is
-        a message.
+        Returns None, without changing anything, if a key has a lease, a TTL or a large value, is a
+        message, or is or was deleted.
         """
         fx, pack = self._fx, HEADER.pack
         keys = [f"{command[2]}\0{command[3]}".encode() for command in commands]
@@ -102,14 +111,17 @@ class Stamped:
         if self._kv.large.count and has_references([*present.values(), *(c[4] for c in commands)]):
             return None
         revision, count = fx.revision, self._kv.count
+        floors = {ns: self._tombstones.floor(ns) for ns in {command[2] for command in commands}}
         rows, events, answers = list[bytes](), list[Any](), list[Result]()
         for stored, (_, _, ns, key, value, given, _) in zip(keys, commands, strict=True):
             revision += 1
             if (row := present[stored]) is None:
-                create, version, lease, stamp, count = revision, 0, 0, given, count + 1
+                if fx.get(TOMBSTONES, stored) is not None:
+                    return None
+                create, version, lease, stamp, count = revision, floors[ns], 0, given, count + 1
             else:
                 create, version, lease, stamp = _stamp_over(row, given)
-            if lease or ns == TOLD:
+            if lease or ns == TOLD or value is None:
                 return None
             version += 1
             record = encode_stamped(stamp, value)
@@ -119,6 +131,7 @@ class Stamped:
             answers.append([revision, version, stamp])
         fx.put_many(KV, keys, rows)
         fx.events += events
+        fx.stamped.update(range(fx.revision + 1, revision + 1))
         fx.revision, self._kv.count = revision, count
         return answers
 
@@ -127,8 +140,15 @@ class Stamped:
     ) -> tuple[int, int]:
         """Write unconditionally, and return (version, stamp)."""
         stored = f"{ns}\0{key}".encode()
-        row = self._fx.get(KV, stored)
+        fx, tombstones = self._fx, self._tombstones
+        fx.stamped.add(revision)
+        row = fx.get(KV, stored)
+        if row is None and tombstones.applies_to(ns):
+            row = tombstones.revive(ns, stored, revision)
         if row is not None:
             stamp = _stamp_over(row, stamp)[3]
         record = encode_stamped(stamp, value)
-        return self._kv.write_over(row, stored, revision, ns, key, record, 0), stamp
+        version = self._kv.write_over(row, stored, revision, ns, key, record, 0)
+        if value is None and tombstones.applies_to(ns):
+            tombstones.move(stored, cast("bytes", fx.get(KV, stored)))
+        return version, stamp

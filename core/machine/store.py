@@ -21,10 +21,11 @@ AGENT_ROWS: Final = "agent_rows"
 REQUESTS: Final = "requests"
 JOBS: Final = "jobs"
 LARGE: Final = "large"
+TOMBSTONES: Final = "tombstones"
 
 TABLES: Final = (
     *(KV, LEASES, ATTACHED, LOCKS, ELECTIONS, NAMES, SESSIONS, EVENTS, META),
-    *(AGENTS, AGENT_ROWS, REQUESTS, JOBS, LARGE),
+    *(AGENTS, AGENT_ROWS, REQUESTS, JOBS, LARGE, TOMBSTONES),
 )
 """The tables a store for the machine must have."""
 

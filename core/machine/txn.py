@@ -44,7 +44,7 @@ class Transactions:
         held = all(
             compared(self._count(ns, key, operand + 1), operator, operand)
             if target == "count"
-            else holds(self._kv.record(ns, key), target, operator, operand)
+            else holds(self._kv.record_or_tombstone(ns, key), target, operator, operand)
             for ns, key, target, operator, operand in compares
         )
         branch = then if held else otherwise

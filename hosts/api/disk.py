@@ -1,12 +1,16 @@
-"""The disk space of this host: what uses it, and returning free pages."""
+"""Disk space: what uses it on this host, returning free pages, and the limit of the history."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Annotated, Any
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
+from quorate.core import codec
+from quorate.core.errors import NotCommitted
+from quorate.core.machine import commands, results
+from quorate.core.machine.events import LIMIT_KEY, LIMIT_NAMESPACE
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
 from quorate.hosts.api.operation import Command, Operation
@@ -15,12 +19,15 @@ from quorate.hosts.cli import tables
 SECTION = "Host and cluster"
 BY_NAME = "This is for operators. A program calls it by name, with `host.request`."
 TOTALS = ("live", "history", "log", "free_pages")
+HISTORY_BYTES_MIN = 16 << 20
+HISTORY_BYTES_MAX = 1 << 40
 
 
 class DiskUsage(Struct):
     host: str
     live_bytes: int
     history_bytes: int
+    history_bytes_max: int
     log_bytes: int
     free_pages_bytes: int
     file_bytes: dict[str, int]
@@ -37,7 +44,8 @@ def _show_usage(body: Mapping[str, Any], _: object) -> str:
         "CONTENTS": {name.replace("_", " "): body[f"{name}_bytes"] for name in TOTALS},
         **{name.upper(): body[f"{name}_bytes"] for name in ("feature", "namespace", "file")},
     }
-    return f"host {body['host']}\n\n" + "\n\n".join(
+    heading = f"host {body['host']}; the history's limit is {_mib(body['history_bytes_max'])}"
+    return f"{heading}\n\n" + "\n\n".join(
         tables.table((title, "SIZE"), ((name, _mib(size)) for name, size in sizes.items() if size))
         for title, sizes in sections.items()
     )
@@ -58,7 +66,8 @@ async def usage(call: Call, request: Empty) -> dict[str, Any]:
     See [disk space](disk-space.md).
     """
     call.host.check()
-    return {"host": call.host.id, **await call.host.runtime.disk.measure(call.timeout / 2)}
+    sizes = await call.host.runtime.disk.measure(call.timeout / 2)
+    return {"host": call.host.id, "history_bytes_max": call.host.machine.events_bytes_max, **sizes}
 
 
 class CompactedFile(Struct):
@@ -96,3 +105,33 @@ async def compact(call: Call, request: Empty) -> dict[str, Any]:
     """
     call.host.check()
     return {"files": await call.host.runtime.compactor.compact(call.timeout)}
+
+
+class HistoryLimit(Struct):
+    bytes: Annotated[
+        int,
+        Meta(ge=HISTORY_BYTES_MIN, le=HISTORY_BYTES_MAX),
+        "The size of the history that each host keeps for watches",
+    ]
+
+
+@Operation(
+    "disk.limit_history",
+    "PUT /v1/disk/history-limit",
+    missing={"python": BY_NAME},
+    command=Command(
+        "disk limit-history",
+        show=lambda body, _: f"the history's limit is {_mib(body['bytes'])}",
+    ),
+)
+async def limit_history(call: Call, request: HistoryLimit) -> HistoryLimit:
+    """Set the size of the history for the whole cluster."""
+    group, value = call.host.group, codec.dumps(request.bytes)
+    if remedy := group.versions.why_not(commands.HISTORY_SIZE_VERSION):
+        raise NotCommitted(f"the limit needs a release that supports it on every member: {remedy}")
+    put = commands.put(LIMIT_KEY, value, ns=LIMIT_NAMESPACE)
+    _, _, answer = await group.once.propose(
+        LIMIT_NAMESPACE, put, len(value), call.timeout, call.request_id
+    )
+    results.raise_for(answer, "limit the history")
+    return request

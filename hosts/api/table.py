@@ -37,7 +37,7 @@ COMMANDS: Final = {
     "upgrade": ("cluster", "finalize an upgrade that was postponed"),
     "snapshot": ("snapshots", ""),
     "snapshots": ("snapshots", ""),
-    "disk": ("disk", "disk space: show what uses it, and return free pages"),
+    "disk": ("disk", "disk space: show what uses it, return free pages, limit the history"),
     "reachability": ("cluster", ""),
     "statistics": ("cluster", ""),
     "clients": ("clients", ""),

@@ -42,6 +42,7 @@ TABLE_FEATURES: Final = {
     **dict.fromkeys((tables.LOCKS, tables.ELECTIONS), "coordination"),
     **dict.fromkeys((tables.REQUESTS, tables.SESSIONS), "request_ids"),
     tables.JOBS: "queues",
+    tables.TOMBSTONES: "stores",
     tables.LARGE: "large_values",
 }
 PREFIX_FEATURES: Final = {

@@ -19,6 +19,7 @@ from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE
 from quorate.consistency.store.context import Surroundings, Watcher
 from quorate.consistency.store.key_versions import KeyVersion
 from quorate.consistency.store.stores import HostStores
+from quorate.consistency.store.tombstones import TombstoneCollector
 from quorate.core.clock import Timer
 from quorate.core.errors import (
     LimitExceeded,
@@ -139,6 +140,7 @@ class Stores(StoreNotifier):
             self._look_now()
             found.replica.start()
             found.mover.start()
+            found.plane.spawn(TombstoneCollector(found.plane).run(), "collect strong tombstones")
             for peer in host.mesh.peers:
                 if host.mesh.is_up(peer):
                     found.on_peer(peer, up=True)

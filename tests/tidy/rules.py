@@ -182,6 +182,7 @@ SHELLS: dict[str, str] = {
     "consistency/store/listing.py": _CALLERS,
     "consistency/store/owner_choice.py": _CALLERS,
     "consistency/store/silence.py": _CALLERS,
+    "consistency/store/tombstones.py": _CALLERS,
     "consistency/store/waits.py": _CALLERS,
     **{
         f"core/wire/{name}.py": _SOCKETS

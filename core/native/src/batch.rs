@@ -6,7 +6,7 @@
 use crate::cbor::{Reader, BYTES, LIST, NUMBER, TEXT};
 use std::ops::Range;
 
-pub const COMMAND_VERSION: u64 = 8;
+pub const COMMAND_VERSION: u64 = 9;
 pub const PUT: u64 = 10;
 pub const COMMANDS_MAX: u64 = 8192;
 pub const NAMESPACE_BYTES_MAX: u64 = 48;

@@ -10,7 +10,9 @@ from typing import Any
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.dict_store import DictStore
+from quorate.core.machine.effects import EVENT_FIELDS as FIELDS
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import Event
 
 Tables = dict[str, dict[bytes, bytes]]
 
@@ -26,12 +28,17 @@ class World:
         self.store = DictStore()
         self.machine = machine_class(self.store, **options)
         self.log: list[list[bytes]] = []
+        self.events: list[Event] = []
+        """What the entries have emitted, including the events that the history leaves out."""
         self._sequences: dict[int, int] = {}
 
     def entry(self, *batches: bytes) -> list[Any]:
         """Append one entry; returns its results."""
         self.log.append(list(batches))
-        return [result for _, _, result in self.machine.apply(len(self.log), 1, list(batches))]
+        applied = self.machine.apply(len(self.log), 1, list(batches))
+        flat = self.machine.entry_events
+        self.events += (Event(*flat[at : at + FIELDS]) for at in range(0, len(flat), FIELDS))
+        return [result for _, _, result in applied]
 
     def batch(self, *some: Command, session: int = 1, ack_low: int = 0) -> bytes:
         """A batch with the next sequences; the session opens with its first one."""

@@ -149,9 +149,10 @@ def history_is_complete(
     world = random_log(rng, machine_class, workload=workload)
     whole, following = world.machine.read_events(0, 1 << 30)
     assert following == world.machine.revision + 1
-    assert {event.revision for event in whole} == set(range(1, following)), "a gap"
+    assert whole == [event for event in world.events if not is_stamped(event)]
+    assert {event.revision for event in world.events} == set(range(1, following)), "a gap"
     assert [event.revision for event in whole] == sorted(event.revision for event in whole)
-    explains_the_state(world, whole)
+    explains_the_state(world, world.events)
     for _ in range(6):
         if rng.random() < 0.4:
             world.restart()
@@ -162,6 +163,11 @@ def history_is_complete(
             assert after > at
             found, at = found + page, after
         assert found == [event for event in whole if event.revision >= start]
+
+
+def is_stamped(event: Event) -> bool:
+    """No plain value of the workloads is a CBOR pair."""
+    return event.kind == "kv.put" and (event.value or b"").startswith(b"\x82")
 
 
 def explains_the_state(world: World, events: list[Event]) -> None:

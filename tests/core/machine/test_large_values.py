@@ -108,6 +108,7 @@ def random_history(seed, machine_class=Machine):
             [c.put(key(), rng.choice((b"", value()))) for _ in range(8)],
             [c.put(key(), b"") for _ in range(8)],
             [c.put_stamped(key(), rng.choice((None, value())), 1, "") for _ in range(8)],
+            [c.put_stamped(key(), value(), 1, "") for _ in range(8)],
             [c.txn((), [c.put(key(), value()), c.delete(key())])],
             [c.compare_and_set(key(), value(), operand=rng.randrange(3))],
             [c.delete_prefix(key())],

@@ -168,7 +168,7 @@ class DigestsNothing(Machine):
         events, self._fx.events = self._fx.events, []
         super()._close_entry(index, term, [])
         if events:
-            self._events.append(events, codec.dumps(events), self._fx.revision)
+            self._events.append(events, codec.dumps(events), self._fx.revision, self._fx.stamped)
 
 
 def model_holds(machine_class: type[Machine], seed: int) -> None:

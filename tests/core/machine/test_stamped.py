@@ -89,7 +89,7 @@ class TakesAnyStamp(Stamped):
 class Mutated(Machine):
     def _build(self, meta: dict[str, Any]) -> None:
         super()._build(meta)
-        self._handlers[c.ops.PUT_STAMPED] = TakesAnyStamp(self._fx, self._kv).put
+        self._handlers[c.ops.PUT_STAMPED] = TakesAnyStamp(self._fx, self._kv, self.tombstones).put
 
 
 def stamps_grow(machine_class: type[Machine]) -> bool:

@@ -134,6 +134,7 @@ async def _make(ask: Tour) -> None:
     await ask("POST /v1/queues/{name}/jobs:purge", {"status": "failed"})
     await ask("POST /v1/queues/{name}/jobs:retry")
     await ask("POST /v1/disk:compact")
+    await ask("PUT /v1/disk/history-limit", {"bytes": 1 << 30})
     await ask("POST /v1/snapshots")
     await ask("POST /v1/backup")
 

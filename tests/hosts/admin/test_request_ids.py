@@ -131,6 +131,7 @@ CHANGES: dict[str, tuple[str, object]] = {
     "post_v1_leader_transfer": ("leader:transfer", {}),
     "post_v1_upgrade_finalize": ("upgrade:finalize", None),
     "post_v1_disk_compact": ("disk:compact", None),
+    "put_v1_disk_history_limit": ("disk/history-limit", {"bytes": 1 << 30}),
     "post_v1_snapshots": ("snapshots", None),
     "post_v1_backup": ("backup", None),
 }

@@ -1,0 +1,109 @@
+"""Collects the strong tombstones that no longer hide anything.
+
+A strong tombstone hides the key's older eventual writes, so it must outlast them on every replica.
+The key's first owner waits until it has all updates that any member had made when the tombstone
+was already applied. It then deletes the hidden values as an eventual delete does. Once that delete
+has been collected too, no replica has the key, and the strong tombstone goes.
+
+Nothing is collected while a member is absent, because that member may hold such a write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from quorate.consistency.replica.states import RegisterState, joined
+from quorate.consistency.store.context import StoreContext
+from quorate.consistency.store.members import heads_of
+from quorate.core.errors import QuorateError
+from quorate.core.machine import commands, results
+from quorate.core.machine.effects import STORE_PREFIX
+from quorate.core.machine.limits import TOMBSTONES_MAX
+from quorate.core.machine.records import KvRecord
+from quorate.core.machine.stamped import read_stamped
+
+PASS_S: Final = 60.0
+"""The time between passes. A pass handles the tombstones that the previous one already had."""
+PAGE_KEYS: Final = TOMBSTONES_MAX // 4
+TIMEOUT_S: Final = 5.0
+
+
+class TombstoneCollector:
+    """Collects the strong tombstones of the keys whose first owner is this host."""
+
+    def __init__(self, plane: StoreContext) -> None:
+        self._plane = plane
+
+    async def run(self) -> None:
+        """Make a pass every `PASS_S` seconds, until cancelled."""
+        group = self._plane.group
+        while True:
+            revision = group.machine.revision
+            await asyncio.sleep(PASS_S)
+            if group.machine.command_version >= commands.TOMBSTONES_VERSION:
+                with suppress(QuorateError):  # the next pass tries again
+                    await self._pass(revision)
+
+    async def _pass(self, revision: int) -> None:
+        plane, group = self._plane, self._plane.group
+        stores = [store for store in plane.catalog.agreed if plane.strong.has_any(store)]
+        for store in stores:
+            ns = STORE_PREFIX + store
+            while group.leads and not group.machine.tombstones.is_migrated(ns):
+                await self._propose(store, [])  # moves tombstones of earlier command versions
+        stores = [store for store in stores if self._page(store, "")]
+        epoch = plane.epoch
+        if stores and await self._has_all_updates():
+            for store in stores:
+                await self._collect(store, revision, epoch)
+
+    async def _has_all_updates(self) -> bool:
+        """Wait until this host has every update that any member has now. Return whether it has."""
+        plane, replica = self._plane, self._plane.replica
+        until, others = plane.until(TIMEOUT_S), replica.others()
+        heads, ring = await heads_of(plane, others, until), replica.ring
+        if heads is None or ring is None or ring.before is not None:
+            return False
+        for report in map(replica.knowledge.reports.get, others):
+            if report is None or report.epoch != ring.epoch:
+                return False
+            heads = joined(heads, report.vector)  # adds the updates of removed members
+        return await plane.notification.until(lambda: replica.covers(heads), until)
+
+    async def _collect(self, store: str, revision: int, epoch: int) -> None:
+        plane, after = self._plane, ""
+        while page := self._page(store, after):
+            if plane.epoch != epoch:  # the updates that were awaited may concern other keys
+                return
+            old = [row for row in page if row.mod_revision <= revision]
+            if unneeded := [(row.key, row.version) for row in old if self._release(store, row)]:
+                await self._propose(store, unneeded)
+            after = page[-1].key
+            await asyncio.sleep(0)
+
+    def _page(self, store: str, after: str) -> list[KvRecord]:
+        return self._plane.group.machine.tombstones.page(STORE_PREFIX + store, after, PAGE_KEYS)
+
+    def _release(self, store: str, tombstone: KvRecord) -> bool:
+        """Delete the values that a tombstone hides. Return whether it is no longer needed."""
+        plane, replica, key = self._plane, self._plane.replica, tombstone.key
+        held = replica.key_states.store(store)
+        shard = replica.partition_of(store, key), held.definition.replicas
+        if plane.homes(*shard)[0] != plane.host_id or not replica.merger.is_complete(held, key):
+            return False
+        state = replica.read(store, key)
+        if plane.unheard(*shard) or (store, key) in replica.unread.rows:
+            return False
+        is_hidden = state is not None and state.stamp <= read_stamped(tombstone.value)[0]
+        if is_hidden and isinstance(state, RegisterState) and not state.is_dead:
+            # The lowest possible stamp, so that it cannot win over a concurrent write.
+            replica.writer.put(store, key, None, None, 0, stamp=state.stamp + 1)
+        return state is None
+
+    async def _propose(self, store: str, versions: list[tuple[str, int]]) -> None:
+        command = commands.collect_tombstones(STORE_PREFIX + store, versions)
+        size_bytes = sum(len(key) + 16 for key, _ in versions) + 64
+        _, _, result = await self._plane.group.propose(command, size_bytes, TIMEOUT_S)
+        results.raise_for(result, f"collecting the tombstones of store {store!r}")

@@ -1,0 +1,144 @@
+"""Strong tombstones are collected, and nothing that they hid comes back."""
+
+import asyncio
+
+import pytest
+
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.store import tombstones
+from quorate.consistency.store.tombstones import TombstoneCollector
+from tests.chaos.virtual.owners import block
+from tests.consistency.store.sides import rejoin
+from tests.scenarios import FAST, run_scenario
+
+KEYS = [f"order/{number}" for number in range(12)]
+COLLECTED_S = 40
+
+
+@pytest.fixture(autouse=True)
+def frequent_passes(monkeypatch):
+    monkeypatch.setattr(tombstones, "PASS_S", 4.0)
+
+
+def tombstone_count(cluster):
+    machines = [host.machine for host in cluster.hosts.values()]
+    return max(len(machine.tombstones.page("s:s", "", 100)) for machine in machines)
+
+
+async def visible(cluster):
+    stores = [host.store("s") for host in cluster.hosts.values()]
+    listed = {key for store in stores for key in await store.keys()}
+    return listed | {key for key in KEYS for store in stores if await store.get(key) is not None}
+
+
+def visible_after_collection(hosts):
+    async def scenario():
+        async with VirtualCluster.local(hosts, **FAST) as cluster:
+            store = cluster.hosts["a"].store("s")
+            for number, key in enumerate(KEYS):
+                await store.put(key, 1, consistency=("strong", "eventual")[number % 2])
+                await store.delete(key, consistency="strong")
+            await store.put(KEYS[0], "written again")
+            await asyncio.sleep(COLLECTED_S)
+            return await visible(cluster), tombstone_count(cluster)
+
+    return run_scenario(scenario())
+
+
+@pytest.mark.parametrize("hosts", [1, 3, 5])
+def test_tombstones_go_with_the_values_that_they_hid(hosts):
+    assert visible_after_collection(hosts) == ({KEYS[0]}, 1)
+
+
+def test_injected_collection_over_hidden_values_brings_them_back(monkeypatch):
+    monkeypatch.setattr(TombstoneCollector, "_release", lambda *_: True)
+    assert len(visible_after_collection(3)[0]) > 1
+
+
+def visible_after_a_partition():
+    """An isolated host writes keys, and the majority deletes them strongly later."""
+
+    async def scenario():
+        async with VirtualCluster.local(4, store_dead_after_s=3, **FAST) as cluster:
+            store = cluster.hosts["a"].store("s")
+            await store.get("any")
+            await asyncio.sleep(2)
+            block(cluster, "d")
+            await asyncio.sleep(8)
+            for key in KEYS:
+                await cluster.hosts["d"].store("s").put(key, 1)
+            await asyncio.sleep(2)
+            for key in KEYS:
+                await store.delete(key, consistency="strong")
+            await asyncio.sleep(COLLECTED_S)
+            await rejoin(cluster)
+            await asyncio.sleep(COLLECTED_S)
+            return await visible(cluster), tombstone_count(cluster)
+
+    return run_scenario(scenario())
+
+
+def test_tombstones_wait_for_an_absent_member():
+    assert visible_after_a_partition() == (set(), 0)
+
+
+def test_injected_collection_without_an_absent_member_brings_keys_back(monkeypatch):
+    monkeypatch.setattr(TombstoneCollector, "_has_all_updates", lambda _: asyncio.sleep(0, True))
+    assert visible_after_a_partition()[0]
+
+
+def test_a_session_that_saw_a_collected_delete_never_sees_the_value_again():
+    async def scenario():
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            host = cluster.hosts["a"]
+            store, session = host.store("s"), host.session()
+            await store.put("k", 1, consistency="strong")
+            await store.delete("k", consistency="strong")
+            deleted_at = host.machine.applied_index
+            await asyncio.sleep(COLLECTED_S)
+            assert tombstone_count(cluster) == 0
+            assert await store.get("k", session=session) is None
+            assert session.past.strong >= deleted_at
+
+    run_scenario(scenario())
+
+
+def test_a_strong_delete_invalidates_a_cached_value_before_and_after_its_collection():
+    async def scenario():
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            host = cluster.hosts["a"]
+            store, cache = host.store("s"), host.cache("prices", ttl=3600)
+
+            async def cached(key):
+                async def compute():
+                    return await store.get(key)
+
+                return await cache.get_or_compute(key, compute, depends_on=[(store, key)])
+
+            for key in ("early", "late"):
+                await store.put(key, 1, wait_for=3)
+                assert await cached(key) == 1
+                await store.delete(key, consistency="strong")
+            assert await cached("early") is None
+            await asyncio.sleep(COLLECTED_S)
+            assert tombstone_count(cluster) == 0
+            assert await cached("late") is None
+
+    run_scenario(scenario())
+
+
+def test_tombstones_from_before_the_upgrade_are_collected():
+    async def scenario():
+        async with VirtualCluster.local(3, command_version_max=8, **FAST) as cluster:
+            host = cluster.hosts["a"]
+            for key in KEYS:
+                await host.store("s").put(key, 1)
+                await host.store("s").delete(key, consistency="strong")
+            await asyncio.sleep(10)
+            assert len(host.machine.kv_range(ns="s:s")) == len(KEYS)
+            await host.request("cluster.finalize_upgrade")
+            await asyncio.sleep(COLLECTED_S)
+            assert not host.machine.kv_range(ns="s:s")
+            assert (await visible(cluster), tombstone_count(cluster)) == (set(), 0)
+
+    run_scenario(scenario())

@@ -1,0 +1,97 @@
+"""The table of tombstones: listings skip it, and a key's versions never repeat."""
+
+from random import Random
+
+import pytest
+
+from quorate.core.machine import commands as c
+from quorate.core.machine import limits, results
+from quorate.core.machine.stamped import read_stamped
+from quorate.core.machine.tombstones import Tombstones
+from tests.core.machine.harness import World, replay
+
+NS = "s:carts"
+NOW = 1 << 56
+
+
+def switch(world):
+    world.do(c.tick(1, 1, 1000, 0, c.TOMBSTONES_VERSION))
+    return world
+
+
+def write(key, value, version=-1):
+    return c.put_stamped(key, value, NOW, NS, version=version)
+
+
+def listed(world):
+    return [row.key for row in world.machine.kv_range(ns=NS, limit=10_000)]
+
+
+def tombstones(world):
+    return [(row.key, row.version) for row in world.machine.tombstones.page(NS, "", 10_000)]
+
+
+def write_at_random(seed):
+    rng, world, values, versions = Random(seed), switch(World()), {}, {}
+    for _ in range(200):
+        choices = rng.choice(((b"v",), (b"v", None), (None,)))
+        writes = [(rng.choice("abcdefghijkl"), rng.choice(choices)) for _ in range(8)]
+        writes = writes[: rng.choice((1, 8))]  # eight take the path for batches
+        answers = world.run(*(write(*pair) for pair in writes))
+        for (key, value), (_, version, _) in zip(writes, answers, strict=True):
+            assert version > versions.get(key, 0), "a version repeats"
+            values[key], versions[key] = value, version
+        if rng.random() < 0.3:
+            world.do(c.collect_tombstones(NS, tombstones(world)[: rng.randrange(9)]))
+        if rng.random() < 0.1:
+            world.restart()
+        live = sorted(key for key, value in values.items() if value is not None)
+        assert listed(world) == live
+        assert world.machine.kv_count() == len(live)
+        assert all(values[key] is None for key, _ in tombstones(world))
+    assert replay(world.log).image() == world.image()
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_listings_hold_only_values_and_versions_only_grow(seed):
+    write_at_random(seed)
+
+
+def test_injected_forgetting_of_the_floor_repeats_a_version(monkeypatch):
+    monkeypatch.setattr(Tombstones, "floor", lambda self, ns: 0)
+    with pytest.raises(AssertionError, match="a version repeats"):
+        write_at_random(0)
+
+
+def test_a_tombstone_keeps_its_stamp_and_survives_a_late_collection():
+    world = switch(World())
+    world.do(write("k", None))
+    late = c.collect_tombstones(NS, tombstones(world))
+    world.run(write("k", b"v"), write("k", None))
+    assert world.do(late)[1] == 0
+    assert read_stamped(world.machine.kv_get_or_tombstone("k", NS).value) == (NOW + 2, None)
+
+
+def test_version_0_matches_a_deleted_key_before_and_after_its_collection():
+    world = switch(World())
+    world.run(write("kept", None), write("collected", None), write("live", b"v"))
+    world.do(c.collect_tombstones(NS, [("collected", 1)]))
+    answers = world.run(*(write(key, b"v", version=0) for key in ("kept", "collected", "live")))
+    assert list(map(results.is_failed, answers)) == [False, False, True]
+
+
+def test_tombstones_of_earlier_command_versions_move_in_bounded_steps():
+    world, count = World(), 3 * limits.TOMBSTONES_MAX
+    for first in range(0, count, 500):
+        numbers = range(first, first + 500)
+        world.run(*(write(f"{n:04}", None if n % 3 else b"v") for n in numbers), session=first + 2)
+    assert world.do(c.collect_tombstones(NS, [])) == results.MALFORMED
+    assert len(listed(switch(world))) == count
+    steps = 0
+    while not world.machine.tombstones.is_migrated(NS):
+        world.do(c.collect_tombstones(NS, []))
+        world.restart()
+        steps += 1
+    assert steps == 3
+    assert listed(world) == [f"{n:04}" for n in range(0, count, 3)]
+    assert len(tombstones(world)) == count - world.machine.kv_count()
