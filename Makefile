@@ -110,6 +110,7 @@ soak: $(READY) ## add the long tests: tests/slow.txt, 500 kill -9 crashes, more 
 	$(PY) -m quorate chaos suite --seconds 20 --jobs 3 --page chaos/RESULTS.md
 	$(PY) -m quorate.chaos.live.running.storm
 	$(PY) -m quorate.chaos.virtual.endurance --minutes 60
+	$(PY) -m tests.live.churn --minutes 20
 
 bench: $(READY) ## benchmark quorate against similar systems
 	$(PY) -m quorate.bench

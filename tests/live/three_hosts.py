@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -20,8 +20,9 @@ class ThreeHosts:
     options: ClassVar[dict[str, Any]] = {"timeout": 60, "ttl": 120, "silence": 60}
     """Options of a client that hold on a loaded machine."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, folder: Path, *words: str) -> None:
+        """`words` are further options of every host."""
+        self._folder, self._words = folder, words
         addresses = free_addresses(2 * len(IDS))
         self._peers = dict(zip(IDS, addresses[: len(IDS)], strict=True))
         self._admins = dict(zip(IDS, addresses[len(IDS) :], strict=True))
@@ -44,19 +45,21 @@ class ThreeHosts:
 
     def _start(self, host_id: str) -> None:
         words = [*words_of(host_id, self._folder, self._peers), "--admin", self._admins[host_id]]
-        self.hosts[host_id] = HostProcess(words, self._folder / f"{host_id}.log")
+        self.hosts[host_id] = HostProcess([*words, *self._words], self._folder / f"{host_id}.log")
 
     def leader(self) -> str:
         """Wait for a leader that every running host knows, and return its ID."""
         return wait_for_leader(self.hosts)
 
+    def leader_killed(self) -> AbstractContextManager[str]:
+        return self.killed(self.leader())
+
     @contextmanager
-    def leader_killed(self) -> Iterator[str]:
-        """Kill the leader, and start it again on the same ports when the block ends."""
-        leader = self.leader()
-        self.hosts.pop(leader).stop(signal.SIGKILL)
+    def killed(self, host_id: str) -> Iterator[str]:
+        """Kill a host, and start it again on the same ports when the block ends."""
+        self.hosts.pop(host_id).stop(signal.SIGKILL)
         try:
-            yield leader
+            yield host_id
         finally:
-            self._start(leader)
+            self._start(host_id)
             self.leader()

@@ -1,0 +1,124 @@
+"""Rows, bytes, objects, tasks and metric series reach a plateau while every feature churns.
+
+Retention periods of hours and days are shortened, and so are the bounded histories, so that they
+fill in the first rounds. `QUORATE_SOAK=1` runs more rounds.
+"""
+
+import asyncio
+import gc
+import os
+from collections import Counter, deque
+from pprint import pformat
+
+import pytest
+
+from quorate.chaos.virtual.cluster import VirtualCluster, run
+from quorate.chaos.virtual.endurance import short_histories
+from quorate.consistency.ring import maintenance
+from quorate.hosts.admin.metrics import exposition
+from quorate.hosts.topics.groups import Share
+from tests import churn
+
+SOAK = bool(os.environ.get("QUORATE_SOAK"))
+THINGS = 6
+"""Of each feature in one round."""
+QUIET_S = 200
+"""After each round, every retention period passes."""
+TIMERS = {"heartbeat_s": 1.0, "election_min_s": 4.0, "election_max_s": 8.0, "timeout_s": 30.0}
+SHORTENED = {
+    "core.group.request_keeper.KEPT_S": 30.0,
+    "hosts.topics.deleting.REMEMBERED_MS": 30_000,
+    "hosts.topics.retention.LOOK_MAX_S": 30.0,
+    "hosts.agents.api.agents.PROXIES_KEPT": 2,
+    "hosts.agents.directory.directory.ENDED_RECORDS_MAX": 2,
+    "hosts.agents.ownership.ownership.REASONS_KEPT": 2,
+    "consistency.replica.key_states.POINTS_MAX": 2,
+}
+HISTORIES = ("log", "events")
+"""Tables with limits of their own, which tests/core checks."""
+DIGESTS = b"digests"
+"""A row that holds a ring of fixed length."""
+NOT_COLLECTED = (b"s:strong\0",)
+"""The tombstones of a strong store are not collected yet."""
+ROW_BYTES_MIN = 16
+
+
+def measure(hosts):
+    """Return the size of everything that could accumulate, summed over the hosts."""
+    sizes = Counter()
+    for host in hosts:
+        sizes["metric series"] += exposition(host).count(b"\nquorate_")
+        for image in host.runtime.folder.images():
+            for name, table in image.tables.items():
+                if name not in HISTORIES:
+                    rows = [
+                        len(key) + len(value)
+                        for key, value in table.items()
+                        if not key.startswith((DIGESTS, *NOT_COLLECTED))
+                    ]
+                    sizes[f"rows of {name}"] += len(rows)
+                    sizes[f"bytes of {name}"] += sum(rows)
+    sizes["tasks"] = len(asyncio.all_tasks())
+    gc.collect()
+    for cls, count in Counter(map(type, gc.get_objects())).items():
+        module = str(cls.__module__)
+        if module.startswith("quorate.") and not module.startswith("quorate.chaos."):
+            sizes[f"objects of {module}.{cls.__qualname__}"] = count
+    return sizes
+
+
+def leaks(samples):
+    """Return what grew in the second half of the rounds by at least half an item for each thing."""
+    half = len(samples) // 2
+    early, late = samples[:half], samples[half:]
+    things = THINGS * len(late)
+    growth = {name: late[-1][name] - max(sample[name] for sample in early) for name in late[-1]}
+    return {
+        name: [sample[name] for sample in samples]
+        for name, more in growth.items()
+        if more >= things / 2 * (ROW_BYTES_MIN if name.startswith("bytes") else 1)
+    }
+
+
+async def churn_in_rounds(features, rounds, host_count):
+    samples = []
+    async with VirtualCluster.local(host_count, **TIMERS) as cluster:
+        hosts = list(cluster.hosts.values())
+        await asyncio.gather(*map(churn.prepare, hosts))
+        await hosts[0].runs.set_retention(churn.RETENTION_S)
+        for round_ in range(rounds):
+            for number in range(THINGS):
+                host, name = hosts[number % host_count], f"thing-{round_:03}-{number}"
+                await asyncio.gather(*(feature(host, name) for feature in features))
+            await asyncio.sleep(QUIET_S)
+            samples.append(measure(hosts))
+    return samples
+
+
+@pytest.fixture(autouse=True)
+def _short_retention(monkeypatch):
+    with short_histories(), monkeypatch.context() as patch:
+        for name, value in SHORTENED.items():
+            patch.setattr(f"quorate.{name}", value)
+        # Only the recent anti-entropy reports have a length.
+        patch.setattr(maintenance, "deque", lambda maxlen=None: deque(maxlen=maxlen and 2))
+        yield
+
+
+def test_every_feature_reaches_a_plateau():
+    found = leaks(run(churn_in_rounds(churn.FEATURES, 24 if SOAK else 4, 3)))
+    assert not found, pformat(found)
+
+
+def test_injected_leaks_are_found(monkeypatch):
+    sleepers = []
+
+    async def leak(host, name):
+        await host.queue(name).put(1)
+        await host.kv.put(name, 1)
+        sleepers.append(asyncio.create_task(asyncio.sleep(1e6)))
+
+    monkeypatch.setattr(Share, "_retire", lambda self: None)
+    found = leaks(run(churn_in_rounds([churn.topics, leak], 4, 1)))
+    share = "objects of quorate.hosts.topics.groups.Share"
+    assert {share, "rows of kv", "bytes of kv", "tasks", "metric series"} <= found.keys()
