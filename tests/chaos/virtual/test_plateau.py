@@ -32,14 +32,13 @@ SHORTENED = {
     "hosts.agents.api.agents.PROXIES_KEPT": 2,
     "hosts.agents.directory.directory.ENDED_RECORDS_MAX": 2,
     "hosts.agents.ownership.ownership.REASONS_KEPT": 2,
+    "consistency.store.tombstones.PASS_S": 20.0,
     "consistency.replica.key_states.POINTS_MAX": 2,
 }
 HISTORIES = ("log", "events")
 """Tables with limits of their own, which tests/core checks."""
 DIGESTS = b"digests"
 """A row that holds a ring of fixed length."""
-NOT_COLLECTED = (b"s:strong\0",)
-"""The tombstones of a strong store are not collected yet."""
 ROW_BYTES_MIN = 16
 
 
@@ -51,11 +50,7 @@ def measure(hosts):
         for image in host.runtime.folder.images():
             for name, table in image.tables.items():
                 if name not in HISTORIES:
-                    rows = [
-                        len(key) + len(value)
-                        for key, value in table.items()
-                        if not key.startswith((DIGESTS, *NOT_COLLECTED))
-                    ]
+                    rows = [len(key) + len(value) for key, value in table.items() if key != DIGESTS]
                     sizes[f"rows of {name}"] += len(rows)
                     sizes[f"bytes of {name}"] += sum(rows)
     sizes["tasks"] = len(asyncio.all_tasks())
