@@ -13,13 +13,12 @@ from typing import Any, NamedTuple, NoReturn
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands, ops, results
 from quorate.core.machine.effects import EVENT_FIELDS, STORE_PREFIX
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.stamped import read_stamped
 from quorate.core.retry import backoff_s
 
-NAMESPACE_PREFIX = STORE_PREFIX
 BACKOFF_FIRST_S = 0.002
 BACKOFF_MAX_S = 0.1
 NEVER_WRITTEN = 0
@@ -105,7 +104,7 @@ class StrongPlane:
             self.on_applied()
         if store in self._empty:
             return False
-        ns = NAMESPACE_PREFIX + store
+        ns = STORE_PREFIX + store
         if machine.kv_range(ns=ns, limit=1) or machine.tombstones.has_any(ns):
             self._populated.add(store)
             return True
@@ -138,8 +137,8 @@ class StrongPlane:
         index, events = machine.applied_index, machine.entry_events
         if index == self._checked_index + 1 and events:  # a snapshot leaves no events
             for ns in {*events[2::EVENT_FIELDS]}:
-                if ns.startswith(NAMESPACE_PREFIX):
-                    store = ns.removeprefix(NAMESPACE_PREFIX)
+                if ns.startswith(STORE_PREFIX):
+                    store = ns.removeprefix(STORE_PREFIX)
                     self._empty.discard(store)
                     if store in self._absent:
                         self._absent[store].difference_update(events[3::EVENT_FIELDS])
@@ -150,13 +149,18 @@ class StrongPlane:
 
     def peek(self, store: str, key: str) -> StrongRecord:
         """Return this host's copy of the record, or `ABSENT`."""
-        row = self._group.machine.kv_get_or_tombstone(key, NAMESPACE_PREFIX + store)
+        row = self._group.machine.kv_get_or_tombstone(key, STORE_PREFIX + store)
         return ABSENT if row is None else StrongRecord(*read_stamped(row.value), row.version)
 
-    def may_have_had(self, store: str, key: str) -> bool:
-        """Return whether the key has a record on this host, or may have had a collected one."""
-        floor = self._group.machine.tombstones.floor
-        return bool(self.peek(store, key).version or floor(NAMESPACE_PREFIX + store))
+    def last_version(self, store: str, key: str) -> int:
+        """Return the version that the key's next write follows. It is 0 only for an unused key.
+
+        A key without a record may have had a tombstone that was collected.
+        """
+        if not self.has_any(store):
+            return NEVER_WRITTEN
+        tombstones = self._group.machine.tombstones
+        return self.peek(store, key).version or tombstones.version_floor(STORE_PREFIX + store)
 
     async def read(self, store: str, key: str, timeout_s: float) -> StrongRecord:
         """Read the record linearizably."""
@@ -168,7 +172,7 @@ class StrongPlane:
         """List the existing keys that start with `prefix` and sort after `after`, in order."""
         found: list[str] = []
         start = after + "\0" if after else prefix
-        ns = NAMESPACE_PREFIX + store
+        ns = STORE_PREFIX + store
         while len(found) < limit:
             page = self._group.machine.kv_range(start=max(start, prefix), ns=ns, limit=256)
             for row in page:
@@ -218,8 +222,10 @@ class StrongPlane:
 
         Version 0 also matches a deleted key, which has a version but no value.
         """
-        is_old = self._group.machine.command_version < commands.TOMBSTONES_VERSION
-        if version == NEVER_WRITTEN and is_old:  # later versions match a tombstone by themselves
+        may_be_collected = self._group.machine.command_version >= commands.TOMBSTONES_VERSION
+        if version == NEVER_WRITTEN and may_be_collected:
+            version = ops.NO_VALUE
+        elif version == NEVER_WRITTEN:
             until = self._group.clock.monotonic() + timeout_s
             present = await self.read(store, key, timeout_s)
             timeout_s = max(0.0, until - self._group.clock.monotonic())
@@ -316,7 +322,7 @@ class StrongPlane:
     ) -> Awaitable[Applied]:
         """Propose one command. Its result is `[revision, version, stamp]` or a failure."""
         command = commands.put_stamped(
-            key, value, self._new_stamp(floor), NAMESPACE_PREFIX + store, version=version
+            key, value, self._new_stamp(floor), STORE_PREFIX + store, version=version
         )
         self._counts["writes"] += 1
         size_bytes = len(key) + len(store) + (0 if value is None else len(value)) + 32

@@ -12,8 +12,9 @@ from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import CrdtState, RegisterEntry, RegisterState
 from quorate.consistency.ring.placement import TOGETHER
 from quorate.consistency.store.views import View, hides_crdt
-from quorate.consistency.strong import NAMESPACE_PREFIX, StrongPlane, StrongRecord
+from quorate.consistency.strong import StrongPlane, StrongRecord
 from quorate.core.group.group import Group
+from quorate.core.machine.effects import STORE_PREFIX
 
 log = logging.getLogger("quorate.stores")
 
@@ -111,7 +112,7 @@ class HiddenValues:
         """Notice strong writes that arrive after a CRDT update which this host made."""
         group = self._plane.group
         while not group.stopped and group.broken is None:
-            with group.subscriptions.under("kv", "", NAMESPACE_PREFIX + store) as changes:
+            with group.subscriptions.under("kv", "", STORE_PREFIX + store) as changes:
                 await changes.wait()
             for event in changes.events:
                 self._check_crdt(store, event.key)

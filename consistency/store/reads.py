@@ -128,10 +128,7 @@ class Reads:
     def strong_index(self, key: str) -> int:
         """Return the log index that a read of this key has observed, or 0 if there is none."""
         strong = self._plane.strong
-        name = self._core.name
-        if strong.has_any(name) and strong.may_have_had(name, key):
-            return strong.applied_index
-        return 0
+        return strong.applied_index if strong.last_version(self._core.name, key) else 0
 
     async def here(self, key: str, level: ReadLevel, past: Past, until: float) -> View:
         """Serve a read from this replica, without forwarding it."""

@@ -43,20 +43,22 @@ class TombstoneCollector:
             revision = group.machine.revision
             await asyncio.sleep(PASS_S)
             if group.machine.command_version >= commands.TOMBSTONES_VERSION:
-                with suppress(QuorateError):  # the next pass tries again
-                    await self._pass(revision)
+                await self._pass(revision)
 
     async def _pass(self, revision: int) -> None:
         plane, group = self._plane, self._plane.group
         stores = [store for store in plane.catalog.agreed if plane.strong.has_any(store)]
         for store in stores:
             ns = STORE_PREFIX + store
-            while group.leads and not group.machine.tombstones.is_migrated(ns):
-                await self._propose(store, [])  # moves tombstones of earlier command versions
+            with group.lasting.attempt(f"moving the tombstones of {store!r}", every_s=PASS_S):
+                while group.leads and not group.machine.tombstones.is_migrated(ns):
+                    await self._propose(store, [])  # moves those of earlier command versions
         stores = [store for store in stores if self._page(store, "")]
-        epoch = plane.epoch
-        if stores and await self._has_all_updates():
-            for store in stores:
+        epoch, is_current = plane.epoch, False
+        with suppress(QuorateError):  # the host is stopping, or was removed
+            is_current = bool(stores) and await self._has_all_updates()
+        for store in stores if is_current else ():
+            with group.lasting.attempt(f"collecting the tombstones of {store!r}", every_s=PASS_S):
                 await self._collect(store, revision, epoch)
 
     async def _has_all_updates(self) -> bool:
@@ -78,7 +80,11 @@ class TombstoneCollector:
             if plane.epoch != epoch:  # the updates that were awaited may concern other keys
                 return
             old = [row for row in page if row.mod_revision <= revision]
-            if unneeded := [(row.key, row.version) for row in old if self._release(store, row)]:
+            ready = [row for row in old if self._is_responsible(store, row.key)]
+            for row in ready:
+                self._delete_hidden_values(store, row)
+            read = plane.replica.read
+            if unneeded := [(r.key, r.version) for r in ready if read(store, r.key) is None]:
                 await self._propose(store, unneeded)
             after = page[-1].key
             await asyncio.sleep(0)
@@ -86,21 +92,22 @@ class TombstoneCollector:
     def _page(self, store: str, after: str) -> list[KvRecord]:
         return self._plane.group.machine.tombstones.page(STORE_PREFIX + store, after, PAGE_KEYS)
 
-    def _release(self, store: str, tombstone: KvRecord) -> bool:
-        """Delete the values that a tombstone hides. Return whether it is no longer needed."""
-        plane, replica, key = self._plane, self._plane.replica, tombstone.key
+    def _is_responsible(self, store: str, key: str) -> bool:
+        """Return whether this host is the key's first owner, and has all its updates."""
+        plane, replica = self._plane, self._plane.replica
         held = replica.key_states.store(store)
         shard = replica.partition_of(store, key), held.definition.replicas
         if plane.homes(*shard)[0] != plane.host_id or not replica.merger.is_complete(held, key):
             return False
+        return not plane.unheard(*shard) and (store, key) not in replica.unread.rows
+
+    def _delete_hidden_values(self, store: str, tombstone: KvRecord) -> None:
+        replica, key = self._plane.replica, tombstone.key
         state = replica.read(store, key)
-        if plane.unheard(*shard) or (store, key) in replica.unread.rows:
-            return False
         is_hidden = state is not None and state.stamp <= read_stamped(tombstone.value)[0]
         if is_hidden and isinstance(state, RegisterState) and not state.is_dead:
             # The lowest possible stamp, so that it cannot win over a concurrent write.
             replica.writer.put(store, key, None, None, 0, stamp=state.stamp + 1)
-        return state is None
 
     async def _propose(self, store: str, versions: list[tuple[str, int]]) -> None:
         command = commands.collect_tombstones(STORE_PREFIX + store, versions)

@@ -32,6 +32,7 @@ LARGE_VERSION: Final = 7
 FORGET_VERSION: Final = 8
 TOMBSTONES_VERSION: Final = 9
 HISTORY_SIZE_VERSION: Final = 9
+REDO_FLOORS_VERSION: Final = 9
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

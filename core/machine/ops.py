@@ -69,3 +69,6 @@ JOBS_DELIVER: Final = 108
 PUT_CHUNK: Final = 110
 """The two operations for large values were added in version 7."""
 WITH_UPLOADS: Final = 111
+
+NO_VALUE: Final = -2
+"""As the `version` of `put_stamped`: the key must be missing or deleted. Since version 9."""

@@ -14,8 +14,9 @@ from quorate.core import codec
 from quorate.core.machine.effects import TOLD, Effects
 from quorate.core.machine.kv import HEADER, HEADER_BYTES, KvSpace
 from quorate.core.machine.large_values import has_references
+from quorate.core.machine.ops import NO_VALUE
 from quorate.core.machine.records import KvRecord
-from quorate.core.machine.results import Result, failed
+from quorate.core.machine.results import MALFORMED, Result, failed
 from quorate.core.machine.store import KV, TOMBSTONES
 from quorate.core.machine.tombstones import Tombstones
 
@@ -66,6 +67,10 @@ def read_stamped(data: bytes) -> tuple[int, bytes | None]:
     return stamp, value
 
 
+def _has_no_value(record: KvRecord | None) -> bool:
+    return record is None or read_stamped(record.value)[1] is None
+
+
 class Stamped:
     """The stamped writes of a key-value space."""
 
@@ -79,25 +84,21 @@ class Stamped:
     def put(self, command: list[Any]) -> Result:
         """Return `[revision, version, stamp]`, or compare_failed with `[version, mod_revision]`.
 
-        A key that was never written has version 0. Version 0 also matches a store's tombstone,
-        which may be collected at any time.
+        A key that was never written, or whose tombstone was collected, has version 0.
         """
         _, _, ns, key, value, stamp, expected = command
         fx = self._fx
-        if expected >= 0:
+        if expected == NO_VALUE and not self._tombstones.applies_to(ns):
+            return MALFORMED
+        if expected != -1:
             present = self._kv.record_or_tombstone(ns, key)
             found = [0, 0] if present is None else [present.version, present.mod_revision]
-            if expected != found[0] and (expected or not self._is_deleted(ns, present)):
+            if not (_has_no_value(present) if expected == NO_VALUE else expected == found[0]):
                 return failed("compare_failed", found)
         if ns == TOLD and value is not None:
             fx.agent_told = (*fx.agent_told, key)
         revision = fx.next_revision()
         return [revision, *self.write(revision, ns, key, value, stamp)]
-
-    def _is_deleted(self, ns: str, record: KvRecord | None) -> bool:
-        if record is None or not self._tombstones.applies_to(ns):
-            return False
-        return read_stamped(record.value)[1] is None
 
     def put_many(self, commands: list[list[Any]]) -> list[Result] | None:
         """Apply `plain_puts` with one store read and one write.
@@ -111,7 +112,7 @@ class Stamped:
         if self._kv.large.count and has_references([*present.values(), *(c[4] for c in commands)]):
             return None
         revision, count = fx.revision, self._kv.count
-        floors = {ns: self._tombstones.floor(ns) for ns in {command[2] for command in commands}}
+        floors = {ns: self._tombstones.version_floor(ns) for ns in {c[2] for c in commands}}
         rows, events, answers = list[bytes](), list[Any](), list[Result]()
         for stored, (_, _, ns, key, value, given, _) in zip(keys, commands, strict=True):
             revision += 1

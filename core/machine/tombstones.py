@@ -5,7 +5,7 @@ eventual writes, which only the store's replicas know. Those therefore decide wh
 (`consistency/store/tombstones.py`).
 
 A key's versions must never repeat, or a late compare-and-set could match a newer value. Each
-namespace has a *floor*, the highest version that was collected, and new keys start above it.
+namespace has a *version floor*, the highest collected version, and new keys start above it.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Tombstones:
         """
         if (row := self._fx.get(TOMBSTONES, stored)) is not None:
             self._fx.delete(TOMBSTONES, stored)
-        elif floor := self.floor(ns):
+        elif floor := self.version_floor(ns):
             row = HEADER.pack(revision, 0, floor, 0)
         self._kv.count += row is not None
         return row
@@ -106,7 +106,7 @@ class Tombstones:
 
     # --- reads ------------------------------------------------------------------------------------
 
-    def floor(self, ns: str) -> int:
+    def version_floor(self, ns: str) -> int:
         """Return the highest version among the namespace's collected tombstones, or 0."""
         return self._progress(ns)[0]
 

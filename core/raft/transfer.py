@@ -40,6 +40,7 @@ class SnapshotSender:
         self.sent_count = 0
         self._export_again_at = -1e9
         self._failed_at: dict[str, float] = {}
+        self._outdated_id = ""
 
     def pump(self, now: float) -> None:
         """Start transfers for followers that need one, and send the chunks that fit the window."""
@@ -71,13 +72,15 @@ class SnapshotSender:
             if (transfer := progress.transfer) is None:
                 continue
             is_absent = not progress.connected and now - progress.heard_at >= ABSENCE_MAX_S
-            is_outdated = transfer.index <= engine.journal.base_index
-            if is_absent or (is_outdated and excess_bytes > 2 * transfer.size):
+            if transfer.index <= engine.journal.base_index and excess_bytes > 2 * transfer.size:
+                self._outdated_id = transfer.id
+            if is_absent or transfer.id == self._outdated_id:
                 progress.snapshot_failed()
 
     def _start(self, peers: list[str], now: float) -> None:
         snapshot = self._state.latest()
-        if snapshot is None or snapshot.index < self._engine.snapshot_floor:
+        floor = self._engine.snapshot_floor
+        if snapshot is None or snapshot.index < floor or snapshot.id == self._outdated_id:
             self._export(now)
             return
         for peer in peers:

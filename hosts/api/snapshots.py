@@ -60,7 +60,7 @@ async def list_snapshots(call: Call, request: Empty) -> Snapshots:
 async def create(call: Call, request: Empty) -> dict[str, Any]:
     """Take a snapshot on this host.
 
-    The host then compacts its log.
+    The host then compacts its log, and deletes the snapshot after five minutes without use.
     """
     return await call.host.snapshot(timeout=call.timeout)
 

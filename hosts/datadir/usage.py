@@ -13,11 +13,11 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.consistency.replica.key_order import KEYS
-from quorate.consistency.strong import NAMESPACE_PREFIX
 from quorate.core.clock import Clock
 from quorate.core.errors import QuorateError
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import store as tables
+from quorate.core.machine.effects import STORE_PREFIX
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.redo_engine import RedoEngine
 from quorate.hosts.datadir.folder import DataFolder, completion
@@ -149,8 +149,8 @@ class DiskUsage:
 
 def _owner_of_key(key: bytes) -> Owner:
     namespace = key.partition(b"\0")[0].decode(errors="replace")
-    if namespace.startswith(NAMESPACE_PREFIX):
-        return _owner("stores", namespace.removeprefix(NAMESPACE_PREFIX))
+    if namespace.startswith(STORE_PREFIX):
+        return _owner("stores", namespace.removeprefix(STORE_PREFIX))
     return _owner("kv", namespace or "(default)")
 
 

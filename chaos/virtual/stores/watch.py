@@ -26,8 +26,8 @@ from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import state_of
 from quorate.consistency.ring.placement import Ring
-from quorate.consistency.strong import NAMESPACE_PREFIX
 from quorate.core import codec
+from quorate.core.machine.effects import STORE_PREFIX
 
 
 @dataclass(slots=True)
@@ -120,7 +120,7 @@ class Watch:
         """Record a strong write, and check that all hosts apply it with the same result."""
         value = None if data is None else codec.decode_value(data)
         written = StrongWritten(version, stamp, value)
-        name = f"{namespace.removeprefix(NAMESPACE_PREFIX)}/{key}"
+        name = f"{namespace.removeprefix(STORE_PREFIX)}/{key}"
         known = self.strong.setdefault(name, {}).setdefault(version, written)
         if known != written:
             self.find(f"strong write {version} of {name} has two results: {known} and {written}")

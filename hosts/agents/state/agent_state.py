@@ -317,7 +317,8 @@ class AgentState(TypedKeys):
     async def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry:
         """Read a key together with its version.
 
-        A key that the current turn wrote shows the version that it will have, without a stamp.
+        A key that the current turn wrote shows its next version, without a stamp. A new key
+        gets a higher one if tombstones are collected before the commit.
 
         Args:
             key: The key.

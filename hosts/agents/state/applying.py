@@ -113,8 +113,14 @@ def as_redo(part: LocalPart, host: str, prefix: str) -> Redo:
     )
 
 
-def from_redo(redo: Redo, prefix: str) -> LocalPart:
-    """Convert a redo entry back to local updates. Raises `UsageError` for malformed deltas."""
+def from_redo(core: Keyspace, redo: Redo, prefix: str) -> LocalPart:
+    """Convert a redo entry back to local updates. Raises `UsageError` for malformed deltas.
+
+    A put is left out if a later turn has written its key strongly, because it would hide that.
+    """
     deltas = [Delta(prefix + key, crdts.decode(wire), stamp) for key, wire, stamp in redo.deltas]
     puts = [Put(prefix + key, value) for key, value in redo.puts]
+    if redo.floors:
+        pairs = zip(puts, redo.floors, strict=True)
+        puts = [put for put, floor in pairs if core.floor(put.key) <= floor]
     return LocalPart(redo.mark, puts, [], deltas, redo.size_bytes() + 128)

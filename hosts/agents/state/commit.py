@@ -233,7 +233,8 @@ class Committer:
             writes.append([NAMESPACE, key, value, self._stamp(floor)])
         redo = None
         if local is not None:
-            redo = await plan_redo(progress, local, until)
+            stamps = {key: stamp for _, key, _, stamp in writes}
+            redo = await plan_redo(progress, local, stamps, until)
             writes += ([NAMESPACE, key, data, self._stamp()] for key, data in redo.writes)
         for ns, key, value in sorted(buffer.rows, key=is_told):
             writes.append([ns, key, value, 0])

@@ -11,12 +11,12 @@ import string
 from typing import Final
 
 from quorate.consistency.replica.definitions import KEY_BYTES_MAX
-from quorate.consistency.strong import NAMESPACE_PREFIX
 from quorate.core.errors import UsageError
+from quorate.core.machine.effects import STORE_PREFIX
 
 STORE: Final = "quorate.agents"
 """The store of all agents. Its name begins with `ring.placement.TOGETHER`."""
-NAMESPACE: Final = NAMESPACE_PREFIX + STORE
+NAMESPACE: Final = STORE_PREFIX + STORE
 TURN: Final = "~turn."
 """The prefix of the turn markers, one for each epoch that wrote locally: see `marks.py`."""
 REDO: Final = "~redo"

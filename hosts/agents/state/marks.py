@@ -9,6 +9,7 @@ reached, a full record is closed and the entries continue in `~redo.1`, `~redo.2
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.replica.states import BESIDE_LOGS
@@ -84,6 +85,10 @@ class Redo(NamedTuple):
     """Where the turn ran."""
     puts: list[Put]
     deltas: list[Joined]
+    floors: Sequence[int] = ()
+    """For each put, the stamp of the key's strong record after the turn. Earlier command versions
+    have none.
+    """
 
     def size_bytes(self) -> int:
         """Estimate the stored size."""
@@ -94,6 +99,7 @@ def encode_redo(entries: list[Redo]) -> bytes:
     return codec.dumps(
         [
             [list(e.mark), e.host, [list(p) for p in e.puts], [list(d) for d in e.deltas]]
+            + ([list(e.floors)] if e.floors else [])
             for e in entries
         ]
     )
@@ -111,8 +117,9 @@ def decode_redo(data: bytes | None, what: str) -> list[Redo]:
                 host,
                 [Put(*put) for put in puts],
                 [Joined(*delta) for delta in deltas],
+                *floors,
             )
-            for mark, host, puts, deltas in rows
+            for mark, host, puts, deltas, *floors in rows
         ]
     except (codec.Malformed, TypeError, ValueError) as error:
         raise CorruptStorage(f"{what}: the redo record cannot be read") from error

@@ -78,7 +78,7 @@ class StateReads:
             core.refuse_without_majority(key)
             record = await plane.strong.read(core.name, key, plane.left(until))
         if buffer is not None and key in buffer.strong:
-            return written(buffer.strong[key], record.version + 1)
+            return written(buffer.strong[key], self._next_version(key))
         return strong_view(record)
 
     async def _newest(self, key: str, buffer: TurnBuffer | None, until: float) -> View:
@@ -86,7 +86,7 @@ class StateReads:
         if buffer is not None:
             found, value = buffer.shown(key)
             if found:
-                return written(value, core.record(key).version + 1)
+                return written(value, self._next_version(key))
             draft = buffer.drafts.get(key)
             if draft is not None:
                 state = self._plane.replica.read(core.name, key)
@@ -98,13 +98,18 @@ class StateReads:
             return core.view(key)
         return await self._elsewhere(key, until)
 
+    def _next_version(self, key: str) -> int:
+        return self._plane.strong.last_version(self._core.name, key) + 1
+
     async def _elsewhere(self, key: str, until: float) -> View:
         """Read from an owner that has everything the agent wrote and saw.
 
         Strong writes come from this host's copy of the Raft group, because a new activation has
-        seen nothing yet and the owner may lag.
+        seen nothing yet and the owner may lag. Without a record here, the owner must catch up,
+        or it could show a value whose tombstone has been collected.
         """
-        seen = await self._read_after_past(key, 0, until)
+        index = 0 if self._core.record(key).version else self._reads.strong_index(key)
+        seen = await self._read_after_past(key, index, until)
         record = self._core.record(key)
         if record.version and seen.view.type == REGISTER and record.stamp >= seen.view.stamp:
             return strong_view(record)
@@ -130,8 +135,7 @@ class StateReads:
         if not session.is_read:
             await session.ready(self._plane.left(until))
         past = self._progress.past
-        strong = self._plane.strong.applied_index if self._core.record(key).version else 0
-        session.saw(past.vector, max(strong, past.strong), view.stamp)
+        session.saw(past.vector, max(self._reads.strong_index(key), past.strong), view.stamp)
 
     # --- before writing ---------------------------------------------------------------------------
 
@@ -157,12 +161,12 @@ class StateReads:
     def report_hidden(self, key: str, buffer: TurnBuffer, read: bytes | None, value: bytes) -> None:
         """Report it if a strong write of `value` read `read` although a newer value exists."""
         core = self._core
-        record = core.record(key)
+        version = self._next_version(key)
         found, newest = buffer.shown(key)
-        view = written(newest, record.version + 1) if found else core.view(key)
+        view = written(newest, version) if found else core.view(key)
         if with_large_value(self._plane.group.machine, view).value != read:
             stamp = self._plane.replica.hlc.now(view.stamp)
-            new = StrongRecord(stamp, value, record.version + 1)
+            new = StrongRecord(stamp, value, version)
             self._plane.hidden.report_ignored(core.name, key, view, new)
 
     def state_of(self, key: str, kind: str) -> CrdtState | None:

@@ -5,11 +5,12 @@ Invariant: an entry leaves the records only when another owner of the agent's st
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded
+from quorate.core.machine.commands import REDO_FLOORS_VERSION
 from quorate.hosts.agents.state.applying import LocalPart, as_redo
 from quorate.hosts.agents.state.marks import (
     REDO_BYTES_MAX,
@@ -31,12 +32,15 @@ class RedoPlan(NamedTuple):
     closed: ClosedRedo
 
 
-async def plan_redo(progress: Progress, local: LocalPart, until: float) -> RedoPlan:
+async def plan_redo(
+    progress: Progress, local: LocalPart, stamps: Mapping[str, int], until: float
+) -> RedoPlan:
     """Add a turn to the redo records, waiting for the other owners if the records are full.
 
     Args:
         progress: The progress of the activation.
         local: The local updates of the turn.
+        stamps: The stamps that the turn proposes for its strong writes, by key.
         until: The deadline, on the monotonic clock.
 
     Returns:
@@ -48,6 +52,10 @@ async def plan_redo(progress: Progress, local: LocalPart, until: float) -> RedoP
     """
     plane, keys = progress.plane, progress.keys
     entry = as_redo(local, plane.host_id, keys.prefix)
+    if plane.group.machine.command_version >= REDO_FLOORS_VERSION:
+        floor = progress.core.floor
+        floors = [max(stamps.get(key, 0), floor(key) + (key in stamps)) for key, _ in local.puts]
+        entry = entry._replace(floors=floors)
     if len(encode_redo([entry])) > REDO_BYTES_MAX:
         raise LimitExceeded(
             f"agent {keys.agent!r}: a turn with strong writes can write at most "

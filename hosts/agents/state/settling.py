@@ -83,7 +83,7 @@ class Settling:
 
     async def _do(self, one: Redo, until: float) -> None:
         progress, plane = self._progress, self._progress.plane
-        part = applying.from_redo(one, progress.keys.prefix)
+        part = applying.from_redo(progress.core, one, progress.keys.prefix)
         if not progress.is_home:
             for key in (*(put.key for put in part.puts), *(d.key for d in part.deltas)):
                 await progress.fetch_current(key, until)

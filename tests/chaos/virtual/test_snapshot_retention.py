@@ -60,3 +60,26 @@ def test_an_unused_snapshot_is_deleted(monkeypatch):
             assert await host.kv.get("key") == 1
 
     run_scenario(scenario())
+
+
+def test_a_connected_receiver_that_makes_no_progress_does_not_stop_log_compaction():
+    async def scenario():
+        async with VirtualCluster.local(3, log_map_bytes_max=256 << 20) as cluster:
+            leader = await cluster.leader()
+            slow = next(name for name in cluster.hosts if name != leader.id)
+            await cluster.kill(slow)
+            for number in range(10):
+                await leader.kv.put(f"data/{number}", bytes(200_000), timeout=30)
+            leader.driver.compact()
+            await asyncio.sleep(2)
+            leader.driver.sender._send = lambda peer, message: False
+            await cluster.restart(slow)
+            await asyncio.sleep(3)
+            base = leader.driver.journal.base_index
+            for _ in range(180):
+                await leader.kv.put("document", bytes(200_000), timeout=30)
+                await asyncio.sleep(0.1)
+            assert leader.driver.sender.held_index() > base + 50
+            assert leader.driver.journal.bytes_since_base >> 20 <= 24
+
+    run_scenario(scenario())

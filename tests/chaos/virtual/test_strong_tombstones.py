@@ -9,6 +9,7 @@ from quorate.consistency.store import tombstones
 from quorate.consistency.store.tombstones import TombstoneCollector
 from tests.chaos.virtual.owners import block
 from tests.consistency.store.sides import rejoin
+from tests.hosts.agents.state.world import Place
 from tests.scenarios import FAST, run_scenario
 
 KEYS = [f"order/{number}" for number in range(12)]
@@ -51,7 +52,10 @@ def test_tombstones_go_with_the_values_that_they_hid(hosts):
 
 
 def test_injected_collection_over_hidden_values_brings_them_back(monkeypatch):
-    monkeypatch.setattr(TombstoneCollector, "_release", lambda *_: True)
+    async def collect_all(collector, store, *_):
+        await collector._propose(store, [(r.key, r.version) for r in collector._page(store, "")])
+
+    monkeypatch.setattr(TombstoneCollector, "_collect", collect_all)
     assert len(visible_after_collection(3)[0]) > 1
 
 
@@ -140,5 +144,63 @@ def test_tombstones_from_before_the_upgrade_are_collected():
             await asyncio.sleep(COLLECTED_S)
             assert not host.machine.kv_range(ns="s:s")
             assert (await visible(cluster), tombstone_count(cluster)) == (set(), 0)
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("call", ["promote", "update"])
+def test_a_write_from_an_eventual_value_does_not_undo_a_concurrent_strong_delete(call):
+    async def scenario():
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            a, b = cluster.hosts["a"].store("s"), cluster.hosts["b"].store("s")
+            await b.get("any")
+
+            async def rewrite(key):
+                await asyncio.sleep(0.003)
+                if call == "promote":
+                    await a.promote(key)
+                else:
+                    await a.update(key, lambda old: old, consistency="strong", start_from="newest")
+
+            for number, key in enumerate(KEYS):
+                await a.put(key, "old", wait_for=3)
+                rewriting = asyncio.create_task(rewrite(key))
+                await asyncio.sleep(number * 0.0005)
+                await asyncio.gather(b.delete(key, consistency="strong"), rewriting)
+                assert await a.get(key, level="linearizable") is None
+
+    run_scenario(scenario())
+
+
+def test_an_agent_sees_its_delete_and_the_right_versions_after_a_collection():
+    async def scenario():
+        async with VirtualCluster.local(5, **FAST) as cluster:
+            place = Place(cluster.hosts["a"])
+            await place.hold(600)
+            await asyncio.sleep(3)
+            leader = (await cluster.leader()).id
+            for number in range(40):
+                agent = await place.open(await place.start(f"inbox{number}"))
+                await agent.put("k", "deleted", consistency="strong")
+                if not agent.progress.is_home:
+                    break
+            owners = agent.progress.core.homes(agent.progress.keys.turns)
+            lagging = next(owner for owner in owners[1:] if owner != leader)
+            await asyncio.sleep(2)
+            cluster.hosts[lagging].driver._apply = lambda: None
+            async with agent.turn():
+                await agent.state.delete("k", consistency="strong")
+            deleted_at = place.host.machine.applied_index
+            await asyncio.sleep(COLLECTED_S)
+            agent.state.close()
+            agent = await place.open(agent.holder.record)
+            agent.progress.owner, session = lagging, place.host.session()
+            assert await agent.state.get("k", session=session) is None
+            assert session.past.strong >= deleted_at
+            del cluster.hosts[lagging].driver._apply
+            async with agent.turn():
+                await agent.state.put("new", 1, consistency="strong")
+                shown = (await agent.state.get_entry("new", level="linearizable")).version.seq
+            assert 1 < shown == (await agent.state.get_entry("new")).version.seq
 
     run_scenario(scenario())

@@ -58,7 +58,7 @@ def test_listings_hold_only_values_and_versions_only_grow(seed):
 
 
 def test_injected_forgetting_of_the_floor_repeats_a_version(monkeypatch):
-    monkeypatch.setattr(Tombstones, "floor", lambda self, ns: 0)
+    monkeypatch.setattr(Tombstones, "version_floor", lambda self, ns: 0)
     with pytest.raises(AssertionError, match="a version repeats"):
         write_at_random(0)
 
@@ -72,12 +72,15 @@ def test_a_tombstone_keeps_its_stamp_and_survives_a_late_collection():
     assert read_stamped(world.machine.kv_get_or_tombstone("k", NS).value) == (NOW + 2, None)
 
 
-def test_version_0_matches_a_deleted_key_before_and_after_its_collection():
+def test_no_value_matches_a_deleted_key_before_and_after_its_collection():
     world = switch(World())
     world.run(write("kept", None), write("collected", None), write("live", b"v"))
     world.do(c.collect_tombstones(NS, [("collected", 1)]))
-    answers = world.run(*(write(key, b"v", version=0) for key in ("kept", "collected", "live")))
+    answers = world.run(
+        *(write(key, b"v", c.ops.NO_VALUE) for key in ("kept", "collected", "live"))
+    )
     assert list(map(results.is_failed, answers)) == [False, False, True]
+    assert World().do(write("k", b"v", c.ops.NO_VALUE)) == results.MALFORMED
 
 
 def test_tombstones_of_earlier_command_versions_move_in_bounded_steps():
