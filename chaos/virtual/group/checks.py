@@ -27,7 +27,7 @@ def lost_writes(ops: Sequence[Op], states: Mapping[str, Contents]) -> list[str]:
             if record is None:
                 found.append(f"acknowledged write {op.key} is lost on {host}")
             elif record[0] != op.value or record[2] != op.revision:
-                found.append(f"acknowledged write {op.key} differs on {host}: {record}")
+                found.append(f"acknowledged write {op.key} differs on {host}: {record!r:.200}")
     return found
 
 

@@ -25,6 +25,10 @@ if TYPE_CHECKING:
 
 DEADLINE_S = 4.0
 REGISTERS = ("r0", "r1", "r2")
+HUGE_BYTES = (0, 0, 0, 0, 300_000, 1_200_000)
+"""A run draws one of these sizes. The last is stored in chunks, as a large value."""
+HUGE_EVERY_CALLS = 20
+HUGE_VALUES_MAX = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +40,7 @@ class Load:
     burst_probability: float = 0.02
     large_probability: float = 0.02
     large_bytes: int = 16_000
+    huge_bytes: int = 0
 
 
 def draw_load(rng: random.Random) -> Load:
@@ -56,6 +61,7 @@ class Callers:
         self._seen: dict[str, str | None] = {}
         """The last value read from each key, so that a compare-and-set has a chance to succeed."""
         self.over = False
+        self.huge: list[Op] = []
 
     def begin(self, machine: Machine) -> None:
         """Start the clients of a new process."""
@@ -84,6 +90,11 @@ class Callers:
         """Start one random write."""
         number, roll = next(self._ids), rng.random()
         value = f"{machine.id}{number}"
+        if self._load.huge_bytes and len(self.huge) < min(
+            number // HUGE_EVERY_CALLS, HUGE_VALUES_MAX
+        ):
+            self.huge.append(self.add(machine, number, value + "." * self._load.huge_bytes))
+            return self.huge[-1]
         if roll < 0.5:
             if rng.random() < self._load.large_probability:
                 value += "." * rng.randint(self._load.large_bytes // 4, self._load.large_bytes)

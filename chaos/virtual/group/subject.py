@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from quorate.chaos.virtual import disk
 from quorate.chaos.virtual.faults import KINDS
 from quorate.chaos.virtual.group import checks
-from quorate.chaos.virtual.group.clients import Callers, draw_load
+from quorate.chaos.virtual.group.clients import HUGE_BYTES, Callers, draw_load
 from quorate.chaos.virtual.group.faults import FAULTS
 from quorate.chaos.virtual.group.history import History, Op
 from quorate.chaos.virtual.group.locks import Lockers
@@ -20,6 +20,7 @@ from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.subject import Subject
 from quorate.core import codec
 from quorate.hosts import wiring
+from quorate.hosts.model.stored import loaded
 
 if TYPE_CHECKING:
     from quorate.chaos.patches import Change
@@ -54,6 +55,7 @@ class GroupSubject(Subject):
             drawn,
             writes_per_s=drawn.writes_per_s / options.slowdown,
             reads_per_s=drawn.reads_per_s / options.slowdown,
+            huge_bytes=random.Random(f"huge {options.seed}").choice(HUGE_BYTES),
         )
         self.callers = Callers(world, self.history, replace(drawn, **load) if load else drawn)
         self._raft = draw_raft(rng)
@@ -94,7 +96,9 @@ class GroupSubject(Subject):
             if host.state == "running":
                 drivers[machine.id] = host.driver
                 if machine.awake:
-                    cache_max = self._raft["cache_bytes_max"]
+                    # An entry stays in the cache until it is on disk, whatever its size.
+                    unsynced_bytes = sum(len(op.value or "") for op in self.callers.huge)
+                    cache_max = self._raft["cache_bytes_max"] + unsynced_bytes
                     self.watch.look(self.world.now, machine.id, host.driver, cache_max)
         leaders = [driver for driver in drivers.values() if driver.engine.is_leader]
         newest = max((driver.engine.term for driver in drivers.values()), default=0)
@@ -184,6 +188,7 @@ class GroupSubject(Subject):
             "answered": reads + writes,
             "calls": len(ops),
             "writes": writes,
+            "huge_writes": sum(op.outcome == "ok" for op in self.callers.huge),
             "reads": reads,
             "locks": self.lockers.granted,
             "leaders": self.watch.leader_changes,
@@ -220,6 +225,10 @@ def _contents(machine: Machine) -> dict[str, tuple[str, int, int]]:
     """Everything in the key-value space: key -> (value, version, revision)."""
     host: Any = machine.host
     return {
-        record.key: (codec.loads(record.value), record.version, record.mod_revision)
+        record.key: (
+            codec.loads(loaded(host.machine, record.value)),
+            record.version,
+            record.mod_revision,
+        )
         for record in host.machine.kv_range(limit=KEYS_MAX)
     }
