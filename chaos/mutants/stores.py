@@ -209,6 +209,14 @@ def cuts_early(collector: Any) -> Vector:
     return dict(collector._knowledge.applied)
 
 
+def cuts_without_the_absent(collector: Any) -> Vector:
+    """Tombstones are collected without waiting for members that have left the ring."""
+    ring, host = collector._key_owners.ring, collector._host_id
+    if ring is None or ring.before is not None or host not in ring.hosts:
+        return {}
+    return collector._knowledge.stable(host, ring.hosts, ring.epoch)
+
+
 def adopts_nothing(merger: StateMerger, cut: Vector) -> None:
     """See `cuts_early`."""
 
@@ -357,6 +365,7 @@ MUTANTS = (
         "stores",
         ((Collector, "cut", cuts_early), (StateMerger, "adopt", adopts_nothing)),
     ),
+    Mutant("absent-member-ignored", NO_SUBJECT, ((Collector, "cut", cuts_without_the_absent),)),
     Mutant(
         "context-dropped",
         "stores",
