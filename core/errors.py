@@ -208,7 +208,7 @@ class LockLost(Refused):
 class Compacted(Refused):
     """The history at the requested revision is no longer available.
 
-    Read the current state, then watch from `oldest_revision`.
+    Read the current state as a page, then watch with `after=page.cursor`.
 
     Attributes:
         oldest_revision: The earliest revision that can be watched.

@@ -88,7 +88,11 @@ class Computing:
             except Exception as error:
                 gone = await self._tell_failure(key, flight, started, plan, seen, error)
                 raise
-            gone = await self._land(key, started, entry)
+            # Deleting a new key again would later make the dependency look unchanged.
+            if seen and await self._stores.changed(seen):
+                self.counts["not_kept"] += 1
+            else:
+                gone = await self._land(key, started, entry)
             self.counts["computed"] += 1
             return True, value
         finally:

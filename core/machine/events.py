@@ -255,7 +255,7 @@ class EventLog:
         ):
             raise Compacted(
                 f"the history from revision {from_revision} has been compacted, and the oldest is "
-                f"{self.oldest_revision}: read the current state and watch from there",
+                f"{self.oldest_revision}: read the current state and watch from its revision",
                 self.oldest_revision,
             )
         if from_revision > self.revision:

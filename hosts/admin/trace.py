@@ -28,7 +28,7 @@ FIELDS: web.RequestKey[dict[str, Any]] = web.RequestKey("fields")
 """The key under which a request stores its parsed body fields."""
 TOLD: Final = (
     *("id", "address", "role", "to", "host", "strategy", "undo"),
-    *("class", "name", "method", "text", "key", "ttl"),
+    *("class", "name", "method", "text", "key", "ttl", "bytes", "seconds"),
 )
 """The body fields that identify a write's target. Arguments and values are never logged."""
 

@@ -82,7 +82,11 @@ class DiskCompacted(Struct):
 
 def _show_compacted(body: Mapping[str, Any], _: object) -> str:
     rows = [(f["file"], _mib(f["before_bytes"]), _mib(f["after_bytes"])) for f in body["files"]]
-    return tables.table(("FILE", "BEFORE", "AFTER"), rows) if rows else "no file has free pages"
+    return (
+        tables.table(("FILE", "BEFORE", "AFTER"), rows)
+        if rows
+        else "no file has 1 MiB of free pages"
+    )
 
 
 @Operation(

@@ -135,7 +135,11 @@ def _ask(commands: Subparsers, name: str, about: str) -> argparse.ArgumentParser
     )
     asking.add_argument("--token", help="the admin API's bearer token (default: $QUORATE_TOKEN)")
     asking.add_argument(
-        "--timeout", type=float, default=5.0, metavar="SECONDS", help="request timeout (default: 5)"
+        "--timeout",
+        type=float,
+        default=5.0,
+        metavar="SECONDS",
+        help="request timeout (default: %(default)g)",
     )
     return asking
 

@@ -72,7 +72,7 @@ def find_run(group: Group, id_: str) -> tuple[KvRecord, RunRow]:
     """Look up a run in this host's local copy. Raises `NotFound`."""
     record = group.machine.kv_get(id_, RUNS)
     if record is None:
-        raise NotFound(f"there is no run {id_!r}: it was never started, or is too old")
+        raise NotFound(f"there is no run {id_!r}: it was never started, has expired or was deleted")
     return record, read_run(record.value)
 
 

@@ -204,3 +204,22 @@ def test_an_agent_sees_its_delete_and_the_right_versions_after_a_collection():
             assert 1 < shown == (await agent.state.get_entry("new")).version.seq
 
     run_scenario(scenario())
+
+
+@pytest.mark.parametrize("level", ["strong", "eventual"])
+def test_a_value_computed_from_a_deleted_key_stays_invalid_after_its_collection(level):
+    async def scenario():
+        async with VirtualCluster.local(1, **FAST) as cluster:
+            host = cluster.hosts["a"]
+            store, cache = host.store("s", consistency=level), host.cache("roles", ttl=3600)
+
+            async def compute():
+                await store.put("k", "admin")
+                return await store.get("k")
+
+            assert await cache.get_or_compute("k", compute, depends_on=[(store, "k")]) == "admin"
+            await store.delete("k")
+            await asyncio.sleep(90)
+            assert await cache.get("k") is None
+
+    run_scenario(scenario())
