@@ -365,7 +365,7 @@ MUTANTS = (
         "stores",
         ((Collector, "cut", cuts_early), (StateMerger, "adopt", adopts_nothing)),
     ),
-    Mutant("absent-member-ignored", NO_SUBJECT, ((Collector, "cut", cuts_without_the_absent),)),
+    Mutant("absent-member-ignored", "partitions", ((Collector, "cut", cuts_without_the_absent),)),
     Mutant(
         "context-dropped",
         "stores",

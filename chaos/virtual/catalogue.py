@@ -16,6 +16,7 @@ from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.liveness.subject import LivenessSubject
 from quorate.chaos.virtual.mixed.subject import MixedSubject
 from quorate.chaos.virtual.overload.subject import OverloadSubject
+from quorate.chaos.virtual.stores.partitions import PartitionsSubject
 from quorate.chaos.virtual.stores.subject import StoresSubject
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.workload import subject_for
@@ -29,6 +30,7 @@ SUBJECTS: dict[str, type[Subject]] = {
     BarriersSubject.name: BarriersSubject,
     SharingSubject.name: SharingSubject,
     StoresSubject.name: StoresSubject,
+    PartitionsSubject.name: PartitionsSubject,
     AgentsSubject.name: AgentsSubject,
     MessagesSubject.name: MessagesSubject,
     RunsSubject.name: RunsSubject,

@@ -28,6 +28,7 @@ from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration,
 from quorate.chaos.virtual.options import SECONDS, Options
 from quorate.chaos.virtual.overload import configuration as overload
 from quorate.chaos.virtual.run import Report, Run
+from quorate.chaos.virtual.stores import partitions
 
 AHEAD = 4
 """The number of runs queued for each worker process."""
@@ -79,6 +80,8 @@ class Task:
                 kinds = possible(kinds, self.hosts)
             more.setdefault("kinds", kinds)
             options = draw(seed, (subject,), **more)
+        if partitions.PARTITIONS in options.subjects:
+            options = partitions.extended(options)
         planned = [one for name in options.subjects for one in subject_of(name).planned(options)]
         in_order = sorted((*options.troubles, *planned), key=lambda trouble: trouble.at_s)
         options = replace(options, troubles=tuple(in_order))

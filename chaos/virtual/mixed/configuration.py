@@ -12,6 +12,7 @@ from quorate.chaos.virtual.faults import LOSSES, USUAL, possible
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.rollbacks import ROLLBACKS
+from quorate.chaos.virtual.stores.partitions import PARTITIONS
 from quorate.chaos.virtual.stores.settings import STORES, StoreKind
 from quorate.consistency.store.levels import OnPartition
 from quorate.core.errors import UsageError
@@ -29,7 +30,8 @@ FEATURES: dict[str, tuple[str, ...]] = {
 """Each feature, with the subjects that exercise it. A run draws one of them."""
 DISASTERS = "disasters"
 """A subject that uses every feature itself. It may lose data, so no other runs beside it."""
-DISASTERS_SHARE = 0.15
+ALONE = {PARTITIONS: 0.05, DISASTERS: 0.15}
+"""The subjects that run without other features, and their shares of the seeds."""
 HOSTS = (1, 2, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 6, 7)
 REPLICAS = (1, 2, 2, 3, 3, 5, 9)
 """The last is more than any run has hosts."""
@@ -76,7 +78,7 @@ class Configuration:
     def faults(self) -> tuple[str, ...]:
         """The kinds of fault that such a cluster must survive."""
         kinds = [*USUAL, "transfer", "compact"]
-        if self.hosts - self.learners >= 3 and DISASTERS not in self.features:
+        if self.hosts - self.learners >= 3 and ALONE.keys().isdisjoint(self.features):
             kinds += [*LOSSES, *ROLLBACKS, *CHANGES, "leave"]
         return possible(tuple(dict.fromkeys(kinds)), self.hosts)
 
@@ -92,7 +94,7 @@ def draw_configuration(
         features: The features, instead of the drawn ones. The rest of the draw stays the same.
 
     Raises:
-        UsageError: A feature is unknown, or `disasters` is combined with another one.
+        UsageError: A feature is unknown, or one that runs alone is combined with another.
     """
     rng = random.Random(f"configuration {seed}")
     drawn_hosts, learners = rng.choice(HOSTS), rng.choice((0, 0, 0, 1, 1, 2, 4))
@@ -106,14 +108,15 @@ def draw_configuration(
     drawn = [name for name in shares if rng.random() < shares[name]]
     fallback = rng.sample(list(FEATURES), 1)
     chosen = features or drawn or fallback
-    if not features and random.Random(f"{DISASTERS} {seed}").random() < DISASTERS_SHARE:
-        chosen = [DISASTERS]
-    subjects[DISASTERS] = DISASTERS
+    for name, alone_share in ALONE.items():
+        subjects[name] = name
+        if not features and random.Random(f"{name} {seed}").random() < alone_share:
+            chosen = [name]
     for name in chosen:
         if name not in subjects:
             raise UsageError(f"there is no feature {name!r}: choose from {', '.join(subjects)}")
-    if DISASTERS in chosen and len(set(chosen)) > 1:
-        raise UsageError(f"the feature {DISASTERS} uses all other features already: name it alone")
+        if name in ALONE and len(set(chosen)) > 1:
+            raise UsageError(f"the feature {name} cannot run beside others: name it alone")
     return Configuration(
         hosts=hosts,
         learners=min(learners, hosts - 1),

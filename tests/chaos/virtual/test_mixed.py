@@ -8,7 +8,7 @@ import pytest
 
 from quorate.chaos.cli.main import main
 from quorate.chaos.virtual import coverage
-from quorate.chaos.virtual.mixed.configuration import FEATURES, draw_configuration
+from quorate.chaos.virtual.mixed.configuration import ALONE, FEATURES, draw_configuration
 from quorate.chaos.virtual.run import Run
 from quorate.chaos.virtual.seeds import Task
 
@@ -25,7 +25,7 @@ def test_a_default_batch_draws_every_size_feature_and_kind_of_store():
     assert all(one.learners < one.hosts and one.features for one in drawn)
     assert any(one.learners for one in drawn)
     pairs = {(a, b) for one in drawn for a in one.features for b in one.features}
-    assert len(pairs) == len(FEATURES) ** 2 + 1  # the subject `disasters` runs alone
+    assert len(pairs) == len(FEATURES) ** 2 + len(ALONE)
     stores = [store for one in drawn if "stores" in one.features for store in one.stores]
     assert {store.replicas for store in stores} == {1, 2, 3, 5, 9}
     assert {store.resolver for store in stores} == {"lww", "siblings", "merge"}

@@ -4,10 +4,9 @@ import os
 
 import pytest
 
-from quorate.chaos.mutants.stores import MUTANTS
-from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.run import Run
-from tests.chaos.virtual.partitions import LONG_S, PARTITIONS, PartitionsSubject, extended
+from quorate.chaos.virtual.mixed.configuration import draw_configuration
+from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.stores.partitions import LONG_S, PARTITIONS
 
 SHORT_SEED = 0
 """Five hosts, whose partition of 20 s outlasts a `store_dead_after_s` of 2 s."""
@@ -15,12 +14,15 @@ LONG_SEED = 8
 """Four hosts with the default retention. The partition and the quiet time are both long."""
 
 
-def run(seed):
-    return Run(extended(draw(seed, (PARTITIONS,))), [PartitionsSubject]).run()
+def run(seed, plant=None):
+    task = Task((PARTITIONS,), plant=plant)
+    return task.run(task.options(seed))
 
 
-def test_a_long_partition_is_followed_by_a_long_quiet_time():
-    assert extended(draw(LONG_SEED, (PARTITIONS,))).seconds > 2 * LONG_S
+def test_default_batches_draw_long_partitions_and_long_quiet_times():
+    seeds = [seed for seed in range(300) if PARTITIONS in draw_configuration(seed).features]
+    assert any(Task(("mixed",)).options(seed).seconds > LONG_S for seed in seeds)
+    assert Task((PARTITIONS,)).options(LONG_SEED).seconds > 2 * LONG_S
 
 
 @pytest.mark.parametrize(
@@ -32,6 +34,4 @@ def test_the_last_write_wins_after_a_partition(seed):
 
 
 def test_a_collector_that_ignores_absent_members_brings_a_deleted_key_back():
-    (mutant,) = (one for one in MUTANTS if one.name == "absent-member-ignored")
-    with mutant.injected():
-        assert "a deleted key came back" in run(SHORT_SEED).findings[0]
+    assert "a deleted key came back" in run(SHORT_SEED, "absent-member-ignored").findings[0]
