@@ -7,10 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from quorate.core import codec
 from quorate.core.errors import NotCommitted
-from quorate.core.machine import commands, results
-from quorate.core.machine.events import LIMIT_KEY, LIMIT_NAMESPACE
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
 from quorate.hosts.api.operation import Command, Operation
@@ -112,6 +109,10 @@ async def compact(call: Call, request: Empty) -> dict[str, Any]:
 
 
 class HistoryLimit(Struct):
+    bytes: int
+
+
+class LimitHistory(Struct):
     bytes: Annotated[
         int,
         Meta(ge=HISTORY_BYTES_MIN, le=HISTORY_BYTES_MAX),
@@ -128,8 +129,12 @@ class HistoryLimit(Struct):
         show=lambda body, _: f"the history's limit is {_mib(body['bytes'])}",
     ),
 )
-async def limit_history(call: Call, request: HistoryLimit) -> HistoryLimit:
+async def limit_history(call: Call, request: LimitHistory) -> HistoryLimit:
     """Set the size of the history for the whole cluster."""
+    from quorate.core import codec
+    from quorate.core.machine import commands, results
+    from quorate.core.machine.events import LIMIT_KEY, LIMIT_NAMESPACE
+
     group, value = call.host.group, codec.dumps(request.bytes)
     if remedy := group.versions.why_not(commands.HISTORY_SIZE_VERSION):
         raise NotCommitted(f"the limit needs a release that supports it on every member: {remedy}")
@@ -138,4 +143,4 @@ async def limit_history(call: Call, request: HistoryLimit) -> HistoryLimit:
         LIMIT_NAMESPACE, put, len(value), call.timeout, call.request_id
     )
     results.raise_for(answer, "limit the history")
-    return request
+    return HistoryLimit(request.bytes)
