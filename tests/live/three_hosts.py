@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -51,8 +51,10 @@ class ThreeHosts:
         """Wait for a leader that every running host knows, and return its ID."""
         return wait_for_leader(self.hosts)
 
-    def leader_killed(self) -> AbstractContextManager[str]:
-        return self.killed(self.leader())
+    @contextmanager
+    def leader_killed(self) -> Iterator[str]:
+        with self.killed(self.leader()) as host_id:
+            yield host_id
 
     @contextmanager
     def killed(self, host_id: str) -> Iterator[str]:
