@@ -14,7 +14,7 @@ import asyncio
 from contextlib import suppress
 from typing import Final
 
-from quorate.consistency.replica.states import RegisterState, joined
+from quorate.consistency.replica.states import KeyState, RegisterState, joined
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.members import heads_of
 from quorate.core.errors import QuorateError
@@ -53,7 +53,7 @@ class TombstoneCollector:
             with group.lasting.attempt(f"moving the tombstones of {store!r}", every_s=PASS_S):
                 while group.leads and not group.machine.tombstones.is_migrated(ns):
                     await self._propose(store, [])  # moves those of earlier command versions
-        stores = [store for store in stores if self._page(store, "")]
+        stores = [store for store in stores if self._page(store, "", limit=1)]
         epoch, is_current = plane.epoch, False
         with suppress(QuorateError):  # the host is stopping, or was removed
             is_current = bool(stores) and await self._has_all_updates()
@@ -79,18 +79,21 @@ class TombstoneCollector:
         while page := self._page(store, after):
             if plane.epoch != epoch:  # the updates that were awaited may concern other keys
                 return
-            old = [row for row in page if row.mod_revision <= revision]
-            ready = [row for row in old if self._is_responsible(store, row.key)]
-            for row in ready:
-                self._delete_hidden_values(store, row)
-            read = plane.replica.read
-            if unneeded := [(r.key, r.version) for r in ready if read(store, r.key) is None]:
+            unneeded: list[tuple[str, int]] = []
+            for row in page:
+                if row.mod_revision > revision or not self._is_responsible(store, row.key):
+                    continue
+                if (state := plane.replica.read(store, row.key)) is None:
+                    unneeded.append((row.key, row.version))
+                else:
+                    self._delete_if_hidden(store, row, state)
+            if unneeded:
                 await self._propose(store, unneeded)
             after = page[-1].key
             await asyncio.sleep(0)
 
-    def _page(self, store: str, after: str) -> list[KvRecord]:
-        return self._plane.group.machine.tombstones.page(STORE_PREFIX + store, after, PAGE_KEYS)
+    def _page(self, store: str, after: str, limit: int = PAGE_KEYS) -> list[KvRecord]:
+        return self._plane.group.machine.tombstones.page(STORE_PREFIX + store, after, limit)
 
     def _is_responsible(self, store: str, key: str) -> bool:
         """Return whether this host is the key's first owner, and has all its updates."""
@@ -101,13 +104,13 @@ class TombstoneCollector:
             return False
         return not plane.unheard(*shard) and (store, key) not in replica.unread.rows
 
-    def _delete_hidden_values(self, store: str, tombstone: KvRecord) -> None:
-        replica, key = self._plane.replica, tombstone.key
-        state = replica.read(store, key)
-        is_hidden = state is not None and state.stamp <= read_stamped(tombstone.value)[0]
+    def _delete_if_hidden(self, store: str, tombstone: KvRecord, state: KeyState) -> None:
+        is_hidden = state.stamp <= read_stamped(tombstone.value)[0]
         if is_hidden and isinstance(state, RegisterState) and not state.is_dead:
             # The lowest possible stamp, so that it cannot win over a concurrent write.
-            replica.writer.put(store, key, None, None, 0, stamp=state.stamp + 1)
+            self._plane.replica.writer.put(
+                store, tombstone.key, None, None, 0, stamp=state.stamp + 1
+            )
 
     async def _propose(self, store: str, versions: list[tuple[str, int]]) -> None:
         command = commands.collect_tombstones(STORE_PREFIX + store, versions)

@@ -83,7 +83,7 @@ class Effects:
         """Tag, key, value of every write, for the digest."""
         self.events: list[Any] = []
         self.stamped: set[int] = set()
-        """The revisions at which stamped records were written."""
+        """The revisions of the stamped records that the history omits."""
         self.lease_changes: list[LeaseChange] = []
         self.agent_changes: list[AgentChange] = []
         self.agent_downs: list[AgentDown] = []

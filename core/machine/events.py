@@ -3,7 +3,7 @@
 A reader gets every event from the requested revision in order, or `Compacted`. The events of one
 revision are never split. The oldest rows are deleted when the history exceeds its limit in
 revisions or in bytes. Hosts of different releases keep different amounts, so retention is not part
-of the digest. Changes that cannot be watched, stamped records and topic messages, are left out.
+of the digest. Stamped records and topic messages are omitted, because nobody can watch them.
 
 Row boundaries depend only on the entries. The last row grows in memory, is written by `save`, and
 is reloaded after a restart.
@@ -108,16 +108,20 @@ class EventLog:
 
     def _measure(self) -> None:
         """Count the rows that an earlier release has left, newest first and up to the limit."""
-        stop, room_bytes = _key(self._open[0]) if self._open else None, self.bytes_max
-        first = self._open[0] if self._open else self.revision + 1
-        while rows := self._store.scan(EVENTS, b"", stop, reverse=True, limit=1):
-            stop, data = rows[0]
+        first, room_bytes = self._open_revision, self.bytes_max
+        while rows := self._store.scan(EVENTS, b"", _key(first), reverse=True, limit=1):
+            key, data = rows[0]
             if self.closed_bytes + len(data) > room_bytes:
                 self.floor, self.is_trimming = first, True
                 self.oldest_revision = max(self.oldest_revision, first)
                 return
             self.closed_bytes += len(data)
-            self.floor = first = int.from_bytes(stop)
+            self.floor = first = int.from_bytes(key)
+
+    @property
+    def _open_revision(self) -> int:
+        """The revision at which the open row begins, or will begin."""
+        return self._open[0] if self._open else self.revision + 1
 
     @property
     def bytes_max(self) -> int:
@@ -141,7 +145,7 @@ class EventLog:
     def append(self, events: list[Any], record: bytes, revision: int, stamped: Set[int]) -> None:
         """Add the flattened events of an entry that ended at `revision`.
 
-        `record` is their encoding, and `stamped` has the revisions of its stamped records.
+        `record` is their encoding, and `stamped` has the revisions whose puts may be omitted.
         """
         namespaces = events[2::EVENT_FIELDS]
         if stamped or TOPICS in namespaces:
@@ -231,15 +235,15 @@ class EventLog:
 
     def _closed_rows(self) -> Iterator[tuple[int, int, int]]:
         """Yield each closed row's first revision, its size, and the next row's first revision."""
-        end = self._open[0] if self._open else self.revision + 1
-        rows = ((int.from_bytes(key), len(data)) for key, data in self._rows(self._trimmed_to, end))
-        for (first, size_bytes), (following, _) in pairwise(chain(rows, [(end, 0)])):
+        rows = ((int.from_bytes(key), len(data)) for key, data in self._rows(self._trimmed_to))
+        open_row = (self._open_revision, 0)
+        for (first, size_bytes), (following, _) in pairwise(chain(rows, [open_row])):
             yield first, size_bytes, following
 
-    def _rows(self, first: int, end: int) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the stored rows that begin at a revision from `first` and before `end`."""
-        start = _key(first)
-        while rows := self._store.scan(EVENTS, start, _key(end), limit=PAGE_ROWS):
+    def _rows(self, first: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the closed rows that begin at revision `first` or later."""
+        start, stop = _key(first), _key(self._open_revision)
+        while rows := self._store.scan(EVENTS, start, stop, limit=PAGE_ROWS):
             yield from rows
             start = rows[-1][0] + b"\0"
 
@@ -294,7 +298,7 @@ class EventLog:
             return
         before = self._store.scan(EVENTS, b"", _key(revision + 1), reverse=True, limit=1)
         first = int.from_bytes(before[0][0]) if before else revision
-        for _, data in self._rows(first, self._open[0] if self._open else self.revision + 1):
+        for _, data in self._rows(first):
             yield codec.loads(data)
 
     def statistics(self) -> dict[str, object]:

@@ -11,7 +11,7 @@ from struct import Struct
 from typing import Any, Final, cast
 
 from quorate.core import codec
-from quorate.core.machine.effects import TOLD, Effects
+from quorate.core.machine.effects import STEPS, TOLD, Effects
 from quorate.core.machine.kv import HEADER, HEADER_BYTES, KvSpace
 from quorate.core.machine.large_values import has_references
 from quorate.core.machine.ops import NO_VALUE
@@ -142,7 +142,8 @@ class Stamped:
         """Write unconditionally, and return (version, stamp)."""
         stored = f"{ns}\0{key}".encode()
         fx, tombstones = self._fx, self._tombstones
-        fx.stamped.add(revision)
+        if ns != STEPS:  # these stay in the history, so their events need no filtering
+            fx.stamped.add(revision)
         row = fx.get(KV, stored)
         if row is None and tombstones.applies_to(ns):
             row = tombstones.revive(ns, stored, revision)
@@ -150,6 +151,7 @@ class Stamped:
             stamp = _stamp_over(row, stamp)[3]
         record = encode_stamped(stamp, value)
         version = self._kv.write_over(row, stored, revision, ns, key, record, 0)
+        # A tombstone is written like a value first, which releases the old one's lease and chunks.
         if value is None and tombstones.applies_to(ns):
             tombstones.move(stored, cast("bytes", fx.get(KV, stored)))
         return version, stamp

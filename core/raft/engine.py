@@ -75,8 +75,8 @@ def check_shape(message: Message) -> None:
             raise MalformedMessage(
                 f"field {name!r} of a {message['type']} message is {type(value).__name__}"
             )
-    for name, kind in OPTIONAL.items():
-        if name in message and type(message[name]) is not kind:
+    for name in filter(OPTIONAL.__contains__, message):
+        if type(message[name]) is not OPTIONAL[name]:
             raise MalformedMessage(f"field {name!r} is {type(message[name]).__name__}")
     if "entries" in shape:
         _check_entries(message["entries"], message["prev"])

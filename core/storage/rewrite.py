@@ -55,7 +55,7 @@ class OpenFile:
     committer: Committer
 
 
-class Source(Protocol):
+class RewritableEngine(Protocol):
     """The engine whose file is rewritten."""
 
     path: Path
@@ -79,14 +79,14 @@ class Rewrite:
     Every step goes through `answers`, so a blocking commit of the engine also advances it.
     """
 
-    def __init__(self, source: Source, answers: Answers, done: Done) -> None:
-        self._source, self._answers, self._done = source, answers, done
+    def __init__(self, engine: RewritableEngine, answers: Answers, done: Done) -> None:
+        self._engine, self._answers, self._done = engine, answers, done
         self.holds = False
         """Whether the engine must hold back new commits until its `release` is called."""
         # py-lmdb knows an environment by its first path, which the adopted copy never gives up.
-        self._folder = source.path / f"{REWRITE_PREFIX}{os.urandom(4).hex()}"
-        self._mark = source.file_mark()
-        self._worker = Worker(answers.leave, f"rewrite {source.path.name}")
+        self._folder = engine.path / f"{REWRITE_PREFIX}{os.urandom(4).hex()}"
+        self._mark = engine.file_mark()
+        self._worker = Worker(answers.leave, f"rewrite {engine.path.name}")
         self._spare: OpenFile | None = None
         """The file that the engine does not use: first the copy, and in the end the old one."""
         self._backlog: deque[Op] = deque()
@@ -94,7 +94,7 @@ class Rewrite:
         self._after_commit: Callable[[], None] | None = None
         self._error: BaseException | None = None
         self._is_renamed = self._is_ending = self._is_closed = False
-        self._worker.run(partial(self._prepare, source.live_bytes()), self._step(self._copy))
+        self._worker.run(partial(self._prepare, engine.live_bytes()), self._step(self._copy))
 
     def record(self, writer: LmdbWriter) -> None:
         """Add a commit to the backlog. Replaying one that the copy already has changes nothing."""
@@ -117,25 +117,25 @@ class Rewrite:
         self._is_closed, self.holds = True, False
         self._worker.close()
         self._clean_up()
-        self._answers.leave(partial(self._source.release, self._source.refusal))
-        self._answers.leave(partial(self._done, self._source.refusal))
+        self._answers.leave(partial(self._engine.release, self._engine.refusal))
+        self._answers.leave(partial(self._done, self._engine.refusal))
 
     # --- the steps, in order ----------------------------------------------------------------------
 
     def _prepare(self, live_bytes: int) -> None:
-        wanted, free = live_bytes + RESERVE_BYTES, free_bytes(self._source.path)
+        wanted, free = live_bytes + RESERVE_BYTES, free_bytes(self._engine.path)
         if free < wanted:
             raise StorageFull(f"a copy needs {wanted >> 20} MiB, and {free >> 20} MiB are free")
         self._folder.mkdir(FOLDER_MODE)
 
     def _copy(self, _: None) -> None:
-        self._source.copy_to(self._folder / DATA_FILE, partial(self._step(self._on_copied), None))
+        self._engine.copy_to(self._folder / DATA_FILE, partial(self._step(self._on_copied), None))
 
     def _on_copied(self, _: None) -> None:
         self._worker.run(self._open, self._step(self._begin))
 
     def _open(self) -> None:
-        self._spare = self._source.open_copy(self._folder, self._mark)
+        self._spare = self._engine.open_copy(self._folder, self._mark)
 
     def _begin(self, _: None) -> None:
         assert self._spare is not None
@@ -150,7 +150,7 @@ class Rewrite:
         self.holds |= self._backlog_bytes <= self._transactions * HOLD_STEP_BYTES
         if self._backlog:
             self._replay(TRANSACTION_SLICES, LmdbWriter(self._spare.store.tables, transaction))
-        elif self._source.is_committing:
+        elif self._engine.is_committing:
             self._after_commit = partial(self._step(self._catch_up), transaction, None)
         else:
             self._worker.run(self._rename, lambda _, error: self._on_renamed(transaction, error))
@@ -158,7 +158,7 @@ class Rewrite:
     def _replay(self, slices_left: int, writer: LmdbWriter) -> None:
         """Apply one slice. Puts release the GIL, so another thread would be too slow for them."""
         assert self._spare is not None
-        databases = same_databases(self._source.store.tables, self._spare.store.tables)
+        databases = same_databases(self._engine.store.tables, self._spare.store.tables)
         until_bytes = self._backlog_bytes - SLICE_BYTES
         while self._backlog and self._backlog_bytes > until_bytes:
             op = self._backlog.popleft()
@@ -173,7 +173,7 @@ class Rewrite:
             self._spare.committer.commit(writer.transaction, self._on_transaction)
 
     def _rename(self) -> None:
-        target = self._source.path / DATA_FILE
+        target = self._engine.path / DATA_FILE
         (self._folder / DATA_FILE).replace(target)
         self._is_renamed = True
         os.utime(target)  # to `seal.py`, a change time without a write looks like an overwrite
@@ -184,7 +184,7 @@ class Rewrite:
         if self._is_closed:
             return
         if error is None:
-            self._spare = self._source.adopt(self._spare, transaction)
+            self._spare = self._engine.adopt(self._spare, transaction)
         self._end(error)
 
     def _step(self, action: Callable[..., None]) -> Callable[[object, BaseException | None], None]:
@@ -193,7 +193,7 @@ class Rewrite:
         def step(result: object, error: BaseException | None) -> None:
             if self._is_closed:
                 return
-            error = error or self._error or self._source.refusal
+            error = error or self._error or self._engine.refusal
             if error is None:
                 try:
                     action(result)
@@ -209,13 +209,13 @@ class Rewrite:
         self._backlog.clear()
         outcome = None if error is None else self._explain(error)
         self._worker.run(self._clean_up, lambda _, error: self._finish(outcome or error))
-        self._source.release(outcome if self._is_renamed else None)
+        self._engine.release(outcome if self._is_renamed else None)
 
     def _clean_up(self) -> None:
         """Close the unused file. The kernel then frees its blocks, which can take seconds."""
         spare, self._spare = self._spare, None
         if spare is not None:
-            self._source.close_file(spare)
+            self._engine.close_file(spare)
         remove_tree(self._folder)
 
     def _finish(self, outcome: Exception | None) -> None:
@@ -224,7 +224,7 @@ class Rewrite:
             self._done(outcome)
 
     def _explain(self, error: BaseException) -> QuorateError:
-        path = self._source.path / DATA_FILE
+        path = self._engine.path / DATA_FILE
         if self._is_renamed:
             return StorageFailed(
                 f"{path} was compacted, but its folder cannot be synced ({error}): check the disk, "

@@ -112,7 +112,7 @@ class HistoryLimit(Struct):
     bytes: int
 
 
-class LimitHistory(Struct):
+class HistoryLimitRequest(Struct):
     bytes: Annotated[
         int,
         Meta(ge=HISTORY_BYTES_MIN, le=HISTORY_BYTES_MAX),
@@ -129,7 +129,7 @@ class LimitHistory(Struct):
         show=lambda body, _: f"the history's limit is {_mib(body['bytes'])}",
     ),
 )
-async def limit_history(call: Call, request: LimitHistory) -> HistoryLimit:
+async def limit_history(call: Call, request: HistoryLimitRequest) -> HistoryLimit:
     """Set the size of the history for the whole cluster."""
     from quorate.core import codec
     from quorate.core.machine import commands, results

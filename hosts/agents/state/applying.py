@@ -116,7 +116,7 @@ def as_redo(part: LocalPart, host: str, prefix: str) -> Redo:
 def from_redo(core: Keyspace, redo: Redo, prefix: str) -> LocalPart:
     """Convert a redo entry back to local updates. Raises `UsageError` for malformed deltas.
 
-    A put is left out if a later turn has written its key strongly, because it would hide that.
+    A put is omitted if a later turn has written its key strongly, because it would hide that.
     """
     deltas = [Delta(prefix + key, crdts.decode(wire), stamp) for key, wire, stamp in redo.deltas]
     puts = [Put(prefix + key, value) for key, value in redo.puts]

@@ -20,7 +20,7 @@ from quorate.core.machine.large_values import size_of
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.state.buffer import LARGE_BYTES_MIN
 from quorate.hosts.agents.state.keys import NAMESPACE
-from quorate.hosts.agents.state.progress import Deleted, Progress
+from quorate.hosts.agents.state.progress import DeletedValue, Progress
 
 BACKOFF_FIRST_S: Final = 0.02
 BACKOFF_MAX_S: Final = 2.0
@@ -54,7 +54,7 @@ def free_later(progress: Progress, key: str) -> None:
     """Free the key's strong value in the background."""
     if not progress.deleted:
         progress.plane.spawn(_free_all(progress), "free deleted agent state")
-    progress.deleted[key] = Deleted(progress.core.floor(key), progress.last_own_seq)
+    progress.deleted[key] = DeletedValue(progress.core.floor(key), progress.last_own_seq)
     progress.usage.sizes.pop(key, None)
 
 

@@ -46,7 +46,7 @@ class ClosedRedo(NamedTuple):
     """A local update that follows all their entries, or None until one has been chosen."""
 
 
-class Deleted(NamedTuple):
+class DeletedValue(NamedTuple):
     """A strong value that waits to be freed."""
 
     stamp: int
@@ -126,7 +126,7 @@ class Progress:
         """The keys that this host does not own, and has fetched from their owners."""
         self.owner = ""
         """The owner that was last found up to date. It is asked first: a stale one costs a wait."""
-        self.deleted: dict[str, Deleted] = {}
+        self.deleted: dict[str, DeletedValue] = {}
         """The strong values that weaker deletes have hidden, and that are not freed yet."""
         self.is_closed = False
 
