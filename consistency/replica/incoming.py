@@ -246,7 +246,7 @@ class Incoming:
         if type(parts["e"]) is not int:
             raise Malformed("an epoch must be a number")
         self._clocks.on_times(peer, parts["w"])
-        self._knowledge.reports[peer] = Report(parts["e"], vector, heads)
+        self._knowledge.on_report(peer, Report(parts["e"], vector, heads))
         self._knowledge.newest_epoch = max(self._knowledge.newest_epoch, parts["e"])
         self._acked(peer, vector)
 

@@ -21,6 +21,13 @@ class Report:
     epoch: int
     vector: Vector
     heads: Vector
+    earlier: Report | None = None
+    """An older report that this one continues. It counts while this host lacks `heads`."""
+
+    def continues(self, older: Report) -> bool:
+        """Return whether the peer has only made progress since `older`, in the same ring."""
+        has_same_actors = self.epoch == older.epoch and self.heads.keys() == older.heads.keys()
+        return has_same_actors and joined(older.vector, self.vector) == self.vector
 
 
 @dataclass(slots=True)
@@ -79,6 +86,23 @@ class Knowledge:
         applied = self.applied
         return all(applied.get(actor, 0) >= seq for actor, seq in vector.items())
 
+    def on_report(self, host: str, report: Report) -> None:
+        """Replace a peer's report.
+
+        Under constant writes a slow disk never covers the latest one. Two older reports therefore
+        stay: one that is covered, and the next one to wait for.
+        """
+        last = self.reports.get(host)
+        if last is not None and report.continues(last):
+            awaited = last.earlier
+            if awaited is not None and not self.covers(awaited.heads):
+                report.earlier = awaited
+            else:
+                report.earlier = last
+                if awaited is not None:
+                    awaited.earlier = None
+        self.reports[host] = report
+
     def orphans(self, own: Iterable[int]) -> Vector:
         """Return this host's progress for the actors that no member claims as its own.
 
@@ -115,7 +139,9 @@ class Knowledge:
                 vector = self.applied
             else:
                 report = self.reports.get(host)
-                if report is None or report.epoch != epoch or not self.covers(report.heads):
+                while report is not None and not self.covers(report.heads):
+                    report = report.earlier
+                if report is None or report.epoch != epoch:
                     return {}
                 vector = report.vector
             if cut is None:

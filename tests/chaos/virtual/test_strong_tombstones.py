@@ -223,3 +223,25 @@ def test_a_value_computed_from_a_deleted_key_stays_invalid_after_its_collection(
             assert await cache.get("k") is None
 
     run_scenario(scenario())
+
+
+def test_tombstones_go_although_slow_disks_never_catch_up_with_the_writes():
+    async def write_constantly(host):
+        while True:
+            await host.store("other").put(host.id, 1, timeout=60)
+            await asyncio.sleep(0.5)
+
+    async def scenario():
+        async with VirtualCluster.local(5) as cluster:
+            store = cluster.hosts["a"].store("s")
+            await store.put(KEYS[0], 1)
+            for machine in cluster.world.machines.values():
+                machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.5
+            writers = [asyncio.create_task(write_constantly(h)) for h in cluster.hosts.values()]
+            await asyncio.sleep(3)
+            await store.delete(KEYS[0], consistency="strong", timeout=30)
+            await asyncio.sleep(COLLECTED_S)
+            assert all(writer.cancel() for writer in writers)
+            return await visible(cluster), tombstone_count(cluster)
+
+    assert run_scenario(scenario()) == (set(), 0)
