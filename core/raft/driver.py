@@ -382,6 +382,7 @@ class RaftDriver:
             self._check_snapshots_at = now + SNAPSHOT_CHECK_S
             self.sender.end_hopeless_transfers(now)
             self._sweeper.tend(now)
+            self._finish_install()
 
     def _check_flush(self, now: float, flush_s: float) -> None:
         """Report a flush that hangs, and give up the leadership if another voter's disk works.
@@ -445,6 +446,8 @@ class RaftDriver:
 
     def _finish_install(self) -> None:
         if self._installing is None or self.journal.durable_seq < self._installing[2]:
+            return
+        if not self.state.can_switch:  # checked again every `SNAPSHOT_CHECK_S`
             return
         snapshot, generation, _ = self._installing
         self._installing = None

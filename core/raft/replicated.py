@@ -172,6 +172,10 @@ class MachineState:
 
         self.snapshots.finish(snapshot.id, finished)
 
+    @property
+    def can_switch(self) -> bool:
+        return not self._engine.is_copying
+
     def switch(self, generation: str) -> None:
         self._generation = generation
         self._engine = self._generations.open(generation)

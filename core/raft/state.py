@@ -112,6 +112,11 @@ class ReplicatedState(Protocol):
         """
         ...
 
+    @property
+    def can_switch(self) -> bool:
+        """Whether `switch` would return without waiting for a copy of the present state."""
+        ...
+
     def switch(self, generation: str) -> None:
         """Switch to the prepared generation, which the journal already names."""
         ...

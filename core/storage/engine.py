@@ -148,6 +148,11 @@ class Engine(LogEngine, Protocol):
 
     def first(self, table: str) -> Record | None: ...
 
+    @property
+    def is_copying(self) -> bool:
+        """Whether a copy or a rewrite is running, for which `close` would block."""
+        ...
+
     def copy_to(self, path: Path, done: Done) -> None:
         """Write a compacted copy of the currently committed state to the new file `path`.
 

@@ -426,6 +426,10 @@ class LmdbEngine:
 
     # --- copies, statistics and shutdown ----------------------------------------------------------
 
+    @property
+    def is_copying(self) -> bool:
+        return self._copier.busy or self._rewrite is not None
+
     def copy_to(self, path: Path, done: Done) -> None:
         if self.refusal is not None:
             self._answers.soon(partial(done, self.refusal))

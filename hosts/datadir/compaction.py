@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Any, Final
 
 from quorate.core.errors import Held, QuorateError, Stopped, Timeout
@@ -30,12 +31,30 @@ WORK: Final = "disk compaction"
 class Compactor:
     """Rewrites the files of one host while it holds the cluster's compaction lock."""
 
-    def __init__(self, disk: DiskUsage, claims: Claims, log: HostLog, tasks: TaskSet) -> None:
-        self._disk, self._claims, self._log, self._tasks = disk, claims, log, tasks
+    def __init__(self, disk: DiskUsage, claims: Claims, log: HostLog) -> None:
+        self._disk, self._claims, self._log = disk, claims, log
+        self._tasks = TaskSet(claims.group.own_loop, "compaction")
         self._rewrites = self._freed_bytes = 0
+        self._rewriting: asyncio.Future[None] | None = None
 
-    async def run(self) -> None:
-        """Rewrite the files that stay wasteful, until cancelled."""
+    def start(self) -> None:
+        """Rewrite the files that stay wasteful, until `stop`."""
+        self._tasks.spawn(self._run())
+
+    async def stop(self) -> None:
+        """Cancel all work, which releases the lock. A rewrite that has started continues."""
+        self._tasks.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks)
+
+    async def close(self) -> None:
+        """Stop, and wait for a running rewrite. Closing its file would block the event loop."""
+        await self.stop()
+        if self._rewriting is not None:
+            with suppress(QuorateError):
+                await self._rewriting
+
+    async def _run(self) -> None:
         lasting, checks = self._claims.group.lasting, Counter[str]()
         while True:
             await asyncio.sleep(CHECK_EVERY_S)
@@ -66,6 +85,7 @@ class Compactor:
             Timeout: The lock was not granted, or the rewrite did not end, in time.
             StorageFull: The disk has no room for the copy of a file.
             Overloaded: Too much was written to a file while it was copied.
+            LockLost: The host lost the lock, as in a network partition. The rewrite continues.
             Stopped: The host has stopped.
         """
         task = self._tasks.spawn(self._compact(timeout_s))
@@ -99,7 +119,8 @@ class Compactor:
 
     async def _rewrite_file(self, name: str, file: LmdbEngine) -> dict[str, Any]:
         before_bytes = file.map.used_bytes()
-        await completion(file.rewrite)
+        self._rewriting = completion(file.rewrite)
+        await asyncio.shield(self._rewriting)
         if file.refusal is not None:  # a snapshot has just replaced the state
             raise file.refusal
         after_bytes = file.map.used_bytes()

@@ -2,13 +2,15 @@
 
 import asyncio
 import sys
+import threading
+from types import SimpleNamespace
 
 import pytest
 
 from quorate import Cluster
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.errors import StorageFull, Timeout
-from quorate.core.storage import rewrite
+from quorate.core.errors import Stopped, StorageFull, Timeout
+from quorate.core.storage import copier, rewrite
 from quorate.hosts.datadir import compaction, free_pages, usage
 from tests.hosts.admin.served import run
 from tests.hosts.client.world import until
@@ -79,6 +81,68 @@ def test_a_host_trusts_its_rewritten_logs_after_a_crash(tmp_path, monkeypatch, c
 
     run_real(scenario())
     assert "copy" not in caplog.text
+
+
+@pytest.fixture
+def held_copy(monkeypatch):
+    """Hold each rewrite's copy until `resume` is set, which a blocked event loop cannot do."""
+    copy_store, held = copier.copy_store, SimpleNamespace(began=False, resume=threading.Event())
+
+    def copy_when_resumed(env, transaction, path):
+        if path.parent.name.startswith("rewrite-"):
+            held.began = True
+            held.was_resumed = held.resume.wait(30)
+        copy_store(env, transaction, path)
+
+    monkeypatch.setattr(copier, "copy_store", copy_when_resumed)
+    monkeypatch.setattr(compaction, "LOCK_TTL_S", 300.0)
+    return held
+
+
+def test_stopping_during_a_rewrite_frees_the_lock_and_the_loop(tmp_path, held_copy):
+    async def scenario():
+        async with Cluster.local(3, folder=tmp_path, timeout_s=60) as cluster:
+            host, other = cluster.hosts["c"], cluster.hosts["a"]
+            await waste(host)
+            compacting = asyncio.create_task(host.request("disk.compact"))
+            await until(lambda: held_copy.began)
+            stopping = asyncio.create_task(host.stop())
+            with pytest.raises(Stopped):
+                await compacting
+            async with other.lock(compaction.LOCK, timeout=20):
+                await asyncio.sleep(1)
+                assert not stopping.done()
+            held_copy.resume.set()
+            await stopping
+
+    run_real(scenario())
+    assert held_copy.was_resumed
+
+
+def test_a_snapshot_waits_for_a_rewrite_without_blocking_the_loop(tmp_path, held_copy, monkeypatch):
+    async def scenario():
+        async with Cluster.local(3, folder=tmp_path, timeout_s=60) as cluster:
+            leader = await cluster.leader()
+            host = next(host for host in cluster.hosts.values() if host is not leader)
+            await waste(host)
+            compacting = asyncio.create_task(host.request("disk.compact"))
+            await until(lambda: held_copy.began)
+            with monkeypatch.context() as patch:
+                patch.setattr(host.driver, "on_message", lambda *_: None)
+                for number in range(20):
+                    await leader.kv.put("key", number)
+                await leader.snapshot()
+                leader.driver.compact()
+                missed = host.driver.journal.last_index + 1
+                await until(lambda: leader.driver.journal.base_index > missed)
+            await until(lambda: host.driver._installing)
+            await asyncio.sleep(1)
+            held_copy.resume.set()
+            assert "state" in [file["file"] for file in (await compacting)["files"]]
+            assert await host.kv.get("key") == 19
+
+    run_real(scenario())
+    assert held_copy.was_resumed
 
 
 async def command(host, *words):

@@ -69,6 +69,8 @@ class MemoryWriter(Writer):
 class MemoryEngine:
     """The simulator's implementation of `engine.Engine`."""
 
+    is_copying = False
+
     def __init__(
         self,
         tables: Iterable[str],
