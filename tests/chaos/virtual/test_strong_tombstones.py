@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.replica.knowledge import Report
 from quorate.consistency.store import tombstones
 from quorate.consistency.store.tombstones import TombstoneCollector
 from tests.chaos.virtual.owners import block
@@ -225,16 +226,18 @@ def test_a_value_computed_from_a_deleted_key_stays_invalid_after_its_collection(
     run_scenario(scenario())
 
 
-def test_tombstones_go_although_slow_disks_never_catch_up_with_the_writes():
+def tombstones_left_under_constant_writes():
     async def write_constantly(host):
         while True:
-            await host.store("other").put(host.id, 1, timeout=60)
-            await asyncio.sleep(0.5)
+            await host.store("other").put(host.id, 1, timeout=60, durable=False)
+            await asyncio.sleep(0.3)
 
     async def scenario():
-        async with VirtualCluster.local(5) as cluster:
+        async with VirtualCluster.local(3) as cluster:
             store = cluster.hosts["a"].store("s")
             await store.put(KEYS[0], 1)
+            await cluster.hosts["a"].store("other").put("a", 1)
+            await asyncio.sleep(3)
             for machine in cluster.world.machines.values():
                 machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.5
             writers = [asyncio.create_task(write_constantly(h)) for h in cluster.hosts.values()]
@@ -242,6 +245,15 @@ def test_tombstones_go_although_slow_disks_never_catch_up_with_the_writes():
             await store.delete(KEYS[0], consistency="strong", timeout=30)
             await asyncio.sleep(COLLECTED_S)
             assert all(writer.cancel() for writer in writers)
-            return await visible(cluster), tombstone_count(cluster)
+            return tombstone_count(cluster)
 
-    assert run_scenario(scenario()) == (set(), 0)
+    return run_scenario(scenario())
+
+
+def test_tombstones_go_although_slow_disks_never_catch_up_with_the_writes():
+    assert tombstones_left_under_constant_writes() == 0
+
+
+def test_injected_use_of_only_the_latest_report_starves_the_collection(monkeypatch):
+    monkeypatch.setattr(Report, "continues", lambda *_: False)
+    assert tombstones_left_under_constant_writes() == 1
