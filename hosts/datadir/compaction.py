@@ -12,6 +12,7 @@ from quorate.core.errors import Held, QuorateError, Stopped, Timeout
 from quorate.core.group.claims import Claims
 from quorate.core.group.locks import Lock
 from quorate.core.group.task_set import TaskSet
+from quorate.core.shielding import shield
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.hosts.datadir.folder import completion
 from quorate.hosts.datadir.free_pages import free_pages_bytes, is_wasteful
@@ -120,7 +121,7 @@ class Compactor:
     async def _rewrite_file(self, name: str, file: LmdbEngine) -> dict[str, Any]:
         before_bytes = file.map.used_bytes()
         self._rewriting = completion(file.rewrite)
-        await asyncio.shield(self._rewriting)
+        await shield(self._rewriting)
         if file.refusal is not None:  # a snapshot has just replaced the state
             raise file.refusal
         after_bytes = file.map.used_bytes()
