@@ -73,7 +73,9 @@ def test_a_postponed_upgrade_can_be_rolled_back_and_a_finished_one_cannot(trees,
 def test_after_a_crash_during_the_switch_the_old_release_works_or_refuses(trees, tmp_path, commit):
     old, refusals = trees[commit], []
     run(old, tmp_path / "old", "1")
-    for number in range(5):
+    for number in range(20):
+        if number >= 5 and refusals[-1]:  # other commits can come first, and they count too
+            break
         folder = shutil.copytree(tmp_path / "old", tmp_path / str(number))
         assert attempt(ROOT, folder, "2", crash_at=number).returncode == 9
         refusals.append(is_refused(old, folder))
