@@ -117,6 +117,10 @@ class StoreBacklog:
         self.statistics.refused += 1
         return Overloaded(str(last.error), retry_after=last.error.retry_after)
 
+    def is_forwarding(self, owner: str) -> bool:
+        """Return whether an update is waiting for this owner's answer."""
+        return self._open_bytes[owner] > 0
+
     @contextmanager
     def forwarding(self, owner: str, value: object) -> Generator[None]:
         """Count an update while it waits for its owner's answer.

@@ -4,11 +4,13 @@ Invariants:
 - A host answers from its own replica or returns an error. It never forwards a request again.
 - An error keeps its class across the link.
 - An update with an unknown outcome is never sent to a second host.
+- An owner that stops gracefully first lets its peers collect their answers (`announce_stop`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any, cast
 
@@ -40,6 +42,7 @@ from quorate.core.fitting import VALUE_DEPTH_MAX, fits
 from quorate.core.group.once import check_request_id
 from quorate.core.group.own_loop import fail_soon
 from quorate.core.group.requests import STORE_WRITE, Reply
+from quorate.core.group.requests import answer as answer_request
 from quorate.core.old_releases import MALFORMED, Unsupported, refuses_request_id
 
 READ, WRITE, FETCH, KEYS = "store.read", STORE_WRITE, "store.fetch", "store.keys"
@@ -53,6 +56,9 @@ GATHER_ATTEMPT_S = 2.0
 """After this time an owner is asked again, unless its link is found to be down."""
 RELEASE = "store.release"
 GATHER_BACKOFF_S = 0.05
+STOPPING = "store.stopping"
+STOPPING_TIMEOUT_S = 2.0
+STOPPING_POLL_S = 0.01
 PLAIN_LEVELS_MAX = 16
 """A message may be nested 32 levels deep, including the levels of the request itself."""
 CALL_LEVELS = MAP_DEPTH_MAX + 2
@@ -72,10 +78,13 @@ class Forward:
         self._counts: dict[str, int] = dict.fromkeys((*METHODS, "answered", "hinted"), 0)
         for method in METHODS:
             plane.group.requests.handle(method, self._handler(method))
+        self.stopping: set[str] = set()
+        """The peers that have announced their stop since their link last came up or broke."""
         self._releases: dict[str, Callable[[list[str]], None]] = {}
         """One callback per owner, so that each owner gets its released IDs in one message."""
         release = plane.group.once.tracker.release
         plane.group.requests.handle(RELEASE, lambda _, ids, reply: reply(release(ids)))
+        plane.group.requests.handle(STOPPING, self._on_stopping)
         plane.group.requests.handle(LONG, self._on_long)
         plane.group.requests.handle(
             REST, lambda _, args, reply: reply(self._large_messages.part(args))
@@ -119,7 +128,27 @@ class Forward:
 
         self._plane.spawn(serve(), f"{LONG} for {peer}")
 
+    def _on_stopping(self, peer: str, args: list[Any], reply: Reply) -> None:
+        plane = self._plane
+
+        async def finish() -> None:
+            while plane.backlog.is_forwarding(peer):  # each update has a deadline
+                await plane.notification.wait(plane.clock.monotonic() + STOPPING_POLL_S)
+                plane.check()
+
+        self.stopping.add(peer)
+        plane.spawn(answer_request(finish(), reply), f"{STOPPING} for {peer}")
+
     # --- outgoing requests ------------------------------------------------------------------------
+
+    async def announce_stop(self, peers: Iterable[str]) -> None:
+        """Tell peers to forward no more updates here, and wait until theirs are answered.
+
+        Refusing them is not enough: one that is in flight when the link closes gets no answer.
+        """
+        ask = self._plane.group.requests.ask
+        with suppress(QuorateError):  # an earlier release refuses the request
+            await self._plane.gather(ask(peer, STOPPING, [], STOPPING_TIMEOUT_S) for peer in peers)
 
     async def ask(self, peer: str, method: str, args: list[Any], timeout_s: float) -> Any:
         """Send one request and return its result. Remote errors are raised here."""
@@ -190,6 +219,8 @@ class Forward:
         refusal = None
         while peer := await answering_owner(plane, owners, wanted.until, needed=needed):
             owners.remove(peer)
+            if peer in self.stopping:
+                continue
             now = plane.clock.monotonic()
             wait_s = plane.backlog.wait_s(plane.replica, peer, now, is_forwarded=True)
             links = 2 if wanted.wait_for > 1 else 1  # the owner must replicate the update as well

@@ -25,6 +25,8 @@ async def hand_over_stores(runtime: Runtime, until: float) -> None:
     if not runtime.stores.is_open or len(members) < 2 or runtime.group.is_removed():
         return
     runtime.stores.replica.refuse_updates(refuse=True)
+    if runtime.stores.replica.stores():
+        await runtime.stores.parts.request_handler.forward.announce_stop(sorted(members - {me}))
     left_s = max(STOP_WAIT_MIN_S, until - runtime.clock.monotonic())
     if short := await find_shortage(runtime, me, members - {me}, left_s):
         runtime.stores.on_problem(

@@ -129,6 +129,7 @@ class StoreParts:
             self.replica.on_message(peer, message)
 
     def on_peer(self, peer: str, *, up: bool) -> None:
+        self.request_handler.forward.stopping.discard(peer)
         self.replica.on_peer(peer, up=up)
         self.exchange.on_peer(peer, up)
         self.mover.on_peer(peer, up)
