@@ -8,14 +8,14 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.core.errors import Unavailable
+from quorate.core.machine import job_queue, machine
 from quorate.core.machine import jobs as machine_jobs
-from quorate.core.machine import machine
 from quorate.core.machine.job_rows import JobRow
 from quorate.core.machine.results import Result
 from quorate.hosts.agents import parts
 from quorate.hosts.queues import maintenance, queue
 from quorate.hosts.queues.jobs import Jobs
-from quorate.hosts.queues.reports import How
+from quorate.hosts.queues.reports import How, Shown
 from quorate.hosts.queues.writes import Running, Writes
 
 
@@ -40,9 +40,9 @@ class PutsAgain(machine_jobs.Jobs):
 class PutsHopefully(Jobs):
     """A failed put is acknowledged."""
 
-    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: Any) -> None:
+    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: Any) -> Any:
         with suppress(Unavailable):
-            await super().put(left_s, queue, id_, data, how)
+            return await super().put(left_s, queue, id_, data, how)
 
 
 class NeverRunsOut(maintenance.Countdown):
@@ -65,8 +65,8 @@ class RaisesKeyLimit(machine_jobs.Jobs):
 class DropsDeadline(Jobs):
     """A job is stored without its deadline."""
 
-    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: How) -> None:
-        await super().put(left_s, queue, id_, data, how._replace(expires_s=None))
+    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: How) -> Any:
+        return await super().put(left_s, queue, id_, data, how._replace(expires_s=None))
 
 
 class PutsManyHopefully(Jobs):
@@ -74,10 +74,14 @@ class PutsManyHopefully(Jobs):
 
     async def put_many(
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: How
-    ) -> int:
+    ) -> tuple[int, list[Shown]]:
         with suppress(Unavailable):
             return await super().put_many(left_s, queue, jobs, how)
-        return len(jobs)
+        return len(jobs), []
+
+
+def holds_no_key(queue: job_queue.Queue, id_: bytes, old: JobRow, new: JobRow | None) -> None:
+    """The later jobs of a key start while an earlier one waits for its retry."""
 
 
 def finds_no_turn(delivery: str | None) -> None:
@@ -90,6 +94,7 @@ MUTANTS: tuple[Mutant, ...] = (
     Mutant("job-acknowledged-unsure", "jobs", ((parts, "Jobs", PutsHopefully),)),
     Mutant("take-never-runs-out", "jobs", ((maintenance, "Countdown", NeverRunsOut),)),
     Mutant("job-key-limit-exceeded", "jobs", ((machine, "Jobs", RaisesKeyLimit),)),
+    Mutant("job-overtakes-retry", "jobs", ((job_queue.Queue, "update_holder", holds_no_key),)),
     Mutant("job-deadline-dropped", "jobs", ((parts, "Jobs", DropsDeadline),)),
     Mutant("jobs-acknowledged-unsure", "jobs", ((parts, "Jobs", PutsManyHopefully),)),
     Mutant("job-leaves-before-commit", "jobs", ((queue, "committing_turn", finds_no_turn),)),

@@ -1,4 +1,4 @@
-"""The part of the workload `jobs` that checks key limits, expiry, bulk puts and jobs of turns."""
+"""The part of the workload `jobs` that checks keys, expiry, bulk puts and jobs of turns."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quorate.hosts.queues.job import Job
     from quorate.hosts.queues.queue import Queue
 
-KEYED, OF_TURNS = "keyed", "of-turns"
+KEYED, ORDERED, OF_TURNS = "keyed", "ordered", "of-turns"
 KEYS, KEY_LIMIT = ("x", "y"), 2
 BULK_JOBS_MAX = 4
 HOLD_TTL_S = 0.5
@@ -27,7 +27,7 @@ EXPIRES_S = 0.02
 MARGIN_MS = 100
 """How far past its deadline a job must be, by the cluster time on one host, to count as expired."""
 DISPATCHERS = tuple(f"dispatcher/{number}" for number in range(4))
-FAILING, MOVING = 0.3, 0.2
+FAILING, MOVING, ABANDONED = 0.3, 0.2, 0.1
 POLL_S, END_WITHIN_S = 0.25, 12.0
 PAGE_ROWS = 1000
 
@@ -46,15 +46,15 @@ class Dispatcher(Agent):
             raise ValueError("as planned")
 
 
-def _keyed(client: Client) -> Queue[Any]:
-    if KEYED not in client.here:
+def _keyed(client: Client, name: str = KEYED, limit: int = KEY_LIMIT) -> Queue[Any]:
+    if name not in client.here:
         retry = Retry(10_000, delay=0.05, delay_max=0.05)
-        client.here[KEYED] = client.host.queue(KEYED, retry=retry, key_limit=KEY_LIMIT)
-    return client.here[KEYED]
+        client.here[name] = client.host.queue(name, retry=retry, key_limit=limit)
+    return client.here[name]
 
 
 async def invoke(client: Client) -> None:
-    await client.rng.choice((_put_many, _hold, _let_expire, _dispatch))(client)
+    await client.rng.choice((_put_many, _hold, _work_in_order, _let_expire, _dispatch))(client)
 
 
 async def _put_many(client: Client) -> None:
@@ -80,6 +80,19 @@ async def _hold(client: Client) -> None:
             op.ok()
     for job in jobs:
         await job.done(timeout=CALL_S)
+
+
+async def _work_in_order(client: Client) -> None:
+    """Take the jobs of keys with a limit of 1. Finish some, fail some, and abandon the others."""
+    queue = _keyed(client, ORDERED, 1)
+    await queue.put_many([None] * 2, key=client.rng.choice(KEYS), timeout=CALL_S)
+    async for job in queue.take(ttl=HOLD_TTL_S, wait=False):
+        async with client.op("take-ordered", job.id, job.token) as op:
+            op.ok(job.key)
+        if (luck := client.rng.random()) < FAILING:
+            await job.fail("as planned", timeout=CALL_S)
+        elif luck < 1 - ABANDONED:
+            await job.done(timeout=CALL_S)
 
 
 async def _let_expire(client: Client) -> None:
@@ -116,7 +129,7 @@ async def read_stored(client: Client) -> None:
         with suppress(QuorateError):
             machine = await client.host.group.read_point("linearizable", CALL_S)
             books = committed_books(client, DISPATCHERS).values()
-            stored = {queue: list(_ids(client, queue)) for queue in (KEYED, OF_TURNS)}
+            stored = {queue: _ids(client, queue) for queue in (KEYED, ORDERED, OF_TURNS)}
             stored["committed"] = [id_ for book in books for id_ in book]
             if not machine.kv_range(ns=OUTBOX, limit=1):
                 break
@@ -126,11 +139,13 @@ async def read_stored(client: Client) -> None:
             op.ok(stored)
 
 
-def _ids(client: Client, queue: str) -> Iterator[str]:
-    after = ""
+def _ids(client: Client, queue: str) -> list[str]:
+    """Return the IDs of a queue's jobs, in the order in which they were put."""
+    after, put_us = "", dict[str, int]()
     while rows := client.host.group.machine.jobs.rows(queue, after, PAGE_ROWS):
-        yield from (id_ for id_, _ in rows)
+        put_us.update((id_, row.at_us) for id_, row in rows)
         after = rows[-1][0]
+    return sorted(put_us, key=put_us.__getitem__)
 
 
 def evaluate(answered: Sequence[Operation], stored: dict[str, list[str]]) -> Iterator[str]:
@@ -146,6 +161,19 @@ def evaluate(answered: Sequence[Operation], stored: dict[str, list[str]]) -> Ite
         elif op.f == "take-expired" and op.result:
             yield f"job {op.key} started after it had expired"
     yield from _over_limit(answered)
+    yield from _out_of_order(answered, stored[ORDERED])
+
+
+def _out_of_order(answered: Sequence[Operation], put_order: list[str]) -> Iterator[str]:
+    """The tokens give the order of the takes. Within a key, it must be the order of the puts."""
+    position = {id_: at for at, id_ in enumerate(put_order)}
+    takes = [op for op in answered if op.f == "take-ordered" and op.key in position]
+    latest: dict[str, str] = {}
+    for op in sorted(takes, key=lambda op: op.value):
+        id_ = str(op.key)
+        if position[before := latest.get(op.result, id_)] > position[id_]:
+            yield f"job {before} overtook job {id_} of key {op.result}, which has a limit of 1"
+        latest[op.result] = id_
 
 
 def _over_limit(answered: Sequence[Operation]) -> Iterator[str]:

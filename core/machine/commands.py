@@ -24,7 +24,7 @@ from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 # 3 agents (`agent_commands.py`), 4 request IDs and the `count` comparison, 5 cluster time and puts
 # with a `Ttl`, 6 jobs (`job_commands.py`) and the version in a tick, 7 large values
 # (`large_values.py`), 8 the version in the data folder and the repair of rollbacks, and 9 the table
-# of tombstones (`tombstones.py`).
+# of tombstones (`tombstones.py`), the order of a key's jobs and the known IDs in a put's result.
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
@@ -33,6 +33,8 @@ FORGET_VERSION: Final = 8
 TOMBSTONES_VERSION: Final = 9
 HISTORY_SIZE_VERSION: Final = 9
 REDO_FLOORS_VERSION: Final = 9
+KEY_ORDER_VERSION: Final = 9
+KNOWN_JOBS_VERSION: Final = 9
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

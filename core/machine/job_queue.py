@@ -4,8 +4,11 @@ The jobs of a stage that have the same key form a group, with one line of ready 
 priority. Jobs without a key are one more group, which has no limit. Each priority has a ring of the
 groups that can start a job. A take serves the first group and moves it to the end.
 
-Invariant: after `settle`, a group is in a ring if and only if it has a ready job of that priority
-and is below the limit. No take therefore passes over a job or a key.
+With a limit of 1, a job that was started and must wait again is the holder of its key: no other job
+of the group starts before it.
+
+Invariant: after `settle`, a group is in a ring if and only if it has a ready job of that priority,
+is below the limit and has no delayed holder. No take therefore passes over a job or a key.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ TURN_S: Final = 0.1
 NO_KEY: Final = bytes(12)
 _LEVELS: Final = range(len(PRIORITIES))
 _NEW_GROUP: Final = (0, 0, (0, 0, 0), (0, 0, 0))
+_NO_ORDER: Final = (0, b"", False)
 _NEW_STAGE: Final = (0, 0, 0, (0, 0, 0), ())
 
 
@@ -39,17 +43,35 @@ def digest_of(key: str) -> bytes:
     return blake2b(key.encode(), digest_size=len(NO_KEY)).digest() if key else NO_KEY
 
 
+def _next_priority(picks: int, lines: Sequence[Line]) -> int:
+    """Return the priority that the pick with this number serves, given a line for each."""
+    priority = 2 if not picks % LOW_EVERY else 0 if picks % NORMAL_EVERY else 1
+    if lines[priority].count:
+        return priority
+    return 0 if lines[0].count else 1 if lines[1].count else 2
+
+
 class Group:
     """The ready and running jobs of a stage that have the same key."""
 
-    __slots__ = ("available", "digest", "is_stored", "lines", "name", "running", "stage", "turns")
+    __slots__ = (
+        "available", "digest", "holder", "is_holder_delayed", "is_stored", "lines", "name", "picks",
+        "running", "stage", "turns",
+    )  # fmt: skip
 
     def __init__(self, index: Index, stage: Stage, digest: bytes, data: bytes | None) -> None:
         self.stage = stage
         self.digest = digest
         self.name = stage.name + digest
         self.is_stored = data is not None
-        running, available, turns, counts = _NEW_GROUP if data is None else codec.loads(data)
+        saved: Sequence[Any] = _NEW_GROUP if data is None else codec.loads(data)
+        running, available, turns, counts = saved[:4]
+        picks, holder, is_holder_delayed = saved[4:] or _NO_ORDER
+        self.picks: int = picks
+        """How many jobs were picked under a limit since the group was last empty."""
+        self.holder: bytes = holder
+        """The ID of the waiting job that must start next, or empty."""
+        self.is_holder_delayed: bool = is_holder_delayed
         self.running: int = running
         self.available: int = available
         """How many of its jobs could be taken at the last `settle`."""
@@ -60,8 +82,11 @@ class Group:
 
     def save(self, store: Store) -> None:
         counts, key = [line.count for line in self.lines], records.GROUP + self.name
-        if self.running or any(counts):
-            store.put(JOBS, key, codec.dumps([self.running, self.available, self.turns, counts]))
+        if self.running or self.holder or any(counts):
+            saved: list[Any] = [self.running, self.available, self.turns, counts]
+            if self.picks or self.holder:  # never before `KEY_ORDER_VERSION`
+                saved += self.picks, self.holder, self.is_holder_delayed
+            store.put(JOBS, key, codec.dumps(saved))
             self.is_stored = True
         elif self.is_stored:
             store.delete(JOBS, key)
@@ -179,7 +204,7 @@ class Queue:
             stage = self.stages[number] = Stage(self._index, name, _NEW_STAGE)
         return stage
 
-    def _group(self, stage: Stage, digest: bytes) -> Group:
+    def group(self, stage: Stage, digest: bytes) -> Group:
         group = stage.groups.get(digest)
         if group is None:
             data = self._store.get(JOBS, records.GROUP + stage.name + digest)
@@ -191,7 +216,7 @@ class Queue:
         """Return a job's group, which the next `settle` reconsiders."""
         stage = self.stages.get(row.stage) or self.stage(row.stage)
         digest = digest_of(row.key) if row.key else NO_KEY
-        group = stage.groups.get(digest) or self._group(stage, digest)
+        group = stage.groups.get(digest) or self.group(stage, digest)
         self._unsettled[group] = None
         return group
 
@@ -207,10 +232,22 @@ class Queue:
         if row.key:
             self._ages.remove(position)
 
-    def has_room(self, row: JobRow) -> bool:
-        """Return whether the limit of its key lets a job start."""
-        limit = self.rules.key_limit
-        return not limit or not row.key or self.touch(row).running < limit
+    def update_holder(self, id_: bytes, old: JobRow, new: JobRow | None) -> None:
+        """Let a job hold its key from the end of an attempt until it stops waiting."""
+        group = self.touch(old)
+        may_hold = old.status == "running" and self.rules.key_limit == 1 and not group.holder
+        if may_hold or group.holder == id_:
+            if new is not None and new.status == "waiting" and new.stage == old.stage:
+                group.holder, group.is_holder_delayed = id_, new.due_ms > 0
+            else:
+                group.holder, group.is_holder_delayed = b"", False
+
+    def has_room(self, id_: bytes, row: JobRow) -> bool:
+        """Return whether the limit and the holder of its key let a job start."""
+        if not row.key:
+            return True
+        limit, group = self.rules.key_limit, self.touch(row)
+        return group.holder in (b"", id_) and (not limit or group.running < limit)
 
     def settle(self) -> None:
         """Bring the rings up to date with the groups that have changed."""
@@ -218,6 +255,10 @@ class Queue:
         for group in self._unsettled:
             stage, (high, normal, low) = group.stage, group.lines
             available = high.count + normal.count + low.count
+            if group.holder:
+                available = 0 if group.is_holder_delayed else 1
+            elif not available and not group.running:
+                group.picks = 0  # its row is deleted, and the cache must not remember more
             if limit and group.digest != NO_KEY:
                 available = max(0, min(available, limit - group.running))
             stage.available += available - group.available
@@ -229,8 +270,12 @@ class Queue:
         self._unsaved |= self._unsettled
         self._unsettled.clear()
 
-    def pick(self, stage: Stage) -> bytes | None:
-        """Return the ID of the next job. The caller must take it, or else make it not ready."""
+    def pick(self, stage: Stage, *, counts_by_key: bool) -> bytes | None:
+        """Return the ID of the next job. The caller must take it, or else make it not ready.
+
+        A key at its limit leaves all rings, and can miss every turn of one priority. With
+        `counts_by_key`, the ring therefore chooses only the key, and the key chooses the priority.
+        """
         # A run of jobs without a key changes no ring until one of their lines is empty.
         for group in self._unsettled:
             turns, lines = group.turns, group.lines
@@ -242,23 +287,25 @@ class Queue:
             ):
                 self.settle()
                 break
-        rings, picks = stage.rings, stage.picks + 1
-        priority = 2 if not picks % LOW_EVERY else 0 if picks % NORMAL_EVERY else 1
-        if not rings[priority].count:
-            priority = 0 if rings[0].count else 1 if rings[1].count else 2
-        ring = rings[priority]
+        priority = _next_priority(stage.picks + 1, stage.rings)
+        ring = stage.rings[priority]
         if not ring.count:
             return None
-        stage.picks = picks
+        stage.picks += 1
         digest = ring.first()[8:]
-        group = stage.groups.get(digest) or self._group(stage, digest)
+        group = stage.groups.get(digest) or self.group(stage, digest)
         if ring.count > 1:
             stage.set_turn(group, priority, is_in=True)
+        if group.holder:
+            return group.holder
+        if counts_by_key and digest != NO_KEY:
+            group.picks += 1
+            priority = _next_priority(group.picks, group.lines)
         return group.lines[priority].first()[8:]
 
     def oldest_us(self) -> int | None:
         """Return when the oldest ready job was put."""
         lines = [self._ages]
         for stage in self.stages.values():
-            lines += self._group(stage, NO_KEY).lines
+            lines += self.group(stage, NO_KEY).lines
         return min((int.from_bytes(line.first()[:8]) for line in lines if line.count), default=None)

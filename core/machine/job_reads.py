@@ -92,11 +92,12 @@ class JobReads:
 
         No command may be applied between the steps.
         """
-        name = f"{queue}*".encode() + bytes((stage,))
+        name, state = f"{queue}*".encode() + bytes((stage,)), self._table.queue(queue)
         for priority in (bytes((at,)) for at in range(len(PRIORITIES))):
             for digest in self._suffixes(records.RING + name + priority):
                 line = records.READY + name + digest + priority
-                yield from map(bytes.decode, self._suffixes(line))
+                holder = state.group(state.stages[stage], digest).holder
+                yield from map(bytes.decode, [holder] if holder else self._suffixes(line))
 
     def _suffixes(self, prefix: bytes) -> Iterator[bytes]:
         """Iterate over the rows of a ring or a line, without the prefix and the position."""

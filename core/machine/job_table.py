@@ -6,11 +6,12 @@ follows from the commands and is written just before a flush.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from quorate.core import codec
 from quorate.core.machine import job_records as records
+from quorate.core.machine.commands import KEY_ORDER_VERSION
 from quorate.core.machine.effects import Effects
 from quorate.core.machine.job_commands import Cursor
 from quorate.core.machine.job_index import Index, Line
@@ -41,7 +42,9 @@ Found = tuple[JobRow, bytes | None]
 class JobTable:
     """The table `jobs`. A command calls `begin`, then `open` and `write`, and then `end`."""
 
-    def __init__(self, fx: Effects, store: Store, kv: KvSpace) -> None:
+    def __init__(self, fx: Effects, store: Store, kv: KvSpace, version: Callable[[], int]) -> None:
+        self.version = version
+        """Returns the command version of the group."""
         self._fx = fx
         self._store = store
         self._large = kv.large
@@ -257,6 +260,8 @@ class JobTable:
         else:
             old, inline = found
             self._leave(queue, id_, encoded_id, old)
+            if old.key and self.version() >= KEY_ORDER_VERSION:
+                queue.update_holder(encoded_id, old, new)
             if new is not None and new.failures > old.failures:
                 queue.failures_total += 1
         if self._large.count and (new is None or value is not None):

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from quorate.core.machine import job_migration
+from quorate.core.machine.commands import KEY_ORDER_VERSION, KNOWN_JOBS_VERSION
 from quorate.core.machine.effects import Effects
 from quorate.core.machine.job_commands import (
     CONFIRM_ALL,
@@ -63,7 +64,7 @@ class Jobs:
         return guarded
 
     def put(self, command: list[Any]) -> Result:
-        """[revision, the positions of the jobs for which the queue had no room]"""
+        """[revision, the positions of the jobs that had no room, those of known IDs if any]"""
         _, _, name, now_ms, jobs, declared = command
         table = self._table
         revision, queue, refused = table.begin(), table.open(name, now_ms), list[int]()
@@ -71,8 +72,10 @@ class Jobs:
             self._restore(queue, declared)
         room = queue.rules.jobs_max - queue.depth - queue.failed
         at_us, rest = max(queue.last_us, now_ms * 1000 - 1), (*_NEW_FIELDS, revision)
+        known: list[int] = []
         for position, (id_, value, options) in enumerate(jobs):
             if table.find(queue, id_) is not None:
+                known.append(position)
                 continue
             if room <= 0:
                 refused.append(position)
@@ -92,13 +95,15 @@ class Jobs:
             table.write(queue, id_, None, row, value)
         queue.last_us = at_us
         table.end()
+        if known and table.version() >= KNOWN_JOBS_VERSION:
+            return [revision, refused, known]
         return [revision, refused]
 
     def deliver(self, command: list[Any]) -> Result:
         """[revision]"""
         name, jobs = command[2], command[4]
         pending = [job for job in jobs if self._kv.record(OUTBOX, outbox_key(name, job[0]))]
-        revision, refused = self.put([*command[:4], pending, None])
+        revision, refused, *_ = self.put([*command[:4], pending, None])
         for position in sorted(set(range(len(pending))).difference(refused)):
             self._leave_outbox(name, pending[position][0])
         return [revision]
@@ -150,7 +155,10 @@ class Jobs:
             return [take.id] if found and self._take_named(queue, found, take, now_ms) else []
         stage, taken, missed = queue.stage(take.stage), list[str](), 0
         count = take.count
-        while len(taken) < count and missed < JOBS_SWEPT_MAX and (next_id := queue.pick(stage)):
+        counts_by_key = queue.rules.key_limit > 0 and table.version() >= KEY_ORDER_VERSION
+        while len(taken) < count and missed < JOBS_SWEPT_MAX:
+            if (next_id := queue.pick(stage, counts_by_key=counts_by_key)) is None:
+                break
             id_ = next_id.decode()
             found = table.find(queue, id_)
             assert found is not None  # a job and its index rows are written together
@@ -171,7 +179,8 @@ class Jobs:
             is_offered = row.is_unconfirmed and row.token == take.revision
             return is_offered and self._start(queue, take.id, found, take, now_ms)
         is_ready = row.status == "waiting" and not row.due_ms and row.revision == take.revision
-        return is_ready and queue.has_room(row) and self._start(queue, take.id, found, take, now_ms)
+        may_start = is_ready and queue.has_room(take.id.encode(), row)
+        return may_start and self._start(queue, take.id, found, take, now_ms)
 
     def _start(self, queue: Queue, id_: str, found: Found, take: Take, now_ms: int) -> bool:
         """Hand a job to the taker and return True, or fail it if it has missed its deadline."""

@@ -135,7 +135,7 @@ class Machine(MachineReads):
         self._time = Timekeeping(
             fx, self._kv, self._request_ids, meta.get("time", ()), meta.get("log_version", 0)
         )
-        table = self._job_table = JobTable(fx, store, self._kv)
+        table = self._job_table = JobTable(fx, store, self._kv, lambda: self.command_version)
         self._due_jobs = DueJobs(fx, table, lambda: self._time.record.ms)
         self._jobs = Jobs(fx, table, self._due_jobs, self._kv)
         self.jobs = JobReads(store, table)

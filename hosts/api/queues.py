@@ -5,6 +5,7 @@ A worker finishes a job with the token that it got on taking the job, through an
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -379,6 +380,21 @@ def _put_options(call: Call, request: PutJob | PutJobs) -> dict[str, Any]:
     return {**given, "key": request.key, "expires": request.expires, **call.change}
 
 
+class PutResult(Id):
+    existing: Job | UnsetType = UNSET
+
+
+def _existing(jobs: Iterable[handles.Job[Any]], values: Iterable[Value]) -> list[Job]:
+    """Return the stored jobs that differ from a new one. A mere repeat gets the same response."""
+    from quorate.hosts.queues.job import existed_before_put
+
+    return [
+        _shown(job)
+        for job, value in zip(jobs, values, strict=True)
+        if existed_before_put(job) and (job.status, job.value) != ("waiting", value)
+    ]
+
+
 @Operation(
     "queues.put",
     f"POST {JOBS}",
@@ -396,17 +412,19 @@ def _put_options(call: Call, request: PutJob | PutJobs) -> dict[str, Any]:
     ),
     statuses=(202,),
 )
-async def put(call: Call, request: PutJob) -> Id:
+async def put(call: Call, request: PutJob) -> PutResult:
     """Enqueue a job.
 
-    The `Idempotency-Key` becomes the job ID.
+    The `Idempotency-Key` becomes the job ID. If that job exists, and has another value or is no
+    longer waiting, the response has it as `existing`.
     """
     job = await call.host.queue(request.name).put(request.value, **_put_options(call, request))
-    return Id(job.id)
+    return PutResult(job.id, *_existing([job], [request.value]))
 
 
 class Ids(Struct):
     ids: list[str]
+    existing: list[Job] | UnsetType = UNSET
 
 
 @Operation(
@@ -430,11 +448,11 @@ async def put_many(call: Call, request: PutJobs) -> Ids:
     """Enqueue a job for each value.
 
     The IDs are the `Idempotency-Key` followed by `:0`, `:1` and so on. After an error, repeat the
-    request with the same key to add the remaining jobs.
+    request with the same key to add the remaining jobs. `existing` is as for a single job.
     """
     queue = call.host.queue(request.name)
     jobs = await queue.put_many(request.values, **_put_options(call, request))
-    return Ids([job.id for job in jobs])
+    return Ids([job.id for job in jobs], _existing(jobs, request.values) or UNSET)
 
 
 @Operation(

@@ -93,6 +93,7 @@ class Job(Awaitable[Any], Generic[T]):
         self._home = home
         self._data: bytes = shown["data"]
         self._taken = False
+        self._was_read = "status" in shown
         self.id: str = shown["id"]
         self.status: str = shown.get("status", "waiting")
         self.stage: int = shown.get("stage", 0)
@@ -250,6 +251,11 @@ class Job(Awaitable[Any], Generic[T]):
 
     def __repr__(self) -> str:
         return f"<Job {self.id!r} of {self._home.name!r}>"
+
+
+def existed_before_put(job: Job[Any]) -> bool:
+    """Return whether the put that returned a job found it stored, instead of adding it."""
+    return job._was_read  # pyright: ignore[reportPrivateUsage]
 
 
 def unloaded_value(job: Job[Any]) -> str:

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Container, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
 from quorate.core.errors import JobLost, NotCommitted, NotFound, QuorateError, Refused, UsageError
 from quorate.core.machine import job_commands
@@ -42,6 +42,8 @@ STATISTICS_QUEUES_MAX: Final = 2000
 PLAIN: Final = How("normal", 0, None)[:-1]
 Put = tuple[NewJob, dict[str, Any] | None]
 """A job, and the options that its handle declares."""
+NotAdded = Shown | Literal["full"]
+"""Why a put added no job: the stored job with its ID, or that the queue had no room."""
 
 
 class Jobs:
@@ -144,37 +146,53 @@ class Jobs:
                 left_s = await self._require_commands(left_s, "key_limit=")
             await self._write(left_s, lambda writes, s: writes.set_rules(s, queue, given))
 
-    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: How) -> None:
-        """Add a job. The queue's name, the ID and the size must be valid. Raises `Overloaded`."""
+    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: How) -> Shown | None:
+        """Add a job, or return the stored one if the ID is known. Raises `Overloaded`.
+
+        The queue's name, the ID and the size must be valid.
+        """
         job = (id_, data, _options(how))
         if how.key is not None or how.expires_s is not None:
             left_s = await self._require_commands(left_s, "a job with key= or expires=")
         if len(data) == REFERENCE_BYTES and is_reference(data):
             # It gets its own command, which fails if the upload is gone.
-            if await self._send_puts(left_s, queue, [(job, how.declared)]):
-                raise checks.full(queue)
-        elif not await self._puts.add(left_s, queue, (job, how.declared), size_of_job(job)):
+            outcome = (await self._send_puts(left_s, queue, [(job, how.declared)])).get(0)
+        else:
+            outcome = await self._puts.add(left_s, queue, (job, how.declared), size_of_job(job))
+        if outcome == "full":
             raise checks.full(queue)
+        return outcome
 
     async def put_many(
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: How
-    ) -> int:
-        """Add jobs as in `put`, with one command. Return how many from the front had room."""
+    ) -> tuple[int, list[Shown]]:
+        """Add jobs as in `put`, with one command.
+
+        Returns:
+            How many from the front had room, and the stored jobs whose IDs were known.
+        """
         options = _options(how)
         if how.key is not None or how.expires_s is not None:
             left_s = await self._require_commands(left_s, "a job with key= or expires=")
         puts: list[Put] = [((*job, options), how.declared) for job in jobs]
-        refused = await self._send_puts(left_s, queue, puts)
-        return min(refused, default=len(jobs))
+        outcomes = await self._send_puts(left_s, queue, puts)
+        count = min((at for at, one in outcomes.items() if one == "full"), default=len(jobs))
+        return count, [one for one in outcomes.values() if one != "full"]
 
-    async def _send_puts(self, left_s: float, queue: str, puts: list[Put]) -> set[int]:
+    async def _send_puts(self, left_s: float, queue: str, puts: list[Put]) -> dict[int, NotAdded]:
         jobs, declared, last = [job for job, _ in puts], dict[str, Any](), None
         for _, given in puts:
             if given and given is not last:
                 declared, last = declared | unset_options(given, declared), given
-        return set(
-            await self._write(left_s, lambda by, s: by.put(s, queue, jobs, declared or None))
+        refused, known = await self._write(
+            left_s, lambda by, s: by.put(s, queue, jobs, declared or None)
         )
+        outcomes: dict[int, NotAdded] = dict.fromkeys(refused, "full")
+        for at in known:
+            # A later entry may have deleted the job. Awaiting its handle then raises `NotFound`.
+            if found := self._find(queue, jobs[at][0]):
+                outcomes[at] = self._shown(queue, jobs[at][0], *found)
+        return outcomes
 
     async def options_for_outbox(self, left_s: float, how: How) -> Options | None:
         """Validate the options of jobs that leave with a turn's commit. See `outbox.py`."""
@@ -240,15 +258,15 @@ class Jobs:
             JobLost: A result or an extension came too late.
         """
         report = checked_report(id_, token, *how)
-        if not await self._reports.add(left_s, checks.name(queue), report, size_of(report)):
+        if await self._reports.add(left_s, checks.name(queue), report, size_of(report)):
             raise JobLost(
                 f"job {id_!r} of queue {queue!r} no longer belongs to this worker: it was "
                 "cancelled, or not done within its ttl; nothing was changed"
             )
 
-    async def _send_reports(self, left_s: float, queue: str, sent: list[Report]) -> Container[int]:
+    async def _send_reports(self, left_s: float, queue: str, sent: list[Report]) -> dict[int, str]:
         lost, _ = await self._write(left_s, lambda by, s: by.exchange(s, queue, sent, None))
-        return set(lost)
+        return dict.fromkeys(lost, "lost")
 
     # --- inspection and administration ------------------------------------------------------------
 

@@ -99,7 +99,7 @@ class OldWrites(Writes):
 
     async def put(
         self, left_s: float, queue: str, jobs: Sequence[NewJob], declared: dict[str, Any] | None
-    ) -> Sequence[int]:
+    ) -> tuple[Sequence[int], Sequence[int]]:
         """`declared` is ignored, because no queue can be deleted yet."""
         left, group = self._deadline(left_s), self._group
         if not group.time.era and any(options and options[1] for _, _, options in jobs):
@@ -107,7 +107,7 @@ class OldWrites(Writes):
         if group.machine.kv_get(queue, QUEUES) is None:
             await self.set_rules(left(), queue, {})
         added = await _all(self._put(queue, job, left) for job in jobs)
-        return [at for at, is_added in enumerate(added) if not is_added]
+        return [at for at, is_added in enumerate(added) if not is_added], ()
 
     async def _put(self, queue: str, job: NewJob, left: Left) -> bool:
         (id_, data, options), now_ms = job, self._group.time.now_ms()

@@ -30,7 +30,7 @@ from quorate.hosts.model.stored import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Home, Job
 from quorate.hosts.queues.outbox import JobOutbox, committing_turn
-from quorate.hosts.queues.reports import How, Shown, chunks
+from quorate.hosts.queues.reports import How, Shown, chunks, put_outcome
 from quorate.hosts.queues.retries import with_retries
 from quorate.hosts.queues.working import WORKERS_MAX, Limits, Stage, Worker
 
@@ -164,7 +164,8 @@ class Queue(Generic[T]):
                 kept.
 
         Returns:
-            The job. Await it to get its result.
+            The job. Await it to get its result. If the ID was known, this is the stored job, with
+            its own value and status.
 
         Raises:
             Overloaded: The queue already has `jobs_max` unfinished jobs.
@@ -180,20 +181,32 @@ class Queue(Generic[T]):
         id_ = change["request_id"] = self._id(change.get("request_id"))
         stored = data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change)
 
-        async def attempt(left_s: float) -> None:
+        async def attempt(left_s: float) -> Job[T]:
             if self._unsaid:
                 left_s = await self._say_rules(left_s)
-            await self._jobs.put(left_s, self.name, id_, stored, how)
+            if known := await self._jobs.put(left_s, self.name, id_, stored, how):
+                return await self._stored_job(known, left_s)
+            return Job(self._home, {"id": id_, "data": data, "key": key})
 
         if change.keys() - {"timeout", "request_id"}:
-            await self._way.once.again(attempt, **change)
-        else:  # the same without the cost of a retry loop
-            try:
-                await attempt(self._way.seconds(change.get("timeout")))
-            except OutcomeUnknown as error:
-                error.request_id = id_
-                raise
-        return Job(self._home, {"id": id_, "data": data, "key": key})
+            return await self._way.once.again(attempt, **change)
+        try:  # the same without the cost of a retry loop
+            return await attempt(self._way.seconds(change.get("timeout")))
+        except OutcomeUnknown as error:
+            error.request_id = id_
+            raise
+
+    async def _stored_job(self, shown: Shown, timeout: float | None) -> Job[T]:
+        """Return the job that a put found, and fetch its value if the answer did not have it."""
+        if "data" in shown and not is_reference(shown["data"]):
+            return Job(self._home, shown)
+        try:
+            return await self.get(shown["id"], timeout=timeout)
+        except (Unavailable, Overloaded, NotFound) as error:
+            # This call may have added the job itself, in an attempt whose answer was lost.
+            raise OutcomeUnknown(
+                f"queue {self.name!r} had job {shown['id']!r}, but it could not be read: {error}"
+            ) from error
 
     async def put_many(
         self,
@@ -222,7 +235,7 @@ class Queue(Generic[T]):
                 request ID followed by `:0`, `:1` and so on.
 
         Returns:
-            The jobs, in the order of the values.
+            The jobs, in the order of the values. For a known ID, that is the stored job.
 
         Raises:
             Overloaded: The queue has `jobs_max` unfinished jobs. `outcome` is "unknown" if some of
@@ -243,7 +256,7 @@ class Queue(Generic[T]):
             (id_, data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change))
             for id_, data in jobs
         ]
-        unsent, added = chunks(stored, how), 0
+        unsent, added, known = chunks(stored, how), 0, dict[str, Shown]()
 
         async def attempt(left_s: float) -> None:
             nonlocal added
@@ -252,7 +265,9 @@ class Queue(Generic[T]):
             await self._say_rules(left_s)
             while unsent:
                 chunk = unsent[0]
-                count = await self._jobs.put_many(max(0.0, until - now()), self.name, chunk, how)
+                left_s = max(0.0, until - now())
+                count, found = put_outcome(await self._jobs.put_many(left_s, self.name, chunk, how))
+                known.update((job["id"], job) for job in found)
                 added += count
                 unsent[0] = chunk[count:]
                 if unsent[0]:
@@ -261,13 +276,18 @@ class Queue(Generic[T]):
 
         try:
             await self._way.once.again(attempt, **change)
+            return [
+                await self._stored_job(known[id_], change.get("timeout"))
+                if id_ in known
+                else Job(self._home, {"id": id_, "data": data, "key": key})
+                for id_, data in jobs
+            ]
         except (Unavailable, Overloaded) as error:
             if added:
                 error.outcome = "unknown"
                 vars(error)["request_id"] = named
                 error.add_note(f"the first {added} jobs were added, with request_id={named!r}")
             raise
-        return [Job(self._home, {"id": id_, "data": data, "key": key}) for id_, data in jobs]
 
     async def _put_with(
         self, turn: Turn, values: Sequence[bytes], how: How, change: Change

@@ -54,6 +54,11 @@ def size_of(report: Report) -> int:
     return 32 + 4 * len(report[0]) + (len(said) if type(said) is bytes else ITEM_BYTES)
 
 
+def put_outcome(answer: int | tuple[int, list[Shown]]) -> tuple[int, list[Shown]]:
+    """Return the result of `Jobs.put_many`. A client gets only the count if no ID was known."""
+    return (answer, []) if isinstance(answer, int) else answer
+
+
 def chunks(jobs: Sequence[tuple[str, bytes]], how: How) -> list[list[tuple[str, bytes]]]:
     """Split new jobs, each an ID and a value, into lists that fit one command."""
     found: list[list[tuple[str, bytes]]] = []

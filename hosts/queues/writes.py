@@ -64,14 +64,15 @@ class Writes:
 
     async def put(
         self, left_s: float, queue: str, jobs: Sequence[NewJob], declared: dict[str, Any] | None
-    ) -> Sequence[int]:
-        """Add jobs, and return the positions of those for which the queue had no room."""
+    ) -> tuple[Sequence[int], Sequence[int]]:
+        """Add jobs. Return the positions of those that had no room, and of those that exist."""
         command = job_commands.put(queue, self._group.time.now_ms(), jobs, declared)
         size_bytes = _size_of_command(declared) + sum(map(size_of_job, jobs))
         if uploads := [job[1] for job in jobs if job[1][:_MAGIC_BYTES] == MAGIC]:
             command = with_uploads(uploads, command)
             size_bytes += REFERENCE_BYTES * len(uploads)
-        return (await self._propose(left_s, command, size_bytes))[1]
+        _, refused, *known = await self._propose(left_s, command, size_bytes)
+        return refused, known[0] if known else ()
 
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
         """Move jobs from the outbox into the queue, as far as it has room."""

@@ -8,12 +8,13 @@ from typing import Any
 from quorate.core.machine.job_checks import check_rules
 from quorate.core.machine.job_commands import JOBS_MAX, Take
 from quorate.core.machine.job_rows import Verb
+from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.pages import Budget
 from quorate.hosts.admin.clients.call import Call
 from quorate.hosts.model.stored import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.jobs import PAGE_BYTES, Jobs, checked_report
-from quorate.hosts.queues.reports import How
+from quorate.hosts.queues.reports import How, Shown
 from quorate.hosts.queues.roster import CONSUMERS_MAX, Consumer, Kind
 
 SentTake = tuple[int, int, int, int, int, int, int, int, str, int, dict[str, Any] | None]
@@ -31,8 +32,10 @@ async def set_rules(call: Call, queue: str, given: dict[str, Any]) -> None:
     await _jobs(call).set_rules(call.left_s, queue, given)
 
 
-async def put(call: Call, queue: str, id_: str, data: bytes, how: tuple[str, float, Any]) -> None:
-    await _jobs(call).put(call.left_s, checks.name(queue), *_checked_job(id_, data), How(*how))
+async def put(call: Call, queue: str, id_: str, data: bytes, how: tuple[str, float, Any]) -> Any:
+    return await _jobs(call).put(
+        call.left_s, checks.name(queue), *_checked_job(id_, data), How(*how)
+    )
 
 
 async def put_many(
@@ -40,15 +43,25 @@ async def put_many(
     queue: str,
     jobs: list[tuple[str, bytes]],
     how: tuple[str, float, Any, str | None, float | None, dict[str, Any] | None],
-) -> int:
+) -> Any:
     if how[-1] is not None:  # invalid options would fail the other puts of the command
         check_rules(how[-1])
         checks.rules(how[-1])
     jobs = [_checked_job(*job) for job in jobs]
     if len(jobs) == 1:  # it can share a command with the jobs of other calls
-        await _jobs(call).put(call.left_s, checks.name(queue), *jobs[0], How(*how))
-        return 1
-    return await _jobs(call).put_many(call.left_s, checks.name(queue), jobs, How(*how))
+        job = await _jobs(call).put(call.left_s, checks.name(queue), *jobs[0], How(*how))
+        count, known = 1, [job] if job else []
+    else:
+        count, known = await _jobs(call).put_many(call.left_s, checks.name(queue), jobs, How(*how))
+    if not known or call.client.release in ("", OLD_RELEASE):  # earlier ones expect only the count
+        return count
+    return count, _fitting(known)
+
+
+def _fitting(jobs: list[Shown]) -> list[Shown]:
+    """Return jobs for one answer. Those that do not fit it have only an ID and a token."""
+    budget = Budget(JOBS_MAX, PAGE_BYTES)
+    return [job if budget.take(job) else {"id": job["id"], "token": job["token"]} for job in jobs]
 
 
 async def take(call: Call, queue: str, stage: int, ttl_s: float) -> Any:
@@ -77,8 +90,8 @@ async def turn(call: Call, queue: str, stage: int, waiter: int) -> int:
 async def exchange(
     call: Call, queue: str, reports: list[tuple[str, int, Verb, Any]], take: SentTake | None
 ) -> Any:
-    """Return the jobs taken. Those that do not fit the answer have only an ID and a token."""
-    checked, budget = [checked_report(*one) for one in reports], Budget(JOBS_MAX, PAGE_BYTES)
+    """Return the jobs taken."""
+    checked = [checked_report(*one) for one in reports]
     asked = None if take is None else Take(*take)
     if asked is not None and asked.declared is not None:
         check_rules(asked.declared)
@@ -87,7 +100,7 @@ async def exchange(
     # A client that polls may disconnect before it has announced that.
     if asked and asked.count and not asked.id and not (asked.waiter and call.client.release):
         call.client.observed.asked(queue, asked.stage, wait=bool(asked.waiter))
-    return [job if budget.take(job) else {"id": job["id"], "token": job["token"]} for job in jobs]
+    return _fitting(jobs)
 
 
 async def settle(call: Call, queue: str, id_: str, token: int, how: tuple[Verb, Any]) -> None:

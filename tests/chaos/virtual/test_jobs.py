@@ -17,6 +17,7 @@ WORDS = {
     "job-acknowledged-unsure": "is lost",
     "take-never-runs-out": "never finished",
     "job-key-limit-exceeded": "over the limit",
+    "job-overtakes-retry": "overtook",
     "job-deadline-dropped": "after it had expired",
     "jobs-acknowledged-unsure": "some of its jobs are missing",
     "job-leaves-before-commit": "a turn that did not commit",

@@ -19,6 +19,23 @@ class ModelQueue:
         self.values: dict[str, bytes] = {}
         self.order: dict[str, int] = {}
         self.puts = 0
+        self.holders: dict[tuple[str, int], str] = {}
+        """For a key and a stage, the waiting job that must start next."""
+
+    def change(self, id_: str, new: JobRow) -> None:
+        """Replace a row. A job that was running and waits again may come to hold its key."""
+        old, self.rows[id_] = self.rows[id_], new
+        self.drop_holders()
+        waits_again = (old.status, new.status, old.stage) == ("running", "waiting", new.stage)
+        if waits_again and new.key and self.rules.key_limit == 1:
+            self.holders.setdefault((new.key, new.stage), id_)
+
+    def drop_holders(self) -> None:
+        self.holders = {
+            (key, stage): id_
+            for (key, stage), id_ in self.holders.items()
+            if (row := self.rows.get(id_)) and (row.status, row.stage) == ("waiting", stage)
+        }
 
     def count(self, *statuses: str) -> int:
         return sum(row.status in statuses for row in self.rows.values())
@@ -32,10 +49,13 @@ class ModelQueue:
         return not row.key or not self.rules.key_limit or len(same) < self.rules.key_limit
 
     def takeable(self, stage: int) -> list[str]:
+        self.drop_holders()
         found = [
             id_
             for id_, row in self.rows.items()
-            if (row.status, row.due_ms, row.stage) == ("waiting", 0, stage) and self.has_room(row)
+            if (row.status, row.due_ms, row.stage) == ("waiting", 0, stage)
+            and self.has_room(row)
+            and self.holders.get((row.key, stage), id_) == id_
         ]
         return sorted(found, key=self.order.__getitem__)
 
@@ -64,13 +84,16 @@ class ModelQueue:
             is_repeated = row is not None and token in row.accepted
             return verb == "extend" or (verb in RESULTS and not is_repeated)
         new = row.reported(verb, said, self.rules.of_stage(row.stage), now_ms)
-        self.rows[id_] = new._replace(taker=0) if new.status in ("waiting", "failed") else new
+        self.change(id_, new._replace(taker=0) if new.status in ("waiting", "failed") else new)
         if verb in RESULTS:
             self.values[id_] = said
         return False
 
     def start(self, id_: str, token: int, take: jc.Take, now_ms: int) -> None:
         row = self.rows[id_]
+        holder = self.holders.get((row.key, row.stage))
+        if holder and 0 < self.rows[holder].deadline_ms <= now_ms:  # the take has failed it
+            self.change(holder, self.rows[holder].missed(self.rules, now_ms))
         assert not 0 < row.deadline_ms <= now_ms, "an expired job was handed out"
         assert token > row.token, "a token did not grow"
         ahead = [
@@ -129,4 +152,4 @@ def expire_takes(
         if (name, id_) in expired:
             new = new.expired(queues[name].rules.of_stage(row.stage), now_ms)
             new = new._replace(taker=0) if row.is_unconfirmed else new
-        queues[name].rows[id_] = new
+        queues[name].change(id_, new)

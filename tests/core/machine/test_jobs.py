@@ -92,6 +92,67 @@ def test_no_priority_starves() -> None:
     assert "".join(id_[0] for id_ in take(world, 32)) == "hhhhhhhn" * 3 + "hhhhhhln"
 
 
+def limited_to_one(version: int = commands.KEY_ORDER_VERSION) -> World:
+    world = World()
+    world.run(commands.tick(1, 1, NOW, 0, version), jc.set_rules("q", {"key_limit": 1}))
+    return world
+
+
+@pytest.mark.parametrize("version", [8, commands.KEY_ORDER_VERSION])
+def test_no_priority_of_a_key_starves_under_a_limit(version: int) -> None:
+    """Two keys alternate, so one of them is busy at every even pick."""
+    world = limited_to_one(version)
+    put(world, names("h", 100), key="a", priority=0)
+    put(world, ["normal"], key="a")
+    put(world, ["low"], key="a", priority=2)
+    put(world, names("b", 100), key="b", priority=0)
+    taken = take(world, 2)
+    for _ in range(70):
+        report(world, taken[-2:-1])
+        taken += take(world, 1)
+        world.restart()
+    assert ({"normal", "low"} <= set(taken)) is (version > 8)
+
+
+@pytest.mark.parametrize("end", ["done", "give up", "cancel"])
+def test_a_job_holds_its_key_until_it_ends(end: str) -> None:
+    world = limited_to_one()
+    put(world, "a", key="k", priority=2)
+    report(world, take(world, 1), "fail", "no")
+    world.restart()
+    put(world, "b", key="k", priority=0)
+    put(world, "x", key="other")
+    assert take(world, 5) == ["x"]
+    world.do(jc.sweep(NOW + 1000))
+    assert set(world.machine.jobs.takeable("q", 0)) == {"a"}
+    assert take(world, 1, id="b", revision=world.machine.jobs.row("q", "b").revision) == []
+    assert take(world, 5) == ["a"]
+    if end == "cancel":
+        expire(world, "a")
+        assert take(world, 5) == []
+        world.do(jc.cancel("q", NOW, "a"))
+    else:
+        report(world, "a", end, b"r" if end == "done" else "no")
+    assert take(world, 5) == ["b"]
+
+
+def test_jobs_from_before_the_switch_hold_their_key_from_their_next_attempt() -> None:
+    world = limited_to_one(8)
+    put(world, "abc", key="k")
+    report(world, take(world, 1), "fail", "no")
+    assert take(world, 5) == ["b"]
+    assert len(world.do(jc.put("q", NOW, [("a", b"v", None)]))) == 2
+    world.restart()
+    world.do(commands.tick(1, 1, NOW, 0, commands.KEY_ORDER_VERSION))
+    assert world.do(jc.put("q", NOW, [("a", b"v", None)]))[1:] == [[], [0]]
+    report(world, "b", "fail", "no")
+    assert take(world, 5) == []
+    world.do(jc.sweep(NOW + 1000))
+    for id_ in "bac":
+        assert take(world, 5) == [id_]
+        report(world, id_)
+
+
 def test_startup_and_takes_do_not_read_the_backlog() -> None:
     world = World()
     world.do(jc.set_rules("q", {"key_limit": 1}))

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
+from quorate.core.machine import commands, job_index, job_queue, job_table, limits
 from quorate.core.machine import job_commands as jc
-from quorate.core.machine import job_index, job_queue, job_table, limits
 from quorate.core.machine.job_rows import STATUSES, JobRow, Rules
 from quorate.core.machine.store import JOBS
 from tests.core.machine.harness import World
@@ -22,7 +22,7 @@ REPORTS = (
     *(("fail", "no"), ("give up", "no"), ("decline", "what"), ("release", 0), ("release", 0.3)),
 )
 OPTIONS = (
-    *({"key_limit": limit} for limit in (0, 1, 2)),
+    *({"key_limit": limit} for limit in (0, 1, 1, 1, 2)),
     *({"jobs_max": 6}, {"jobs_max": 99}, {"ttl_s": 1}, {"tries": 1}, {"tries": 3, "delay_s": 0}),
     {"stages": [None, [2, 0.1, 0.2]]},
 )
@@ -37,6 +37,7 @@ class Run:
         self.queues = {name: ModelQueue() for name in NAMES}
         self.takes: list[tuple[str, jc.Take]] = []
         self.tokens: list[tuple[str, str, int]] = []
+        self.do(commands.tick(1, 1, self.now_ms, 0, commands.KEY_ORDER_VERSION))
 
     def do(self, command: jc.Command) -> Any:
         result = self.world.do(command)
@@ -197,10 +198,17 @@ def _ignores_limit(self: job_queue.Queue, settle: Any = job_queue.Queue.settle) 
     [
         (job_queue.Queue, "settle", _ignores_limit),
         (job_queue.Group, "save", lambda *_: None),
+        (job_queue.Queue, "update_holder", lambda *_: None),
         (job_table.JobTable, "bar", lambda *_: None),
         (JobRow, "accepts", lambda row, *_: row.status == "running"),
     ],
-    ids=["limit ignored", "keys not saved", "late take accepted", "any token accepted"],
+    ids=[
+        "limit ignored",
+        "keys not saved",
+        "key not held",
+        "late take accepted",
+        "any token accepted",
+    ],
 )
 def test_an_injected_bug_is_found(owner: type, name: str, bug: Any, monkeypatch: Any) -> None:
     monkeypatch.setattr(owner, name, bug)

@@ -68,3 +68,19 @@ def test_the_commands_limit_keys_and_empty_a_queue(capsys):
         assert host.machine.jobs.rules("q").key_limit == 0
 
     run(story)
+
+
+def test_a_put_with_a_known_id_answers_with_the_stored_job(capsys):
+    async def story(host, session, url):
+        async def answer(line):
+            assert await command(host.admin_address, f"queue {line} --json") == 0
+            return json.loads(capsys.readouterr().out)
+
+        assert await answer("put q 1 --request-id r:0") == {"id": "r:0"}
+        await (await anext(host.queue("q").take())).done("result")
+        job = (await answer("put q 1 --request-id r:0"))["existing"]
+        assert (job["status"], job["value"]) == ("done", "result")
+        many = await answer("put-many q 3 4 --request-id r")
+        assert many == {"ids": ["r:0", "r:1"], "existing": [job]}
+
+    run(story)

@@ -49,3 +49,12 @@ async def test_a_put_and_a_take_restore_their_options_after_a_delete():
             await (await anext(worker.take(ttl=600))).done()
             rules = host.machine.jobs.rules("q")
             assert (rules.jobs_max, rules.key_limit) == (7, 3)
+
+
+@scenario
+async def test_a_bulk_put_returns_more_stored_jobs_than_fit_one_answer():
+    async with connected() as (host, client):
+        values = [bytes([number]) * 900_000 for number in range(4)] + [bytes(1_500_000)]
+        await host.queue("q").put_many(values, request_id="r")
+        jobs = await client.queue("q").put_many(range(6), request_id="r")
+        assert [job.value for job in jobs] == [*values, 5]

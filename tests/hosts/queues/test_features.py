@@ -264,3 +264,28 @@ async def test_a_repeated_purge_or_delete_keeps_newer_jobs(cluster, _):
         await a.put("new", request_id="0")
         assert await purge_for_http(b, "", f"r{delete}", delete=delete, timeout=5) == 0
         assert [job.value for job in await b.list()] == ["new"]
+
+
+async def put_again():
+    """Return what a second put shows of jobs that are done, failed and waiting."""
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        queue, other = cluster.hosts["a"].queue("q"), cluster.hosts["b"].queue("q")
+        await queue.put_many([*"abc"], request_id="r", key="k")
+        await (await anext(queue.take())).done("result")
+        await (await anext(queue.take())).fail("no", again=False)
+        jobs = [*await other.put_many([*"wxyz"], request_id="r")]
+        jobs += await asyncio.gather(*(other.put(at, request_id="same") for at in (1, 2)))
+        jobs.append(await other.put("v", request_id="r:1", retry=3))
+        return [(job.status, job.value, job.key) for job in jobs]
+
+
+def test_a_put_with_a_known_id_returns_the_stored_job():
+    assert run_scenario(put_again()) == [
+        *(("done", "result", "k"), ("failed", "b", "k"), ("waiting", "c", "k")),
+        *(("waiting", "z", None), ("waiting", 1, None), ("waiting", 1, None), ("failed", "b", "k")),
+    ]
+
+
+def test_injected_bug_a_put_that_does_not_report_known_ids(monkeypatch):
+    monkeypatch.setattr("quorate.core.machine.jobs.KNOWN_JOBS_VERSION", 1000)
+    assert run_scenario(put_again())[0] == ("waiting", "w", None)
