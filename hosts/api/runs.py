@@ -301,6 +301,7 @@ class Timeline(Run, kw_only=True):
     args_cut: bool
     answer_cut: bool
     delayed_until: Annotated[Time | None, Meta(description="When a delayed run will begin")]
+    warning: Annotated[str | None, Meta(description="Names a step whose arguments have changed")]
     traceback: str | None
     generation: int
     host: Annotated[str | None, Meta(description="The host that reported the work in progress")]

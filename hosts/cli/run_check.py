@@ -40,6 +40,7 @@ def _text(report: Report) -> str:
         f"would be suspended: {run.id} ({run.agent}, {run.method}): {run.reason}"
         for run in report.suspended
     ]
+    lines += [f"warning: {run.id}: {run.reason}" for run in report.warnings]
     by_reason = defaultdict[str, list[str]](list)
     for run in report.not_checked:
         by_reason[run.reason].append(run.id)

@@ -21,6 +21,8 @@ def show(run: Mapping[str, Any]) -> str:
     parts = [line(f"{run['id']}: {call} on {run['agent']}, {run['status']}")]
     if begins := run.get("delayed_until"):
         parts.append(f"delayed: it begins in {max(0.0, begins - run['now']):.1f} s")
+    if warning := run.get("warning"):
+        parts.append(line(f"warning: {warning}"))
     if rows := [row for entry in run["entries"] for row in _rows(run, entry)]:
         parts.append(table(("START", "TOOK", "WHAT", "STATUS", "ATTEMPTS", "RESULT"), rows))
     if len(run["entries"]) < run["total"]:

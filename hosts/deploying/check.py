@@ -23,7 +23,7 @@ MAIN: Final = "__main__"
 
 @dataclass(frozen=True)
 class Finding:
-    """A run that would be suspended or was not checked."""
+    """A run that would be suspended, has a warning or was not checked."""
 
     id: str
     agent: str
@@ -39,6 +39,7 @@ class Report:
     passed: int = 0
     suspended: list[Finding] = field(default_factory=list[Finding])
     not_checked: list[Finding] = field(default_factory=list[Finding])
+    warnings: list[Finding] = field(default_factory=list[Finding])
     notes: list[str] = field(default_factory=list[str])
 
 
@@ -73,10 +74,12 @@ class RunCheck:
                 if record is None:
                     raise _NotChecked("the agent does not exist")
                 cls = self._class_of(record.kind, report.notes)
-                reason = await self._replay(snapshot, cls, record, id_, run)
+                reason, warning = await self._replay(snapshot, cls, record, id_, run)
             except _NotChecked as error:
                 report.not_checked.append(Finding(*about, str(error)))
                 continue
+            if warning:
+                report.warnings.append(Finding(*about, warning))
             if reason:
                 report.suspended.append(Finding(*about, reason))
             else:
@@ -103,16 +106,19 @@ class RunCheck:
 
     async def _replay(
         self, snapshot: Snapshot, cls: AgentClass, record: AgentRecord, id_: str, run: RunRow
-    ) -> str:
-        """Return why the run would be suspended, or "". Raises `_NotChecked`."""
+    ) -> tuple[str, str]:
+        """Return the same as `dry_run`. Raises `_NotChecked`."""
         if cls.cls.version < (needed := needed_version(record)):
-            return f"its agent needs version {needed} of {cls.kind}, not {cls.cls.version}"
-        offline, reason = OfflineActivation(snapshot, self._classes, cls, record), ""
+            return f"its agent needs version {needed} of {cls.kind}, not {cls.cls.version}", ""
+        offline = OfflineActivation(snapshot, self._classes, cls, record)
+        reason = warning = ""
         try:
             async with asyncio.timeout(REPLAY_TIMEOUT_S):
                 await self._prepare(offline.agent)
                 steps = snapshot.steps(id_)
-                reason = await dry_run(cls, offline.agent, id_, run, steps, snapshot.machine)
+                reason, warning = await dry_run(
+                    cls, offline.agent, id_, run, steps, snapshot.machine
+                )
         except TimeoutError:
             raise _NotChecked(f"the replay took more than {REPLAY_TIMEOUT_S:g} s") from None
         except (NeedsCluster, BaseExceptionGroup):
@@ -122,7 +128,7 @@ class RunCheck:
             raise _NotChecked(f"the code {offline.needed} outside a step, which needs a cluster")
         if "AttributeError" in reason and "on_activate" in cls.overrides and not self._activate:
             raise _NotChecked(f"on_activate was not called (add --activate), and {reason}")
-        return reason
+        return reason, warning
 
     async def _prepare(self, agent: Agent) -> None:
         try:

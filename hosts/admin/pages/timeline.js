@@ -49,6 +49,7 @@ function oneRun(run) {
       Key: run.key && [run.key, run.queued && remark("waits for a slot")],
       Continued: run.generation > 0 && [count(run.generation, "time"), remark("earlier steps are deleted")],
     }),
+    run.warning && note("Warning: " + run.warning + "."),
     run.suspended && note("The run resumes by itself when code that can replay it is deployed."),
     !ended(run) && !run.host && note("The agent's host did not report, so a running step is not shown.")),
     run.traceback && h("div", { id: "traceback" }, trace("Traceback", run.traceback, true)),

@@ -25,7 +25,7 @@ async def dry_run(
     run: RunRow,
     steps: dict[str, StepRow],
     machine: Machine,
-) -> str:
+) -> tuple[str, str]:
     """Replay the body on the running loop. No step is executed and nothing is written.
 
     Args:
@@ -37,16 +37,16 @@ async def dry_run(
         machine: Has the large values of the rows.
 
     Returns:
-        Why the run would be suspended, or "" if it would go on.
+        Why the run would be suspended, or "" if it would go on; and its warning, or "".
     """
     if run.cancelled or run.error is not None:
-        return ""  # it is undone from the journal, whatever the code is
+        return "", ""  # it is undone from the journal, whatever the code is
     if CONTINUE in steps:
         run, steps = run._replace(body=steps[CONTINUE].value), {}
     body = Body(
         cls, id_, run, steps, asyncio.get_running_loop().time, None, partial(loaded, machine)
     )
     try:
-        return (await shield(body.start(agent, nullcontext()))).mismatch
+        return (await shield(body.start(agent, nullcontext()))).mismatch, body.warning
     finally:
         body.sequencer.end(Outcome())

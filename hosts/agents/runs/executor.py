@@ -19,7 +19,7 @@ from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Timeout
 from quorate.hosts.agents.runs.doing import Job, StepWork
 from quorate.hosts.agents.runs.references import reference
-from quorate.hosts.agents.runs.rows import BEGUN, StepRow, kind_of
+from quorate.hosts.agents.runs.rows import WARNING, StepRow, kind_of
 from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.waiting import Wait, Waits
 from quorate.hosts.model.envelope import error_parts
@@ -36,7 +36,6 @@ STEPS_MAX: Final = 10_000
 TIMERS_MAX: Final = 10_000
 STOP_WITHIN_S: Final = 60.0
 """How long a run that has ended waits for steps that ignore their cancellation."""
-BEGUN_AFTER_S: Final = 0.1
 _NONE: Final = codec.encode_value(None)
 _Work = Callable[[], Awaitable[StepRow | None]]
 
@@ -80,7 +79,6 @@ class LiveExecutor:
         """The number of rows and started requests: timers under True, others under False."""
         self._is_full = self._is_preparing = False
         self._was_suspended = bool(journal.run.suspended)
-        self._begun: asyncio.TimerHandle | None = None
         self._context = copy_context()
         self._run_task = asyncio.current_task()
         """Runs no user code, so it is cancelled only if the run is really being stopped."""
@@ -89,29 +87,33 @@ class LiveExecutor:
 
     # --- starting ---------------------------------------------------------------------------------
 
-    def prepare(self, marks: dict[str, bytes]) -> bool:
+    def prepare(self, marks: dict[str, bytes | None]) -> bool:
         if not self._is_preparing and (marks or self._was_suspended):
             self._is_preparing = True
             self._spawn(self._prepare(marks))
         return not self._is_preparing
 
-    async def _prepare(self, marks: dict[str, bytes]) -> None:
+    async def _prepare(self, marks: dict[str, bytes | None]) -> None:
         journal = self._journal
         while (run := journal.run).suspended:
             await journal.replace_run(run._replace(suspended=""))
         if self._was_suspended and not journal.is_current():
             raise JournalChanged
         while marks:
-            name, value = marks.popitem()
+            name = next(iter(marks))
+            if (value := marks.pop(name)) is None:
+                await journal.erase_step(name)
+                continue
             await journal.keep_step(name, journal.plain_row(value))
+            if name == WARNING:
+                warning = f"run {journal.id!r}: {codec.decode_value(value)}"
+                self._activation.host.world.on_problem(warning)
         self._was_suspended = self._is_preparing = False
 
     def start(self, request: Request) -> None:
         if request.kind == "cancel":
             self._reserve(request, _State.DUE, None)
             return
-        if self._begun is None and not self._journal.steps:
-            self._begun = self._loop.call_later(BEGUN_AFTER_S, self._mark_begun, request.origin)
         is_timer = request.kind == "timer"
         if request.recorded is None and not is_timer:
             self._is_full |= self._counts[False] >= STEPS_MAX
@@ -133,12 +135,6 @@ class LiveExecutor:
         task = self.sequencer.scheduler.start_outside(self._begin(job, request), request.context)
         if job in self._jobs and self._jobs[job] is None:
             self._jobs[job] = task
-
-    def _mark_begun(self, origin: StepRow) -> None:
-        """Leave a trace of the code for `patched`, if no result has done that yet."""
-        if not self._journal.steps and not self.sequencer.outcome.done():
-            row = origin._replace(at_ms=self._journal.now_ms())
-            self._spawn(self._journal.keep_step(BEGUN, row))
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         name = f"run {self._journal.id}"
@@ -374,18 +370,13 @@ class LiveExecutor:
         """Return when the first wait ends, if there is no work but recorded waits."""
         return None if self._jobs or self._writes or self._slots else self._waits.until_ms()
 
-    def _stop_timers(self) -> None:
-        self._waits.stop()
-        if self._begun is not None:
-            self._begun.cancel()
-
     async def finish(self, *, undoes: bool) -> None:
         """Interrupt all steps, and wait until every row that will be written is committed.
 
         Raises:
             Fenced: The agent has left this host.
         """
-        self._stop_timers()
+        self._waits.stop()
         for job in list(self._jobs):
             job.interrupt(keep_result=undoes)
         until = self._loop.time() + STOP_WITHIN_S
@@ -405,7 +396,7 @@ class LiveExecutor:
 
     def stop(self) -> None:
         """Cancel everything at once, because the run leaves this host."""
-        self._stop_timers()
+        self._waits.stop()
         for job in self._jobs:
             job.wanted, job.abandoned = False, True
         for task in self.tasks():

@@ -9,6 +9,7 @@ from quorate.core.errors import UsageError
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.rows import (
     AGAIN,
+    ENDING,
     FAILED,
     MAIL,
     STEPS,
@@ -84,7 +85,7 @@ def retry_writes(
         return commands.delete(step_key(id_, name), STEPS)
 
     groups = [[put(AGAIN, StepRow(last, now_ms, 0, "", codec.encode_value(None)))]]
-    groups += [[delete(name)] for name in rows if name.startswith(FAILED)]
+    groups += [[delete(name)] for name in rows if name.startswith((FAILED, ENDING))]
     for name in sorted(filter(kind_of, rows), key=lambda name: name == step):
         row, undo, writes = rows[name], rows.get(UNDO + name), list[commands.Command]()
         is_undone = undo is not None and undo.error is None

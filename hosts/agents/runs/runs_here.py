@@ -81,6 +81,8 @@ class RunsHere(Deliveries):
         self._bindings = bindings
         self._live: dict[str, Running] = {}
         self._of: dict[Activation, dict[str, Running]] = {}
+        self._patches: dict[tuple[type, str], set[str]] = {}
+        """The names that each durable method has passed to `patched` on this host."""
         self._resting: Timer | None = None
         self._ties = count()
         self._backoffs: dict[str, tuple[float, Timer]] = {}
@@ -243,7 +245,10 @@ class RunsHere(Deliveries):
         elif run.key and id_ not in self._live and self._needs_slot(journal, run):
             await self._hold_back(id_, run)
         elif id_ not in self._live:
-            self._live[id_] = Running(activation, journal, self._on_over, suspect=delivery.suspect)
+            patches = self._patches.setdefault((activation.cls.cls, run.method), set())
+            self._live[id_] = Running(
+                activation, journal, self._on_over, patches, suspect=delivery.suspect
+            )
             self._of.setdefault(activation, {})[id_] = self._live[id_]
             self._plan_rest()
 

@@ -6,10 +6,11 @@ Each call applies to the run whose body makes it, including from tasks that the 
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
-from types import EllipsisType
+from types import CodeType, EllipsisType
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -57,7 +58,7 @@ class Steps(Protocol):
     async def sleep(self, seconds: float, /) -> None: ...
     def is_recorded(self, name: str, /) -> bool: ...
     def is_cancelled(self) -> bool: ...
-    def patched(self, name: str, /) -> bool: ...
+    def patched(self, name: str, caller: CodeType, /) -> bool: ...
     def continue_as_new(self, args: tuple[Any, ...], kwargs: dict[str, Any], /) -> NoReturn: ...
 
 
@@ -216,7 +217,8 @@ def patched(name: str) -> bool:
     Raises:
         UsageError: The call is outside a durable method.
     """
-    return _run_of("quorate.patched()").patched(name)
+    caller = sys._getframe(1).f_code  # pyright: ignore[reportPrivateUsage]
+    return _run_of("quorate.patched()").patched(name, caller)
 
 
 def continue_as_new(*args: Any, **kwargs: Any) -> NoReturn:

@@ -81,6 +81,14 @@ class NewStep(Order):
         return await Order.place(self, item)
 
 
+class OtherArgument(Order):
+    @quorate.durable
+    async def place(self, item: dict):
+        await quorate.step(f"charge {await self._label()}", effect, "charge twice")
+        await quorate.step("note", self.me.note)
+        await quorate.receive("go")
+
+
 class Patched(Order):
     @quorate.durable
     async def place(self, item: dict):

@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import lru_cache, partial
 from hashlib import blake2b
 from pathlib import Path
+from types import CodeType
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 from zlib import crc32
 
@@ -21,11 +22,19 @@ from quorate.core.typed.results import answer_reader
 from quorate.core.typed.scopes import call_signature
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
+from quorate.hosts.agents.runs.replay.patches import Patches
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import outside_context
-from quorate.hosts.agents.runs.replay.sequencer import KNOWN_PATCHES, Sequencer
-from quorate.hosts.agents.runs.replay.strands import digest
-from quorate.hosts.agents.runs.rows import PATCH, RunRow, StepRow, check_name, kind_of, label
+from quorate.hosts.agents.runs.replay.sequencer import Sequencer
+from quorate.hosts.agents.runs.rows import (
+    ENDING,
+    WARNING,
+    RunRow,
+    StepRow,
+    check_name,
+    kind_of,
+    label,
+)
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice, last_step
 from quorate.hosts.model.envelope import decode_call, encode_call, error_of
 from quorate.hosts.model.failures import text_of
@@ -37,7 +46,6 @@ if TYPE_CHECKING:
 
 REFUSALS_MAX: Final = 1000
 """The number of refused requests after which a body that keeps asking is ended."""
-PATCHES_MAX: Final = 1000
 
 
 class _ContinueAsNew(BaseException):
@@ -75,6 +83,7 @@ class Body:
         now: The monotonic clock.
         executor: Does new work. Without one, the execution ends where the rows end.
         load: Returns a stored value, or the large value that it refers to.
+        known_patches: The names that this host has seen the method pass to `patched`.
     """
 
     def __init__(
@@ -86,21 +95,25 @@ class Body:
         now: Callable[[], float],
         executor: Executor | None,
         load: Callable[[bytes], bytes] = bytes,
+        known_patches: set[str] | None = None,
     ) -> None:
         self.id = id_
         self.generation = run.generation
         self.undos: dict[str, StepCall] = {}
         """The steps with an `undo` that the body has asked for."""
         self._cls, self._run, self._load = cls, run, load
-        code = self._code = fingerprint(cls.methods.get(run.method))
+        method = cls.methods.get(run.method)
+        code = fingerprint(method)
         self.history = History(rows, cls.cls.version, code)
         self.events: Callable[[], EventChannel | None] = lambda: None
         self.sequencer = Sequencer(self.history, cls.cls.version, code, now, executor)
-        self._patches = {
-            name: bool(codec.decode_value(row.value))
-            for name, row in rows.items()
-            if name.startswith(PATCH)
-        }
+        known = set[str]() if known_patches is None else known_patches
+        self._patches = Patches(rows, self.history, method and method.durable, known)
+        self.sequencer.on_first_start = self._patches.begin
+        if ENDING in rows:  # it goes on after all
+            self.sequencer.marks[ENDING] = None
+        self.warning: str = codec.decode_value(rows[WARNING].value) if WARNING in rows else ""
+        """Names the first finished step that a replay has called with other arguments."""
         self._asked: set[str] = set()
         self._sections: Counter[str] = Counter()
         self._raised: dict[int, tuple[BaseException, int]] = {}
@@ -223,6 +236,8 @@ class Body:
         if request.kind == "step":
             self._asked.add(request.name)
         sequencer.ask(request)
+        if request.recorded is not None:
+            self._compare_arguments(request, request.recorded)
         try:
             row = await request
         except LimitExceeded as error:
@@ -243,6 +258,15 @@ class Body:
             sequencer.end(Outcome(mismatch=f"{what} does not fit its type: {text_of(error)[:300]}"))
             raise asyncio.CancelledError from None
 
+    def _compare_arguments(self, request: Request, row: StepRow) -> None:
+        is_comparable = row.checksum and row.number > self.history.retried
+        if is_comparable and row.checksum != request.origin.checksum and not self.warning:
+            self.warning = (
+                f"a replay called the finished step {request.name!r} with other arguments. Unless "
+                "the code has changed, return random values and times from a step"
+            )
+            self.sequencer.marks[WARNING] = codec.encode_value(self.warning)
+
     async def _refuse(self, error: BaseException) -> NoReturn:
         """Raise the error, unless the body keeps swallowing it."""
         self._refusals += 1
@@ -261,17 +285,9 @@ class Body:
         """Whether the body has received the cancellation of its run."""
         return self.sequencer.cancelled
 
-    def patched(self, name: str) -> bool:
+    def patched(self, name: str, caller: CodeType) -> bool:
         """See `quorate.patched`."""
-        own = PATCH + check_name(name)
-        bit = 1 << digest(name) % 60
-        KNOWN_PATCHES[self._code] = KNOWN_PATCHES.get(self._code, 0) | bit
-        if own not in self._patches:
-            if len(self._patches) >= PATCHES_MAX:
-                raise LimitExceeded(f"run {self.id!r} uses {PATCHES_MAX} names in patched()")
-            self._patches[own] = not self.history.has_passed(bit)
-            self.sequencer.marks[own] = codec.encode_value(self._patches[own])
-        return self._patches[own]
+        return self._patches.answer(check_name(name), caller, self.sequencer.marks)
 
     def continue_as_new(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> NoReturn:
         """See `quorate.continue_as_new`."""

@@ -42,11 +42,16 @@ class History:
 
     def __init__(self, rows: Mapping[str, StepRow], version: int, code: int) -> None:
         self._version, self._code = version, code
-        self._retried = rows[AGAIN].number if AGAIN in rows else 0
+        self.retried = rows[AGAIN].number if AGAIN in rows else 0
+        """Rows up to this number are from before the last `retry()`."""
         ordered = sorted((row.number, name) for name, row in rows.items() if kind_of(name))
         self.rows = {name: rows[name] for _, name in ordered}
-        self._last = self.rows[ordered[-1][1]] if ordered else rows.get(BEGUN)
-        self._was_retried_last = AGAIN in rows and all(one <= self._retried for one, _ in ordered)
+        numbers = [number for number, _ in ordered[-1:]]
+        numbers += [rows[BEGUN].number] if BEGUN in rows else []
+        self._last = max(numbers, default=-1)
+        """How far earlier executions got; -1 if none has started any work."""
+        if AGAIN in rows and self._last <= self.retried:
+            self._last = -1
         self.position = self.last_asked = 0
         """The highest number that was handed over; and what that was at the body's last request."""
         self.raced = any(row.raced for row in self.rows.values())
@@ -63,8 +68,8 @@ class History:
         }
         """Steps that are done again after their undo, with the numbers that they had at first."""
         self._redoing: list[tuple[int, str, Request]] = []
-        first = min(self._undone.values(), default=self._retried)
-        self._floating = {name for name in ended if first < rows[name].number <= self._retried}
+        first = min(self._undone.values(), default=self.retried)
+        self._floating = {name for name in ended if first < rows[name].number <= self.retried}
         """Results from before `retry()` that must not overtake those steps."""
         fixed = (name for name in ended if name not in self._floating)
         self._gates = deque(sorted(fixed, key=lambda name: _asked_after(self.rows[name])))
@@ -78,7 +83,7 @@ class History:
         """Finished steps that the body must ask for again, by the step before them."""
         for name, row in self.rows.items():
             if kind_of(name) == "step":
-                if row.version >= version and (row.number > self._retried or row.code != code):
+                if row.version >= version and (row.number > self.retried or row.code != code):
                     self._after.setdefault(row.before, set()).add(name)
             elif kind_of(name) != "cancel":
                 self._places[row.place] = name
@@ -90,7 +95,7 @@ class History:
     def is_strict(self, row: StepRow) -> bool:
         """Whether this very code wrote the row, so that it must take the same path again."""
         same = row.code == self._code and row.version >= self._version
-        return same and row.number > self._retried
+        return same and row.number > self.retried
 
     @property
     def expects_results(self) -> bool:
@@ -136,7 +141,7 @@ class History:
     def _was_clean_up(self, name: str, request: Request) -> bool:
         """Whether a `finally` block did the step for a failure that `retry()` has overcome."""
         row = self.unasked[name]
-        is_old = row.cleanup and row.number <= self._retried
+        is_old = row.cleanup and row.number <= self.retried
         return is_old and request.kind == "step" and not request.origin.cleanup
 
     def _bind(self, name: str, request: Request) -> None:
@@ -180,7 +185,7 @@ class History:
         if request.kind == "timer":
             return same_point and row.code != self._code
         # Otherwise its message would be lost.
-        return same_point or bool(row.mail and not self._retried < row.number <= self.position)
+        return same_point or bool(row.mail and not self.retried < row.number <= self.position)
 
     # --- handing over -----------------------------------------------------------------------------
 
@@ -261,19 +266,20 @@ class History:
             if row.number > self.position and (row.ended or kind_of(name) != "timer")
         }
 
-    def has_passed(self, patch: int) -> bool:
-        """Whether code without this call of `patched` has been at the body's present point."""
+    def has_passed(self, *, had_call: bool) -> bool:
+        """Whether code without a call of `patched` may have gone past the body's present point.
+
+        Args:
+            had_call: Whether the code that last started work is known to have had that call.
+        """
         if self.not_reached():
             return True
         # A step that was under way left no row, but nothing stopped that code from getting here.
-        last = self._last
-        if last is None or self.position > last.number or self._was_retried_last:
-            return False
-        return last.code != self._code and not last.patches & patch
+        return self.position <= self._last and not had_call
 
     def precedes_retry(self, row: StepRow) -> bool:
         """Whether the same code wrote the row before `retry()`, which may change the path."""
-        return row.number <= self._retried and row.code == self._code
+        return row.number <= self.retried and row.code == self._code
 
 
 def labels(names: Iterable[str]) -> str:

@@ -24,8 +24,8 @@ class Outcome(NamedTuple):
 class Executor(Protocol):
     """Does the work that has no row yet."""
 
-    def prepare(self, marks: dict[str, bytes], /) -> bool:
-        """Record and remove these marks. Returns whether new work may start."""
+    def prepare(self, marks: dict[str, bytes | None], /) -> bool:
+        """Record and remove these marks, in order. Returns whether new work may start."""
         ...
 
     def start(self, request: Request, /) -> None:

@@ -33,6 +33,8 @@ class Request(asyncio.Future[StepRow]):
     """The callback of an asyncio timer."""
     is_sleep = False
     """Whether that timer belongs to `asyncio.sleep`; if not, it is a timeout."""
+    is_expired = False
+    """Whether it is a timeout whose deadline had passed when it was set."""
     io_count = 0
     """How often real I/O had woken the body when it asked."""
     strand_id = 0

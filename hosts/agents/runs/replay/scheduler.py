@@ -11,9 +11,10 @@ import asyncio
 import sys
 from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context
+from functools import partial
 from types import FrameType
 from typing import Any, Final
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from quorate.hosts.agents.runs.replay.callers import inspect_caller, module_of
 from quorate.hosts.agents.runs.replay.hooks import Callback, LoopHooks, Ready
@@ -31,6 +32,8 @@ ROUNDS_AT_ONCE: Final = 50
 """The rounds of callbacks that run before the scheduler yields to the event loop."""
 ROUNDS_TO_SETTLE: Final = 1000
 """The rounds after which a busy body is assumed to spin, and counts as settled."""
+_WRAPPERS: Final = {"wait_for": "fut", "_cancel_and_wait": "fut", "shield": "inner"}
+"""The functions of asyncio that wait for one other future, and the variable that holds it."""
 _EAGER: Final[object] = getattr(asyncio, "eager_task_factory", None)
 
 _owner: ContextVar[BodyScheduler | None] = ContextVar("quorate_body", default=None)
@@ -42,6 +45,17 @@ class _Gate(asyncio.Future[None]):
 
     def cancel(self, msg: Any | None = None) -> bool:
         return False
+
+
+class _ExpiredWait(asyncio.Future[None]):
+    """Holds a `wait_for` without time until its task has ended and its timeout is recorded."""
+
+    _is_half_done = False
+
+    def set_result(self, result: None, /) -> None:
+        if self._is_half_done and not self.done():
+            super().set_result(result)
+        self._is_half_done = True
 
 
 def outside_context() -> Context:
@@ -84,6 +98,8 @@ class BodyScheduler:
         self._held: list[asyncio.Future[None]] = []
         self._strands: dict[Strand, None] = {}
         self._by_task: WeakKeyDictionary[Any, Strand] = WeakKeyDictionary()
+        self._wrappers: WeakSet[Any] = WeakSet()
+        """The futures of `_WRAPPERS` that wait for the body's own work."""
         self._unordered: dict[FrameType, list[Strand]] = {}
         self._plain_timers: list[tuple[asyncio.TimerHandle, float]] = []
         self._started: list[Ready] = []
@@ -229,12 +245,18 @@ class BodyScheduler:
     def _blocked(self, strand: Strand) -> Blocked:
         if strand.task is None or strand.task.done():
             return Blocked.INSIDE
-        if strand.waits_on is strand.made[0] and all(map(self._is_inside, strand.racers)):
+        waits_on: Any = strand.waits_on
+        if waits_on is not None and waits_on.done():  # its wake-up is in the loop's own queue
+            return Blocked.OUTSIDE
+        if waits_on is strand.made[0] and all(map(self._is_inside, strand.racers)):
             return strand.made[1]
-        return Blocked.INSIDE if self._is_inside(strand.waits_on) else Blocked.OUTSIDE
+        return Blocked.INSIDE if self._is_inside(waits_on) else Blocked.OUTSIDE
 
     def _is_inside(self, future: Any) -> bool:
-        if isinstance(future, Request) or self.strand_of(future) is not None or future.done():
+        """Any other future does not count even if it is done: its callbacks may be yet to run."""
+        if isinstance(future, Request) or self.strand_of(future) is not None:
+            return True
+        if future in self._wrappers:
             return True
         children = getattr(future, "_children", None)  # of `gather`
         return children is not None and all(map(self._is_inside, children))
@@ -312,6 +334,8 @@ class BodyScheduler:
             return self._started[-1]
         if context is None:
             mine = self.current is not None and module_of(_frame(1)) == "asyncio.timeouts"
+            if mine and not self.closed and not inspect_caller(_frame(1))[0]:  # it has expired
+                return self._on_timer(0.0, False, Ready(callback, args, copy_context()).run)
         else:
             mine = context.get(_owner) is self
         if not mine or not self.inside or self.closed:
@@ -361,7 +385,15 @@ class BodyScheduler:
             or inspect_caller(caller)[0]
         ):
             return future
-        if name in ("sleep", "_wait") or module == "asyncio.taskgroups":
+        if name == "_cancel_and_wait" and _frame(2).f_locals.get("timeout", 1) <= 0:
+            future = _ExpiredWait(loop=self._loop)
+            timer = self._on_timer(0.0, False, partial(future.set_result, None))
+            future.add_done_callback(lambda _: timer.cancel())
+        if name in _WRAPPERS and module == "asyncio.tasks":
+            inner = caller.f_locals[_WRAPPERS[name]]
+            if asyncio.iscoroutine(inner) or self._is_inside(inner):
+                self._wrappers.add(future)
+        elif name in ("sleep", "_wait") or module == "asyncio.taskgroups":
             strand.made = future, Blocked.INSIDE
         elif module.startswith(("asyncio.tasks", "asyncio.locks", "asyncio.queues", "anyio.")):
             strand.made = future, Blocked.UNKNOWN

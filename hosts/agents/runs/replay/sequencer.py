@@ -15,6 +15,7 @@ from contextvars import Context
 from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded
+from quorate.hosts.agents.runs.replay.arguments import checksum
 from quorate.hosts.agents.runs.replay.history import RACE_HINT, History
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.requests import Request
@@ -27,8 +28,6 @@ from quorate.hosts.agents.runs.steps import last_step
 RESULTS_AT_ONCE: Final = 50
 BUSY_S: Final = 0.01
 """How long the sequencer runs before it yields to the event loop."""
-KNOWN_PATCHES: Final[dict[int, int]] = {}
-"""By fingerprint: a bit for each name that this process has seen the code pass to `patched`."""
 
 
 class Sequencer:
@@ -55,8 +54,12 @@ class Sequencer:
         self._version, self._code = version, code
         self.scheduler = BodyScheduler(self._loop, now, self.wake, self._timer)
         self.outcome: asyncio.Future[Outcome] = self._loop.create_future()
-        self.marks: dict[str, bytes] = {}
-        """The answers of `patched` that must be recorded before new work starts."""
+        self.marks: dict[str, bytes | None] = {}
+        """Rows that must be written, or with None erased, before new work starts."""
+        self.on_first_start: Callable[[dict[str, bytes | None]], None] | None = None
+        """Adds to `marks` before this execution starts any work."""
+        self.final_timeout: tuple[str, set[str]] | None = None
+        """If the body's last event ended receives by time: its row, and the messages' names."""
         self.cancelled = False
         """Whether the body has received its cancellation."""
         self.last_timeout = 0
@@ -68,6 +71,10 @@ class Sequencer:
         """Requests without a recorded result that were not started yet."""
         self._started: dict[Request, None] = {}
         self._started_max = 16
+        self._receives: list[Request] = []
+        """Those that were asked for since the last result."""
+        self._expired: Request | None = None
+        """A timeout that must fire before the work that was asked for after it may start."""
         self._cancellation: Request | None = None
         self._stalled_at: float | None = None
         self._stall_timer: asyncio.TimerHandle | None = None
@@ -99,14 +106,13 @@ class Sequencer:
             self._max_wait.is_cancelled = self._cancellation.recorded is None
             self.wake()
 
-    @property
-    def is_idle(self) -> bool:
-        """Whether the body waits for nothing but work that the executor has."""
+    def is_idle(self, most: Blocked) -> bool:
+        """Whether the body has no work of its own, and no more than `most` can wake it."""
         scheduler = self.scheduler
         busy = self._new or self._stalled_at is not None or self._cancellation is not None
         if busy or self.outcome.done() or scheduler.has_plain_timers():
             return False
-        return scheduler.blocked() < Blocked.OUTSIDE
+        return scheduler.blocked() <= most
 
     @property
     def task(self) -> asyncio.Task[Any] | None:
@@ -155,8 +161,11 @@ class Sequencer:
             io_order=scheduler.io_order if unordered else 0,
             cleanup=strand.cleans_up or sys.exception() is not None,
             seconds=request.seconds,
-            patches=KNOWN_PATCHES.get(self._code, 0),
+            checksum=checksum(call.args) if call and call.args else 0,
         )
+        if request.kind == "receive":
+            self._receives.append(request)
+        self.final_timeout = None
         history.match(request)
         if request.recorded is None or not request.recorded.ended:
             self._new[request] = None
@@ -170,6 +179,7 @@ class Sequencer:
     def _timer(self, seconds: float, is_sleep: bool, fire: Callable[[], object]) -> Request:
         request = self.request("timer", seconds=max(0.0, seconds))
         request.is_sleep, request.fire = is_sleep, fire
+        request.is_expired = seconds <= 0 and not is_sleep
         self.ask(request)
         return request
 
@@ -232,7 +242,10 @@ class Sequencer:
         if cancellation is not None and not self.cancelled:
             starts = [] if cancellation in self._started else [cancellation]
         else:
-            starts = list(self._new)
+            starts = self._startable()
+        if starts and self.on_first_start is not None:
+            self.on_first_start(self.marks)
+            self.on_first_start = None
         if (starts or self.marks) and executor.prepare(self.marks):
             refused = [not self._start(executor, request) for request in starts]
             if any(refused):
@@ -246,9 +259,20 @@ class Sequencer:
         self._deliver(*found)
         return True
 
+    def _startable(self) -> list[Request]:
+        """Return the new requests, up to a timeout that has expired and will cancel later ones."""
+        starts: list[Request] = []
+        if self._expired is None or self._expired.done():
+            for request in self._new:
+                starts.append(request)
+                if request.is_expired:
+                    break
+        return starts
+
     def _start(self, executor: Executor, request: Request) -> bool:
         self._new.pop(request, None)
         request.on_cancel = None
+        self._expired = request if request.is_expired else None
         try:
             executor.start(request)
         except LimitExceeded as error:
@@ -263,6 +287,8 @@ class Sequencer:
     def _deliver(self, request: Request, row: StepRow | None) -> None:
         history, scheduler, self.moved_at = self._history, self.scheduler, self._now()
         self._started.pop(request, None)
+        is_relevant = self._receives or request.kind == "receive"
+        self.final_timeout = self._timeout_of_receives(request, row) if is_relevant else None
         if row is None:
             scheduler.io_count += 1
         else:
@@ -276,6 +302,19 @@ class Sequencer:
         elif request.kind != "step" and row is not None and history.is_strict(row):
             why = f"{label(request.name)} won a race the first time, and loses it now"
             self.end(Outcome(mismatch=f"{why}. {RACE_HINT}"))
+
+    def _timeout_of_receives(
+        self, request: Request, row: StepRow | None
+    ) -> tuple[str, set[str]] | None:
+        """Return the value of `final_timeout` after this result."""
+        names = {receive.of for receive in self._receives if not receive.done()}
+        self._receives.clear()
+        if row is None or request.kind in ("step", "cancel") or request.is_expired:
+            return None
+        if request.kind == "receive":
+            return None if row.error is None else (request.name, names | {request.of})
+        # An overall timeout is older than the receives, and further messages do not extend it.
+        return (request.name, names) if request.origin.asked == self._history.position else None
 
     def _resolve(self, request: Request, row: StepRow) -> None:
         if request.done():  # the execution has ended meanwhile

@@ -39,6 +39,9 @@ class ReplayTimeout:
         history = self._history
         if any(row.asked < 0 for row in rows):  # timers were not recorded at that time
             return [request for request in new if request.fire is not None]
+        expired = [request for request in new if request.is_expired]
+        if expired:  # release faa06acc did not record these
+            return expired
         if all(map(history.precedes_retry, rows)):
             return []
         sleeps = [request for request in new if request.is_sleep]
@@ -82,5 +85,7 @@ class ReplayTimeout:
         places = {row.place for row in rows}
         is_replaced = any(request.origin.place in places for request in new)
         must_come = is_final or any(map(history.is_strict, rows))
-        is_long = blocked is Blocked.OUTSIDE and must_come and not is_replaced
+        # Libraries wait for real I/O on events, locks and queues too.
+        may_be_io = blocked is Blocked.OUTSIDE or (is_final and all(map(history.is_strict, rows)))
+        is_long = may_be_io and must_come and not is_replaced
         return short_s + IO_WITHIN_S * is_long

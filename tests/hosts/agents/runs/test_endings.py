@@ -261,7 +261,7 @@ def test_continue_as_new_keeps_messages_and_pieces_and_starts_an_empty_journal(h
         await stage.run.send("n", None)
         assert await stage.run == sum(range(30))
         assert sorted(set(EFFECTS)) == list(range(30)) and len(set(KEYS)) == 30
-        assert list(stage.rows()) == ["~receive 1 n"]
+        assert list(stage.rows()) == ["~begun", "~receive 1 n"]
         assert pieces is None or await pieces == ["next"] * 30
         assert 0 < len(await read(stage.run)) <= 2
 

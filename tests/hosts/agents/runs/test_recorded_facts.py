@@ -1,0 +1,391 @@
+"""Patches, timeouts, unloading and the end of a run depend on the journal, not on guesses."""
+
+import asyncio
+import contextlib
+import dataclasses
+import itertools
+import uuid
+
+import pytest
+
+import quorate
+from quorate.core.machine import commands
+from quorate.hosts.agents.runs.journal import Journal
+from quorate.hosts.agents.runs.replay.arguments import checksum
+from quorate.hosts.agents.runs.rows import STEPS, step_key
+from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.agents.runs.scripted import EFFECTS, KEYS, do, play, real_io, step
+
+# --- patched --------------------------------------------------------------------------------------
+
+
+async def slow_charge(what):
+    await do(what)
+    await pause(5)
+
+
+def checkout(patch, earlier_steps):
+    """Return a body whose charge is patched, unless `patch` is empty."""
+
+    async def body(_):
+        for number in range(earlier_steps):
+            quorate.patched(f"earlier {number}")
+            await step(f"reserve {number}")
+        name = "charge-v2" if patch and quorate.patched(patch) else "charge"
+        await quorate.step(name, slow_charge, name)
+
+    return body
+
+
+@pytest.mark.parametrize("hosts", [1, 3])
+@pytest.mark.parametrize("earlier_steps", [0, 1, 120])
+def test_a_step_that_has_just_started_keeps_its_branch(hosts, earlier_steps):
+    async def scenario(stage):
+        await stage.start(checkout("", earlier_steps), wait_s=0)
+        while "charge" not in EFFECTS:
+            await pause(0.001)
+        await stage.replay(checkout("new", earlier_steps))
+        await stage.run
+        assert EFFECTS[earlier_steps:] == ["charge", "charge"] and KEYS[-1] == KEYS[-2]
+        await stage.agent.body()
+        assert EFFECTS[-1] == "charge-v2"
+
+    play(scenario, hosts)
+
+
+def test_a_step_that_started_after_a_retry_keeps_its_branch():
+    async def failing(_):
+        await step("reserve 0")
+        raise ValueError
+
+    async def scenario(stage):
+        await stage.start(failing)
+        await stage.replay(checkout("", 1))
+        await stage.run.retry()
+        await pause(1)
+        await stage.replay(checkout("new", 1))
+        await stage.run
+        assert EFFECTS == ["reserve 0", "charge", "charge"]
+
+    play(scenario)
+
+
+class Shop(quorate.Agent):
+    @quorate.durable
+    async def place(self):
+        await step("reserve")
+        return await step("new" if quorate.patched("new") else "old")
+
+
+def test_unchanged_code_takes_the_new_branch_after_losing_its_answer(monkeypatch):
+    keep_step, lost = Journal.keep_step, []
+
+    async def losing(journal, name, row):
+        if name.startswith("~patch") and not lost:
+            lost.append(name)
+            await pause(60)
+        await keep_step(journal, name, row)
+
+    async def scenario(stage):
+        await stage.host.runs.start(stage.host.agents.get(Shop, "shop").place(), request_id="r")
+        await pause(1)
+        (await stage.cluster.restart("a")).agents.register(Shop)
+        assert (await stage.run, lost) == ("new", ["~patch new"])
+
+    monkeypatch.setattr(Journal, "keep_step", losing)
+    play(scenario, 1)
+
+
+# --- timeouts -------------------------------------------------------------------------------------
+
+
+async def under_timeout(work, seconds):
+    async with asyncio.timeout(seconds):
+        return await work
+
+
+async def rescheduled(work, seconds):
+    async with asyncio.timeout(None) as limit:
+        limit.reschedule(asyncio.get_running_loop().time() + seconds)
+        return await work
+
+
+LIMITS = [under_timeout, rescheduled, asyncio.wait_for]
+
+
+def approval(limit):
+    async def body(_):
+        now, approved = asyncio.get_running_loop().time, False
+        deadline = now() + 1
+        for approver in ("ann", "bob"):
+            await quorate.sleep(0.1)
+            with contextlib.suppress(TimeoutError):
+                approved |= await limit(quorate.receive(approver), deadline - now())
+        action = await step("ship" if approved else "refund")
+        await quorate.receive("close")
+        return action
+
+    return body
+
+
+@pytest.mark.parametrize("hosts", [1, 3, 5])
+@pytest.mark.parametrize("limit", LIMITS)
+def test_a_deadline_that_had_passed_has_passed_in_the_replay(hosts, limit):
+    async def scenario(stage):
+        await stage.start(approval(limit), wait_s=3)
+        await stage.run.send("bob", True)
+        await stage.replay()
+        await stage.run.send("close")
+        assert (await stage.run, EFFECTS) == ("refund", ["refund"])
+
+    play(scenario, hosts)
+
+
+@pytest.mark.parametrize("limit", LIMITS)
+@pytest.mark.parametrize("is_recorded", [True, False], ids=["recorded", "as faa06acc left it"])
+def test_no_step_starts_after_its_deadline(limit, is_recorded):
+    async def body(_):
+        with contextlib.suppress(TimeoutError):
+            await limit(step("late"), -1)
+        await step("next")
+        await quorate.receive("close")
+
+    async def scenario(stage):
+        await stage.start(body)
+        if not is_recorded:
+            assert "~timer 1" in stage.rows()
+            erase = commands.delete(step_key("r", "~timer 1"), STEPS)
+            await stage.run._group.propose(erase, 100, None)
+        await stage.replay()
+        await stage.run.send("close")
+        await stage.run
+        assert EFFECTS == ["next"]
+
+    play(scenario)
+
+
+def test_polling_without_time_does_not_starve_a_step():
+    async def body(_):
+        task = asyncio.create_task(step("slow", 0.2))
+        while not task.done():
+            await asyncio.wait([task], timeout=0)
+        return task.result()
+
+    async def scenario(stage):
+        await stage.start(body)
+        assert await stage.run == "slow"
+
+    play(scenario, 1)
+
+
+# --- unloading and real I/O -----------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("limit", [under_timeout, asyncio.wait_for])
+@pytest.mark.parametrize("kind", ["semaphore", "event", "queue", "shield"])
+def test_a_run_that_waits_for_the_application_stays_in_memory(kind, limit):
+    async def scenario(stage):
+        semaphore, event, queue = asyncio.Semaphore(0), asyncio.Event(), asyncio.Queue()
+        future = asyncio.get_running_loop().create_future()
+        wait, wake = {
+            "semaphore": (semaphore.acquire, semaphore.release),
+            "event": (event.wait, event.set),
+            "queue": (queue.get, lambda: queue.put_nowait(1)),
+            "shield": (lambda: asyncio.shield(future), lambda: future.set_result(1)),
+        }[kind]
+        await stage.start(lambda _: limit(wait(), 86_400), wait_s=70)
+        wake()
+        await pause(1)
+        assert stage.run.status == "done"
+
+    play(scenario, 1)
+
+
+@pytest.mark.parametrize("limit", [under_timeout, asyncio.wait_for])
+def test_a_run_that_waits_only_for_its_journal_is_unloaded(limit):
+    async def scenario(stage):
+        await stage.start(lambda _: limit(asyncio.shield(quorate.receive("go")), 86_400), wait_s=70)
+        assert (stage.run.status, stage.in_memory()) == ("waiting", 0)
+
+    play(scenario, 1)
+
+
+@pytest.mark.parametrize("turns", range(5))
+@pytest.mark.parametrize("wrap", [lambda future: future, asyncio.gather, asyncio.shield])
+def test_replies_in_consecutive_turns_of_the_loop_do_not_suspend_a_run(turns, wrap):
+    async def body(_):
+        loop = asyncio.get_running_loop()
+        replies = [loop.create_future() for _ in "ab"]
+
+        def reply(left):
+            if not replies[0].done():
+                replies[0].set_result(None)
+            loop.call_soon(reply, left - 1) if left else replies[1].set_result(None)
+
+        async def one(name, future):
+            await wrap(future)
+            await step(name)
+
+        loop.call_later(0.05, reply, turns)
+        await asyncio.gather(*map(one, "ab", replies))
+        await quorate.receive("close")
+
+    async def scenario(stage):
+        await stage.start(body)
+        await stage.replay()
+        await stage.run.send("close")
+        await stage.run
+        assert sorted(EFFECTS) == ["a", "b"]
+
+    play(scenario, 1)
+
+
+def test_slow_io_behind_an_event_does_not_suspend_a_run():
+    delays_s = iter([0.01, 30])
+
+    async def body(_):
+        async def read():
+            arrived = asyncio.Event()
+            asyncio.get_running_loop().call_later(next(delays_s), arrived.set)
+            await arrived.wait()
+            await step("read")
+
+        async def other():
+            await real_io(0.5)
+            await step("other")
+
+        await asyncio.gather(read(), other(), quorate.receive("close"))
+
+    async def scenario(stage):
+        await stage.start(body)
+        await stage.replay()
+        await stage.run.send("close")
+        await stage.run
+        assert EFFECTS == ["read", "other"]
+
+    play(scenario, 1)
+
+
+# --- changed arguments ----------------------------------------------------------------------------
+
+
+@dataclasses.dataclass
+class Order:
+    id: object
+
+
+@pytest.mark.parametrize(
+    "wrap",
+    [str, Order, lambda id_: id_, lambda id_: {"lines": [{"id": id_.int}]}],
+    ids=["text", "dataclass", "uuid", "nested"],
+)
+@pytest.mark.parametrize("changes", [True, False])
+def test_other_arguments_in_a_replay_cause_one_warning(wrap, changes, caplog):
+    numbers = itertools.count(step=changes)
+
+    async def body(_):
+        for name in ("reserve", "charge"):
+            await quorate.step(name, lambda *_: None, wrap(uuid.UUID(int=next(numbers))), object())
+        await quorate.receive("close")
+
+    async def scenario(stage):
+        await stage.start(body)
+        await stage.replay()
+        await stage.replay()
+        await stage.run.send("close")
+        await stage.run
+        assert ("'reserve'" in ((await stage.run.timeline())["warning"] or "")) is changes
+        assert caplog.text.count("with other arguments") == changes
+
+    play(scenario)
+
+
+def test_the_checksum_accepts_any_arguments():
+    cycle = []
+    cycle.append(cycle)
+    items = iter([1])
+    assert checksum((cycle, 10**5000, "\ud800", float("nan"), items, {"a", "b"}, Order))
+    assert list(items) == [1]
+
+
+# --- messages at the end --------------------------------------------------------------------------
+
+
+async def first_or_sleep(name, seconds):
+    receive = asyncio.create_task(quorate.receive(name))
+    sleep = asyncio.create_task(quorate.sleep(seconds))
+    await asyncio.wait([receive, sleep], return_when=asyncio.FIRST_COMPLETED)
+    sleep.cancel()
+    if receive.cancel():
+        raise TimeoutError
+    return receive.result()
+
+
+@pytest.mark.parametrize(
+    "receive",
+    [
+        lambda: quorate.receive("item", timeout=1),
+        lambda: under_timeout(quorate.receive("item"), 1),
+        lambda: asyncio.wait_for(quorate.receive("item"), 1),
+        lambda: first_or_sleep("item", 1),
+    ],
+    ids=["timeout=", "asyncio.timeout", "wait_for", "sleep"],
+)
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_message_to_an_ending_run_is_received_or_refused(receive, fails):
+    async def body(_):
+        with contextlib.suppress(*(() if fails else (TimeoutError,))):
+            return await receive()
+
+    async def scenario(stage):
+        await stage.start(body, wait_s=0)
+        outcomes = set()
+        for number in range(40):
+            run = await stage.host.runs.start(stage.agent.body())
+            await pause(0.98 + 0.002 * number)
+            try:
+                await run.send("item", number)
+            except quorate.Refused:
+                outcomes.add("refused")
+            else:
+                assert await run == number
+                outcomes.add("received")
+        assert outcomes == {"refused", "received"}
+
+    play(scenario)
+
+
+def test_steady_messages_do_not_extend_an_overall_timeout():
+    async def body(_):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(2):
+                while True:
+                    await quorate.receive("item")
+
+    async def scenario(stage):
+        await stage.start(body, wait_s=0)
+        with pytest.raises(quorate.Refused, match="not sent"):
+            async with asyncio.timeout(4):
+                for number in itertools.count():
+                    await stage.run.send("item", number)
+                    await pause(0.005)
+
+    play(scenario)
+
+
+def test_a_run_that_is_being_undone_refuses_messages_until_it_is_retried():
+    async def body(_):
+        await step("reserve", undo=lambda _: pause(5))
+        return await quorate.receive("item", timeout=1)
+
+    async def scenario(stage):
+        await stage.start(body, wait_s=3)
+        with pytest.raises(quorate.Refused, match="is ending"):
+            await stage.run.send("item", 1)
+        with pytest.raises(quorate.Timeout):
+            await stage.run
+        await stage.run.retry()
+        await stage.run.send("item", 2)
+        assert await stage.run == 2
+
+    play(scenario)
