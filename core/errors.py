@@ -101,7 +101,10 @@ class WrongDataFolder(UsageError):
 
 
 class Refused(QuorateError):
-    """The cluster rejected the request. Nothing was applied."""
+    """The cluster rejected the request, and did not apply it.
+
+    If an earlier attempt of the same call may have been applied, `outcome` is `unknown`.
+    """
 
 
 class CompareFailed(Refused):
@@ -279,7 +282,10 @@ class Unavailable(QuorateError):
 
 
 class NotCommitted(Unavailable):
-    """The request had no effect and never will. It is safe to retry."""
+    """The request had no effect and never will. It is safe to retry.
+
+    If an earlier attempt or part of the same call may have had an effect, `outcome` is `unknown`.
+    """
 
 
 class NoLeader(NotCommitted):
@@ -387,7 +393,8 @@ class RemovedFromCluster(NotCommitted):
 class Timeout(NotCommitted, TimeoutError):
     """The deadline passed, and the call had no effect.
 
-    The call was a read, or a write that was never sent or was always rejected.
+    The call was a read, or a write that was never sent or was always rejected. After a drain, or a
+    start whose agent is still starting, `outcome` is `unknown`.
     """
 
     retry_after: float | None = None

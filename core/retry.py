@@ -11,11 +11,13 @@ import math
 import numbers
 import random
 from collections.abc import Awaitable, Callable
-from types import UnionType
+from copy import copy
+from types import TracebackType, UnionType
 from typing import Any, Final, TypeVar, TypeVarTuple, cast, get_args
 
 from quorate.core.errors import (
     AgentError,
+    Cancelled,
     CircularAsk,
     InvariantBroken,
     OutcomeUnknown,
@@ -153,6 +155,50 @@ class Retry:
         return error.outcome == "not_applied"
 
 
+class OutcomeTracker:
+    """A block that no error leaves as `not_applied` once the call may have had an effect.
+
+    Every loop that continues after a write may have been applied runs inside one.
+    The error keeps its class, because callers handle `Stopped` or `AgentNotFound` by class.
+
+    Args:
+        may_be_applied: Whether the call may have had an effect before the block.
+        converts: Replace `Unavailable` and `Cancelled` by `OutcomeUnknown` instead.
+    """
+
+    __slots__ = ("_converts", "_request_id", "may_be_applied")
+
+    def __init__(self, *, may_be_applied: bool = False, converts: bool = False) -> None:
+        self.may_be_applied = may_be_applied
+        self._converts = converts
+        self._request_id = ""
+
+    def record(self, error: BaseException) -> None:
+        """Record the error of an attempt that is followed by another."""
+        if isinstance(error, QuorateError) and error.outcome != "not_applied":
+            self.may_be_applied = True
+            self._request_id = error.request_id if isinstance(error, OutcomeUnknown) else ""
+
+    def __enter__(self) -> OutcomeTracker:
+        return self
+
+    def __exit__(
+        self, kind: object, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        is_denial = isinstance(error, QuorateError) and error.outcome == "not_applied"
+        if not (self.may_be_applied and is_denial):
+            return
+        if not isinstance(error, Unavailable | Cancelled):
+            vars(error)["outcome"] = "unknown"  # the program's own class may be frozen
+        elif self._converts:
+            text = f"{error}; an earlier attempt may have been applied"
+            raise OutcomeUnknown(text, request_id=self._request_id) from error
+        else:
+            unknown = copy(error)  # a stopped host raises one error object for many calls
+            unknown.outcome = "unknown"
+            raise unknown from error
+
+
 def is_permanent(error: BaseException) -> bool:
     """Return whether another attempt would fail the same way, or could repeat an update.
 
@@ -213,27 +259,19 @@ async def _repeated(
 ) -> R:
     now = asyncio.get_running_loop().time
     until = now() + timeout_s
-    perhaps: Unavailable | None = None
-    for left in reversed(range(retry.tries)):
-        try:
-            return await attempt(until - now())
-        except Exception as error:
-            jitter = chance()
-            wait_s = backoff_s(retry.tries - left, retry.delay, retry.delay_max, jitter)
-            if isinstance(error, Overloaded) and error.retry_after:
-                wait_s = max(wait_s, min(error.retry_after * (1 + jitter / 2), retry.delay_max))
-            if not left or not repeats(error) or now() + wait_s >= until:
-                if perhaps is None or not _is_certain(error):
+    with OutcomeTracker(converts=True) as outcome:
+        for left in reversed(range(retry.tries)):
+            try:
+                return await attempt(until - now())
+            except Exception as error:
+                jitter = chance()
+                wait_s = backoff_s(retry.tries - left, retry.delay, retry.delay_max, jitter)
+                if isinstance(error, Overloaded) and error.retry_after:
+                    wait_s = max(wait_s, min(error.retry_after * (1 + jitter / 2), retry.delay_max))
+                if not left or not repeats(error) or now() + wait_s >= until:
                     raise
-                text = f"{error}; an earlier attempt may have been applied"
-                request_id = perhaps.request_id if isinstance(perhaps, OutcomeUnknown) else ""
-                raise OutcomeUnknown(text, request_id=request_id) from error
-            if isinstance(error, Unavailable) and not _is_certain(error):
-                perhaps = error
-        await asyncio.sleep(wait_s)
+                outcome.record(error)
+                await asyncio.sleep(wait_s)
+                if now() >= until:  # the event loop was busy
+                    raise
     raise InvariantBroken("a call was retried with no attempts")
-
-
-def _is_certain(error: Exception) -> bool:
-    """Return whether the error says that its own attempt had no effect."""
-    return isinstance(error, Unavailable) and error.outcome == "not_applied"

@@ -8,8 +8,9 @@ from typing import Any
 from quorate.chaos.mutants.mutant import (
     Mutant,
 )
+from quorate.core import retry as retries
 from quorate.core.machine.effects import TOLD
-from quorate.core.retry import Retry
+from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents import parts
 from quorate.hosts.agents.directory.directory import Change
 from quorate.hosts.agents.messaging import calls
@@ -74,6 +75,15 @@ class NoLines(DurableMessages):
                 self._look_soon()
 
 
+class ForgetsAttempts(OutcomeTracker):
+    """A call reports the outcome of its last attempt only."""
+
+    __slots__ = ()
+
+    def record(self, error: BaseException) -> None:
+        pass
+
+
 FEW: dict[str, Any] = {"clerks": 8, "seconds": 3.0}
 """Few agents, so that they exchange messages often."""
 
@@ -83,4 +93,7 @@ MUTANTS = (
     Mutant("told-before-the-commit", "messages", ((calls, "Guaranteed", SendsEarly),), FEW),
     Mutant("told-and-settled-later", "messages", ((parts, "DurableMessages", SettlesLater),), FEW),
     Mutant("told-all-at-once", "messages", ((parts, "DurableMessages", NoLines),), FEW),
+    Mutant(
+        "last-attempt-decides", "messages", ((retries, "OutcomeTracker", ForgetsAttempts),), FEW
+    ),
 )

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.live.lab.client import here
 from quorate.chaos.workloads.fencing import check_fencing
+from quorate.chaos.workloads.outcomes import failed_but_applied
 from quorate.chaos.workloads.turns import check_turns
 from quorate.chaos.workloads.workload import CALL_S, Workload, part
 from quorate.consistency.check.history import History, Key, Operation
@@ -166,6 +167,9 @@ def check_families(history: History) -> Verdict:
         elif op.f == "living" and op.outcome == "ok":
             found += _orphans(op, owner_of, ended)
     living = [op for op in asked.operations if op.f == "living" and op.outcome == "ok"]
+    alive = {name for op in living for name in op.result}
+    found += failed_but_applied(history, "begin", lambda op: op.key, alive)
+    found += failed_but_applied(history, "own", lambda op: op.value, alive)
     doubts = [] if living else ["no host listed its agents at the end"]
     return evaluated("families", len(asked.operations), found, history=asked, unknown=doubts)
 

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads import job_options
+from quorate.chaos.workloads.outcomes import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -156,6 +157,14 @@ def check_jobs(history: History) -> Verdict:
     found += (
         Anomaly("job", t, (op,)) for op in stored for t in job_options.evaluate(answered, op.result)
     )
+    for look in looks:
+        found += failed_but_applied(history, "put", lambda op: op.key, look.result)
+        found += failed_but_applied(
+            history, "done", lambda op: (op.key, op.value), look.result.items()
+        )
+    for look in stored:
+        keyed = set(look.result[job_options.KEYED])
+        found += failed_but_applied(history, "put-many", lambda op: f"{op.key}:0", keyed)
     doubts = [] if looks and stored else ["the final state of the jobs could not be read"]
     return evaluated("jobs", len(put), found, history=history, unknown=doubts)
 

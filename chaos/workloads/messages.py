@@ -22,10 +22,11 @@ from quorate.chaos.workloads.books import (
     read_books,
     start_missing,
 )
+from quorate.chaos.workloads.outcomes import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
-from quorate.core.errors import AgentError, QuorateError
+from quorate.core.errors import QuorateError
 from quorate.core.machine.effects import TOLD
 from quorate.core.machine.machine import Machine as GroupState
 from quorate.core.retry import Retry
@@ -129,10 +130,7 @@ class MessagesWorkload(Workload):
         clerk: Any = client.host.agents.get(name)
         clerk = clerk.options(timeout=CALL_S, request_id=request, retry=RETRY)
         async with client.op("tell", name, [request, targets], level="strong") as op:
-            try:
-                op.ok(await clerk.pass_on(request, targets))
-            except AgentError:
-                op.fail("the turn failed, as planned")
+            op.ok(await clerk.pass_on(request, targets))
         if op.done and rng.random() < REPEATED:
             async with client.op("repeat", name, [request, targets]) as op:
                 op.ok(await clerk.pass_on(request, targets))
@@ -176,6 +174,8 @@ def check_messages(history: History) -> Verdict:
         for op in looks
         for text in evaluate(op.result, {request: str(op.key) for request, op in answered.items()})
     ]
+    handled = {one for op in looks for book in op.result.values() for one in book["requests"]}
+    found += failed_but_applied(history, "tell", lambda op: op.value[0], handled)
     for op in history.operations:
         if op.f == "repeat" and op.outcome == "ok":
             first = answered[op.value[0]]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from quorate.chaos.workloads.outcomes import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload, part
 from quorate.consistency.check import models
 from quorate.consistency.check.history import History, Operation
@@ -95,6 +96,8 @@ def check_bindings(history: History) -> Verdict:
     looks = [op for op in history.operations if op.f == "look" and op.outcome == "ok"]
     grants = [op for op in history.operations if op.f == "acquire" and _binding(op)]
     found += _stale(looks, grants)
+    holders = {holder for holder, _ in bindings.values()}
+    found += failed_but_applied(history, "acquire", lambda op: op.value, holders)
     return evaluated("bindings", len(looks) + len(grants), found, history=history)
 
 

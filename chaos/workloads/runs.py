@@ -24,6 +24,7 @@ from quorate.chaos.workloads.books import (
     read_books,
     start_missing,
 )
+from quorate.chaos.workloads.outcomes import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -274,7 +275,8 @@ def check_runs(history: History) -> Verdict:
     for op in sorted(history.operations, key=lambda op: op.start):
         if op.f == "step":
             steps[op.key].append(op)
-    found: list[Anomaly] = []
+    started = {*steps, *(id_ for id_, answer in ends["answers"].items() if answer is not None)}
+    found = failed_but_applied(history, "start", lambda op: op.key, started)
     runs = at_work = again = 0
     for op in starts:
         job, answer = Job(*op.value), ends["answers"].get(op.key)

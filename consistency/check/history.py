@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from quorate.consistency.check.values import Actor, Versions
-from quorate.core.errors import QuorateError, Refused, UsageError
+from quorate.core.errors import QuorateError, UsageError
 
 Type = Literal["invoke", "ok", "fail", "unknown"]
 Outcome = Literal["ok", "fail", "unknown"]
@@ -333,9 +333,7 @@ class Recorder:
             error: The exception that the call raised.
             **more: Other fields of `Event`.
         """
-        definite = isinstance(error, Refused | UsageError) or (
-            isinstance(error, QuorateError) and error.outcome == "not_applied"
-        )
+        definite = isinstance(error, QuorateError) and error.outcome == "not_applied"
         text = f"{type(error).__name__}: {error}"
         self._add("fail" if definite else "unknown", process, error=text, **more)
 

@@ -405,7 +405,7 @@ def error_of(name: str, text: str, outcome: str) -> QuorateError:
         return Overloaded(text, retry_after=FULL_RETRY_AFTER_S)
     if isinstance(kind, type) and issubclass(kind, QuorateError):
         made = kind(text)
-        if made.outcome == outcome or not isinstance(made, Unavailable):
+        if made.outcome == outcome:
             return made
     return NotCommitted(text) if outcome == "not_applied" else OutcomeUnknown(text)
 

@@ -28,6 +28,7 @@ from quorate.core.group.rows import AGAIN_S, BARRIERS, Row, Rows, check_name, ma
 from quorate.core.group.watch import Watch
 from quorate.core.machine import check_parts
 from quorate.core.machine.limits import TXN_OPS_MAX
+from quorate.core.retry import OutcomeTracker
 
 T = TypeVar("T")
 PARTIES_MAX: Final = 1024
@@ -125,11 +126,13 @@ class Barrier:
         place, here = None, claims.gatherings.setdefault((self.name, self.parties), Gathering())
         here.present += 1
         try:
-            if await self._arrive(part, lease):
-                here.unseen.add(lease.id)
-                async with here.looking:
-                    await self._with_retries(lambda: self._let_through(lease.id, here.unseen))
-                place = await self._wait_named(changes, part, lease.id)
+            with OutcomeTracker() as outcome:
+                if await self._arrive(part, lease, outcome):
+                    outcome.may_be_applied = True  # others may count this party from now on
+                    here.unseen.add(lease.id)
+                    async with here.looking:
+                        await self._with_retries(lambda: self._let_through(lease.id, here.unseen))
+                    place = await self._wait_named(changes, part, lease.id)
         finally:
             leaving = claims.leases.drop(lease)
             here.unseen.discard(lease.id)
@@ -157,23 +160,22 @@ class Barrier:
                 f"are waiting for {parties}; use the same party count in every caller"
             )
 
-    async def _arrive(self, part: str, lease: Lease) -> bool:
+    async def _arrive(self, part: str, lease: Lease, outcome: OutcomeTracker) -> bool:
         """Write this party's row. Return False if the lease ended before the row was written."""
-        rows, unsure = self._rows, False
+        rows = self._rows
 
         async def put() -> None:
-            nonlocal unsure
             row = rows.put(part, self.parties, lease=lease.id)
             try:
                 await rows.write(row, given=[rows.not_on(part, lease.id)])
             except QuorateError as error:
-                unsure |= error.outcome == "unknown"
+                outcome.record(error)
                 raise
 
         try:
             await self._with_retries(put)
         except LeaseExpired as error:
-            if unsure:
+            if outcome.may_be_applied:
                 raise self._unknown() from error
             return False
         return True

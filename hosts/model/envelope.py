@@ -24,7 +24,7 @@ from contextlib import suppress
 from typing import Any, Final, cast
 
 from quorate.core import codec, errors
-from quorate.core.errors import AgentError, Moved, QuorateError, Unavailable, UsageError
+from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
 from quorate.core.fitting import are_simple, is_simple, writable
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.hosts.model.failures import text_of
@@ -303,6 +303,6 @@ def _own_error(
         error.request_id = str(details.get("request_id", ""))
     if isinstance(error, errors.RunStarted):
         error.run = str(details.get("run", ""))
-    if isinstance(error, Unavailable) and outcome in ("not_applied", "unknown", "applied"):
+    if outcome in ("not_applied", "unknown", "applied") and outcome != error.outcome:
         error.outcome = outcome
     return error

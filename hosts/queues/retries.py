@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 from quorate.core.errors import RemovedFromCluster, Stopped, StorageFailed, Unavailable
 from quorate.core.lasting import LastingErrors
+from quorate.core.retry import OutcomeTracker
 
 T = TypeVar("T")
 AGAIN_S: Final = 0.1
@@ -18,7 +19,7 @@ async def with_retries(lasting: LastingErrors, what: str, attempt: Callable[[], 
 
     `what` names the work in the report of a lasting error.
     """
-    with lasting.retries(what) as failed:
+    with lasting.retries(what) as failed, OutcomeTracker() as outcome:
         while True:
             try:
                 return await attempt()
@@ -26,4 +27,5 @@ async def with_retries(lasting: LastingErrors, what: str, attempt: Callable[[], 
                 raise
             except Unavailable as error:
                 failed(error)
+                outcome.record(error)
                 await asyncio.sleep(AGAIN_S)

@@ -133,7 +133,7 @@ class Programs:
             if not error.type.endswith(PlannedError.__name__):
                 self._find(f"call {call.id} on {call.host}: an agent raised {error.type}: {error}")
         except UsageError as error:
-            outcome, reason = "not_applied", f"{type(error).__name__}: {error}"
+            outcome, reason = error.outcome, f"{type(error).__name__}: {error}"
             self._find(f"call {call.id} ({call.kind}) on {call.host}: {reason}")
         except QuorateError as error:
             outcome, reason = error.outcome, f"{type(error).__name__}: {error}"

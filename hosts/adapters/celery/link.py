@@ -184,12 +184,14 @@ class Link:
     async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Make an idempotent call, and repeat it for `timeout` while the cluster is unavailable."""
         until = self._loop.time() + self.address.timeout
+        unknown = None
         while True:
             try:
                 return await attempt()
-            except quorate.Unavailable:
+            except quorate.Unavailable as error:
+                unknown = unknown if error.outcome == "not_applied" else error
                 if self._loop.time() >= until:
-                    raise
+                    raise unknown or error from None
             await asyncio.sleep(AGAIN_S)
 
     def soon(self, act: Callable[..., object], *args: Any) -> None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
-from contextlib import suppress
 from hashlib import blake2b
 from typing import Any, Final, TypeVar
 from urllib.parse import quote
@@ -115,15 +114,19 @@ class Keys:
 
         This uses no request ID, because the cluster would keep one for every step of a graph.
         """
-        for failures in range(RETRY.tries - 1):
-            with suppress(Unavailable):
+        failures, unknown = 0, None
+        while True:
+            try:
                 return await self._call(method, *args, **options)
-            wait_s = RETRY.delay * 2**failures
+            except Unavailable as error:
+                unknown = unknown if error.outcome == "not_applied" else error
+                if (failures := failures + 1) == RETRY.tries:
+                    raise unknown or error from None
+            wait_s = RETRY.delay * 2 ** (failures - 1)
             if self._blocking:
                 time.sleep(wait_s)  # noqa: ASYNC251  # tidy-ok: a blocking caller's thread
             else:
                 await asyncio.sleep(wait_s)
-        return await self._call(method, *args, **options)
 
     async def _call(self, method: str, *args: Any, **options: Any) -> Any:
         if self._kv is None:

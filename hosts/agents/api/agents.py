@@ -36,7 +36,7 @@ from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
 from quorate.core.pages import Page, cut, following
-from quorate.core.retry import Retry
+from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import V
 from quorate.hosts.agents.api import pages
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
@@ -463,7 +463,7 @@ class Agents:
             if not await self._directory.wait(name, until) and self._now() >= until:
                 text = f"agent {name!r} is still {now.status} at the deadline"
                 why = self._directory.why_unplaced(name)
-                raise Timeout(f"{text}: {why}" if why else text)
+                raise Timeout(f"{text}: {why}" if why else text, outcome="unknown")
 
     async def spawn(self, cls: type[A], *, args: Mapping[str, Any] | None = None) -> A:
         """Create an unnamed, short-lived agent on this host.
@@ -600,7 +600,8 @@ class Agents:
             left_s = max(0.0, until - self._now())
             old = [one.name for one in page if request is None or one.life <= newest]
             work = [self.stop(name, reason, timeout=left_s) for name in old]
-            stopped += sum(await _all(work))
+            with OutcomeTracker(may_be_applied=stopped > 0 or len(work) > 1):
+                stopped += sum(await _all(work))
             after = page[-1].name
         return stopped
 

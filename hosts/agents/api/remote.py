@@ -23,6 +23,7 @@ from quorate.core.errors import (
 from quorate.core.group.requests import Reply, answer
 from quorate.core.old_releases import OLD_RELEASE, Unsupported
 from quorate.core.pages import Budget
+from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.directory import overrides
 from quorate.hosts.agents.health.goals import Goals
 from quorate.hosts.model.failures import as_agent_error
@@ -320,10 +321,11 @@ class Asking:
         await self.settings(host, {"draining": True}, seconds)
         if host not in self._hosts.rows:
             return 0
-        if host == self._host_id:
-            return await self._drain.run(until)
-        moved = int(await self._ask(host, DRAIN, [self._left_ms(until), IS_STORED], until))
-        await self.catch_up(until)
+        with OutcomeTracker(may_be_applied=True):  # the host stays marked as draining
+            if host == self._host_id:
+                return await self._drain.run(until)
+            moved = int(await self._ask(host, DRAIN, [self._left_ms(until), IS_STORED], until))
+            await self.catch_up(until)
         return moved
 
     def _on_drain(self, peer: str, args: list[Any], reply: Reply) -> None:

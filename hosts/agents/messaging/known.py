@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
+from quorate.core.errors import Timeout
 from quorate.core.fitting import are_simple
 from quorate.hosts.model.classes import Method
 from quorate.hosts.model.renaming import common_name
@@ -146,6 +147,9 @@ async def started(messages: Iterable[object], until: float) -> bool:
     for message in messages:
         known: Known | None = getattr(message, "known", None)
         if known is not None and known.starts is not None:
-            await known.starts(until)
+            try:
+                await known.starts(until)
+            except Timeout as error:  # the agent may still start, but no message was sent
+                raise Timeout(str(error)) from error
             return True
     return False

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import Compacted, Timeout, Unavailable
+from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.messaging.call import Caller, Sent
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.signatures import Signature
@@ -134,13 +135,14 @@ class Stream:
     `after`.
     """
 
-    __slots__ = ("_again", "_ask", "_message")
+    __slots__ = ("_again", "_ask", "_message", "_outcome")
 
     def __init__(self, ask: Callable[[int], StreamAsk], *, after: int, again: bool) -> None:
         """`again` is true if the stream has a request ID, and so can be resumed."""
         self._ask = ask
         self._again = again
         self._message = ask(after)
+        self._outcome = OutcomeTracker(converts=True)
 
     @property
     def cursor(self) -> int:
@@ -149,6 +151,10 @@ class Stream:
 
     async def next(self) -> Any:
         """Return the next item. Raises `StopAsyncIteration` at the end."""
+        with self._outcome:
+            return await self._next()
+
+    async def _next(self) -> Any:
         now = asyncio.get_running_loop().time
         broke, until = None, 0.0
         while True:
@@ -161,9 +167,8 @@ class Stream:
                 if broke is None:
                     broke, until = error, now() + message.wait_s
                 if not self._again or isinstance(error, Timeout) or now() >= until:
-                    if error.outcome == "not_applied" != broke.outcome:
-                        raise broke from error  # an earlier attempt may have been applied
                     raise
+                self._outcome.record(error)
                 await asyncio.sleep(AGAIN_S)
                 self._message = self._ask(message.cursor)
             except asyncio.CancelledError:

@@ -22,9 +22,10 @@ KNOWN: dict[str, tuple[int, str]] = {
     "told-before-the-commit": (0, "which received"),
     "told-and-settled-later": (0, "which received"),
     "told-all-at-once": (0, "which received"),
+    "last-attempt-decides": (9, "failed-but-applied"),
 }
 """The seed that finds the bug, and a fragment of the finding."""
-SEEDS_MAX = 20
+SEEDS_MAX = 60
 
 
 def test_every_seed_holds() -> None:

@@ -54,8 +54,9 @@ async def test_who_names_other_parties_holds_nobody_up(a):
 async def test_who_gave_up_or_died_does_not_count(cluster, a, b, c):
     dying = await arrive(c.barrier("two", 2, ttl=1))
     await cluster.kill(c)
-    with pytest.raises(quorate.Stopped):
+    with pytest.raises(quorate.Stopped) as raised:
         await dying
+    assert raised.value.outcome == "unknown", "others count it until its lease has expired"
     await pause(3)
     for _ in range(3):
         with pytest.raises(quorate.Timeout, match="not all 2 parties arrived"):

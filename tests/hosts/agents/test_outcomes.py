@@ -1,0 +1,127 @@
+"""No error says `not_applied` after an attempt or a part of its call may have been applied."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+
+import quorate
+from quorate.core.lasting import LastingErrors
+from quorate.core.retry import OutcomeTracker
+from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.queues.retries import with_retries
+from tests.hosts.agents.conftest import World, until
+from tests.scenarios import run_scenario
+
+
+class Checkout(quorate.Agent):
+    async def pay(self) -> None:
+        await self.stop("paid")
+
+
+class SlowStarter(quorate.Agent):
+    async def on_start(self) -> None:
+        await asyncio.sleep(2)  # tidy-ok: in virtual time
+
+    async def ping(self) -> None:
+        pass
+
+
+def failing(*errors: Exception) -> Callable[..., Awaitable[None]]:
+    left = list(errors)
+
+    async def attempt(*_: object) -> None:
+        raise left.pop(0)
+
+    return attempt
+
+
+def error_of(call: Any) -> quorate.QuorateError:
+    with pytest.raises(quorate.QuorateError) as raised:
+        run_scenario(call)
+    return raised.value
+
+
+async def register(world: World, cls: type[quorate.Agent]) -> None:
+    for host in world.hosts:
+        host.agents.register(cls)
+    await asyncio.sleep(0.5)  # tidy-ok: in virtual time
+
+
+@pytest.mark.parametrize(
+    ("last", "expected"),
+    [
+        (quorate.NoQuorum("no majority"), quorate.OutcomeUnknown),
+        (quorate.Cancelled("not started"), quorate.OutcomeUnknown),
+        (quorate.AgentNotFound("it stopped"), quorate.AgentNotFound),
+        (quorate.UnknownClass("not here"), quorate.UnknownClass),
+        (quorate.AgentError("it raised"), quorate.AgentError),
+    ],
+)
+def test_the_last_error_of_a_retried_call_is_unknown(last: Exception, expected: type) -> None:
+    attempt = failing(quorate.OutcomeUnknown("lost", request_id="r"), quorate.NoLeader(""), last)
+    error = error_of(quorate.Retry(3).call(attempt))
+    assert (type(error), error.outcome) == (expected, "unknown")
+
+
+def test_attempts_without_effect_stay_not_applied() -> None:
+    attempt = failing(quorate.NoLeader(""), quorate.AgentNotFound(""))
+    assert error_of(quorate.Retry(2).call(attempt)).outcome == "not_applied"
+
+
+def test_no_attempt_starts_after_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    sleep = asyncio.sleep
+    monkeypatch.setattr(asyncio, "sleep", lambda seconds: sleep(seconds and seconds + 10))
+    attempt = failing(lost := quorate.OutcomeUnknown("lost"), quorate.UsageError("no time is left"))
+    call = quorate.Retry(2).request(attempt, request_id="r", timeout_s=5, chance=lambda: 0)
+    assert error_of(call) is lost
+
+
+def test_a_report_of_a_job_is_unknown_when_its_host_stops() -> None:
+    attempt = failing(quorate.OutcomeUnknown("lost"), stopped := quorate.Stopped("stopped"))
+    error = error_of(with_retries(LastingErrors(time.monotonic, lambda: True), "report", attempt))
+    assert (type(error), error.outcome) == (quorate.Stopped, "unknown")
+    assert stopped.outcome == "not_applied", "other calls get the same error object"
+
+
+def test_a_client_receives_the_outcome_of_any_class() -> None:
+    with pytest.raises(quorate.NotFound) as raised, OutcomeTracker(may_be_applied=True):
+        raise quorate.NotFound("gone")
+    error = unpack(pack(raised.value, "the error"))
+    assert (type(error), error.outcome) == (quorate.NotFound, "unknown")
+
+
+def test_a_retry_finds_no_agent_because_the_first_attempt_stopped_it(world: World) -> None:
+    async def scenario() -> None:
+        await register(world, Checkout)
+        a, name = world.hosts[0], world.name()
+        await a.agents.start(Checkout, name, hints={"host": "b"})
+        await a.agents.describe(name)  # its host knows the agent from now on
+        calls = a.runtime.agents.parts.calls
+        asked = a.agents.get(name).options(retry=quorate.Retry(5, delay=1)).ask.pay()
+        await until(lambda: any(one.target == name for one in calls.finder.pending.values()))
+        calls.on_peer_down("b")
+        with pytest.raises(quorate.AgentNotFound) as raised:
+            await asked
+        assert raised.value.outcome == "unknown"
+
+    world.run(scenario())
+
+
+def test_a_start_that_times_out_may_still_succeed(world: World) -> None:
+    async def scenario() -> None:
+        await register(world, SlowStarter)
+        agents, name = world.hosts[0].agents, world.name()
+        with pytest.raises(quorate.Timeout) as raised:
+            await agents.start(SlowStarter, name, timeout=0.5)
+        assert raised.value.outcome == "unknown"
+        await agents.get(name).ping()
+        with pytest.raises(quorate.Timeout) as raised:
+            await agents.get(SlowStarter, world.name()).options(timeout=0.5).ping()
+        assert raised.value.outcome == "not_applied", "the message was never sent"
+
+    world.run(scenario())
