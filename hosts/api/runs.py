@@ -189,10 +189,11 @@ async def list_runs(call: Call, request: ListRuns) -> dict[str, Any]:
     [Runs](runs.md) are durable workflows.
     """
     from quorate.hosts.agents.runs.listing import describe_all
+    from quorate.hosts.agents.runs.runs import read_page
 
     limit = request.limit
     while True:
-        found = await call.host.runs.list(**asdict(replace(request, limit=limit)))
+        found = await read_page(call.host.runs, **asdict(replace(request, limit=limit)))
         rows, is_cut = await describe_all(found, budget(limit))
         if not is_cut:
             return {"runs": rows, **cursor(found.after)}

@@ -14,6 +14,7 @@ from quorate.hosts.admin.clients.call import Call
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.runs.following import find_run
 from quorate.hosts.agents.runs.listing import describe_all
+from quorate.hosts.agents.runs.runs import read_page
 from quorate.hosts.model.envelope import error_of
 
 
@@ -61,7 +62,9 @@ async def schedules(call: Call, after: str, limit: int) -> Any:
 
 
 async def page(call: Call, pattern: str, status: str, after: str, limit: int) -> Any:
-    found = await call.host.runs.list(pattern, status=status, after=after, limit=limit)
+    found = await read_page(
+        call.host.runs, pattern=pattern, status=status, after=after, limit=limit
+    )
     rows, _ = await describe_all(found)
     return rows, found.after, call.host.machine.revision + 1
 

@@ -15,7 +15,7 @@ from quorate.core.errors import NotCommitted, RunStarted, UsageError
 from quorate.core.group.once import Change
 from quorate.core.group.rows import check_number
 from quorate.core.machine import commands, results
-from quorate.core.pages import LocalPages, Pages, paged
+from quorate.core.pages import LocalPages, Page, Pages, paged
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
@@ -30,7 +30,7 @@ from quorate.hosts.agents.runs.schedules import (
     Schedules,
     check_schedule_name,
 )
-from quorate.hosts.agents.runs.sliced_pages import sliced_pages
+from quorate.hosts.agents.runs.sliced_pages import SlicedPages, read_in_slices
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_durable
@@ -388,18 +388,20 @@ class Runs:
             limit: The page size, from 1 to 100,000.
 
         Returns:
-            A page of `Run` from this host's local copy. Await it for an up-to-date page, or use
-            `async for` to go through all pages. Only those two let other tasks run meanwhile.
+            A page of `Run` from this host's local copy, as it is at the call. Await it for an
+            up-to-date page, or use `async for` to go through all pages.
 
         Raises:
             UsageError: An argument is invalid.
             LimitExceeded: The order is `"newest"`, and over 2,000,000 runs are stored.
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
+        listing = self._listing(Query(pattern, status, agent, since, until, order), after, limit)
+        return SlicedPages(listing.page, self._catch_up, after)
+
+    def _listing(self, query: Query, after: str, limit: int) -> Listing:
         _check_limit(limit)
-        query = Query(pattern, status, agent, since, until, order).checked(after)
-        listing = Listing(self._group, self._index, query, limit)
-        return sliced_pages(listing.page, self._catch_up, after)
+        return Listing(self._group, self._index, query.checked(after), limit)
 
     async def _catch_up(self) -> None:
         await self._group.read_point("linearizable", None)
@@ -434,3 +436,12 @@ class Runs:
         for _ in self._index.update(ended=True):
             await asyncio.sleep(0)
         return self._index.count(query.filter(self._group.time))
+
+
+async def read_page(
+    runs: Runs, *, after: str = "", limit: int = 1000, **query: Any
+) -> Page[Run[Any]]:
+    """Like `await runs.list(...)`, but never block the event loop with a local page."""
+    listing = runs._listing(Query(**query), after, limit)  # pyright: ignore[reportPrivateUsage]
+    await runs._catch_up()  # pyright: ignore[reportPrivateUsage]
+    return await read_in_slices(listing.page(after))

@@ -11,6 +11,7 @@ import quorate
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs import index, listing, rows, sorted_entries
 from quorate.hosts.agents.runs.index import RunIndex
+from quorate.hosts.agents.runs.runs import read_page
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, counted_reads, writes_of
 from tests.hosts.deploying.clusters import running
@@ -198,12 +199,13 @@ def test_work_is_sliced_and_does_not_grow_with_the_stored_runs(monkeypatch):
             await commit(host, (writes_of(f"r{n}", "done", now_ms - n) for n in range(stored)))
             await commit(host, [writes_of("x", "failed", now_ms - stored, agent="rare")])
             with counted_reads(monkeypatch) as reads:
-                assert await host.runs.list(status="suspended") == []
+                assert await read_page(host.runs, status="suspended") == []
                 assert reads.total < 10, "ended runs are not indexed until they are needed"
-                assert len(await host.runs.list(status="failed")) == 1
-                assert await host.runs.list("*-none") == []
-                assert len(await host.runs.list(limit=stored, order="newest")) == stored
-                await listing.describe_all(await host.runs.list(limit=stored))
+                assert len(await read_page(host.runs, status="failed")) == 1
+                assert await read_page(host.runs, pattern="*-none") == []
+                assert len(await read_page(host.runs, limit=stored, order="newest")) == stored
+                await listing.describe_all(await read_page(host.runs, limit=stored))
+                assert len([run async for run in host.runs.list(limit=200)]) == stored + 1
             assert reads.most <= 400
             since = host.runs.get("r2").describe()["started"]
             with counted_reads(monkeypatch) as reads:
@@ -218,7 +220,7 @@ def test_work_is_sliced_and_does_not_grow_with_the_stored_runs(monkeypatch):
     run_scenario(scenario())
 
 
-def test_a_long_page_that_is_not_awaited_is_a_complete_list(small, monkeypatch):
+def test_a_long_page_that_is_not_awaited_is_read_at_the_call(small, monkeypatch):
     async def scenario():
         async with running(hosts=1) as cluster:
             host = cluster.hosts["a"]
@@ -231,6 +233,9 @@ def test_a_long_page_that_is_not_awaited_is_a_complete_list(small, monkeypatch):
             assert len(page()) == len([*page()]) == len([] + page()) == 15  # noqa: RUF005
             assert page() and page() != [] and page()[14].id == page().after == "r14"
             assert len(page() + page()) == 30 and isinstance(page(), list)
+            before = page()
+            await commit(host, [writes_of("a", "done", now_ms)])
+            assert (before[0].id, (await before)[0].id) == ("r00", "a")
             with monkeypatch.context() as patch:  # as in another thread
                 patch.setattr(type(host.group.own_loop), "is_free", lambda self: False)
                 patch.delattr(RunIndex, "update")
