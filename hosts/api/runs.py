@@ -48,7 +48,7 @@ CLIENT_CALLS = (
 )
 
 TIMELINE_ENTRIES_MAX: Final = 200
-TIMES: Final = ("started", "changed", "next")
+TIMES: Final = ("started", "changed", "next", "last_skipped")
 LAST_S: Final = 253_402_300_799
 """The latest time that `datetime` can represent."""
 
@@ -109,7 +109,8 @@ def _unsent(call: Call, request: MethodCall) -> Any:
 
 
 def _with_dates(row: dict[str, Any]) -> dict[str, Any]:
-    times = {key: datetime.fromtimestamp(min(row[key], LAST_S), UTC) for key in TIMES if key in row}
+    known = [key for key in TIMES if row.get(key) is not None]
+    times = {key: datetime.fromtimestamp(min(row[key], LAST_S), UTC) for key in known}
     return {**row, **{key: f"{at:%Y-%m-%dT%H:%M:%SZ}" for key, at in times.items()}}
 
 
@@ -505,6 +506,9 @@ class Schedule(Struct):
     last: str
     every: Every
     next: Time
+    paused: bool
+    skipped: Annotated[int, "The times that started no run, because of a pause or an open run"]
+    last_skipped: Time | None
 
 
 class Schedules(Page):
@@ -526,7 +530,7 @@ class Schedules(Page):
 async def list_schedules(call: Call, request: ListSchedules) -> dict[str, Any]:
     """List schedules, sorted by name."""
     found = await call.host.runs.schedules(after=request.after, limit=request.limit + 1)
-    return first_of("schedules", [one._asdict() for one in found], request.limit)
+    return first_of("schedules", [one._asdict() | vars(one) for one in found], request.limit)
 
 
 class SetSchedule(MethodCall, kw_only=True):
@@ -586,4 +590,28 @@ class OneSchedule(Struct):
 async def forget(call: Call, request: OneSchedule) -> Named:
     """Delete a schedule."""
     await call.host.runs.forget(request.name, **call.change)
+    return Named(request.name)
+
+
+@Operation(
+    "runs.pause_schedule",
+    f"POST {SCHEDULE}/pause",
+    python="Runs.pause_schedule",
+    command=Command("run pause-schedule", "name", show="{name} is paused"),
+)
+async def pause_schedule(call: Call, request: OneSchedule) -> Named:
+    """Skip the times of a schedule until it is resumed."""
+    await call.host.runs.pause_schedule(request.name, **call.change)
+    return Named(request.name)
+
+
+@Operation(
+    "runs.resume_schedule",
+    f"POST {SCHEDULE}/resume",
+    python="Runs.resume_schedule",
+    command=Command("run resume-schedule", "name", show="{name} is resumed"),
+)
+async def resume_schedule(call: Call, request: OneSchedule) -> Named:
+    """Let a paused schedule start runs again."""
+    await call.host.runs.resume_schedule(request.name, **call.change)
     return Named(request.name)

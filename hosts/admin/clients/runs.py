@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.errors import NotFound, QuorateError
+from quorate.core.old_releases import OLD_RELEASE
 from quorate.hosts.admin.clients.agents import Message, opened
 from quorate.hosts.admin.clients.call import Call
 from quorate.hosts.agents.messaging.invocation import Invocation
@@ -58,7 +59,10 @@ async def forget(call: Call, id_: str | None, name: str) -> None:
 
 
 async def schedules(call: Call, after: str, limit: int) -> Any:
-    return list(await call.host.runs.schedules(after=after, limit=limit, timeout=call.left_s))
+    found = await call.host.runs.schedules(after=after, limit=limit, timeout=call.left_s)
+    if call.client.release in ("", OLD_RELEASE):
+        return list(found)
+    return [(one, vars(one)) for one in found]
 
 
 async def page(call: Call, pattern: str, status: str, after: str, limit: int) -> Any:

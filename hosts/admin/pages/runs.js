@@ -69,9 +69,10 @@ function runsView(all, place) {
           isFiltered ? "No run matches these filters." : "None.", "runs"),
           pager(page.after)])),
     card("Schedules", live(paged("schedules", { after: schedules }), page => [
-      table(["Name", "Every", "Next", "Call", "Last run"], page.schedules.map(one => [
+      table(["Name", "Every", "Next", "Call", "Last run", "Skipped"], page.schedules.map(one => [
         one.name, one.every > 0 ? `${shown(one.every)} s` : `${one.every} (${one.tz})`,
-        time(one.next), call(one), one.last && runLink(one.last)]), "None.", "schedules"),
+        one.paused ? "paused" : time(one.next), call(one), one.last && runLink(one.last),
+        one.skipped || ""]), "None.", "schedules"),
       pager(page.after, "schedules")])),
   ];
 }

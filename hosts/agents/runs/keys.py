@@ -67,6 +67,13 @@ def has_slot(machine: Machine, id_: str) -> bool:
     return place is not None and not place.position
 
 
+def has_runs(machine: Machine, key: str) -> bool:
+    """Return whether a run has a slot of the key, or waits for one."""
+    return bool(
+        machine.kv_get(key, SLOTS) or machine.kv_range(prefix=f"{key}*", ns=QUEUED, limit=1)
+    )
+
+
 def same_place(id_: str, place: Place | None) -> Command:
     """Return the comparison that a run's place has not changed."""
     return commands.compare(id_, "mod", "=", place.revision if place else 0, ns=PLACES)

@@ -214,8 +214,8 @@ class Runs:
     ) -> None:
         """Create or replace a schedule, which starts a run periodically.
 
-        The call is idempotent. Repeating it does not change the next run time, so every process can
-        call it at startup.
+        The call is idempotent. Repeating it does not change the next run time or end a pause, so
+        every process can call it at startup.
 
         Args:
             name: The name of the schedule.
@@ -224,7 +224,8 @@ class Runs:
             every: An interval in seconds, or a cron expression. If the expression has six fields,
                 the first is the second.
             tz: The time zone of the cron expression.
-            overlap: If False, a scheduled time is skipped while the previous run is still open.
+            overlap: If False, a scheduled time is skipped while a run of a schedule with this name
+                is open, and a run that is retried waits for the open one.
             **change: `timeout` in seconds, `request_id` and `retry`.
 
         Raises:
@@ -256,6 +257,39 @@ class Runs:
             Unavailable: The cluster did not answer in time.
         """
         attempt = partial(self._schedules.set, check_schedule_name(name), None)
+        await self._group.once.again(attempt, **change)
+
+    async def pause_schedule(self, name: str, **change: Unpack[Change]) -> None:
+        """Skip the times of a schedule until it is resumed. Its open runs continue.
+
+        Args:
+            name: The name of the schedule.
+            **change: `timeout` in seconds, `request_id` and `retry`.
+
+        Raises:
+            NotFound: There is no such schedule.
+            UsageError: The name is invalid.
+            Unavailable: The cluster did not answer in time, or a member runs a release without
+                pauses.
+        """
+        await self._set_paused(check_schedule_name(name), change, is_paused=True)
+
+    async def resume_schedule(self, name: str, **change: Unpack[Change]) -> None:
+        """Let a paused schedule start runs again, from its next time on.
+
+        Args:
+            name: The name of the schedule.
+            **change: `timeout` in seconds, `request_id` and `retry`.
+
+        Raises:
+            NotFound: There is no such schedule.
+            UsageError: The name is invalid.
+            Unavailable: The cluster did not answer in time.
+        """
+        await self._set_paused(check_schedule_name(name), change, is_paused=False)
+
+    async def _set_paused(self, name: str, change: Change, *, is_paused: bool) -> None:
+        attempt = partial(self._schedules.set_paused, name, is_paused=is_paused)
         await self._group.once.again(attempt, **change)
 
     def schedules(

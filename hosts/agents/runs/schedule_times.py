@@ -41,6 +41,11 @@ class ScheduleRow(NamedTuple):
     """For a cron expression: the next wall-clock time. Earlier releases store only `due_ms`."""
     former: list[int] | None = None
     """`calendar_ms` and the clocks' offset before the wall clock last went back."""
+    is_paused: bool = False
+    skipped: int = 0
+    """How many times started no run, because of a pause or of `overlap=False`."""
+    skipped_ms: int = 0
+    """The last of these times, by the wall clock."""
 
 
 def first(row: ScheduleRow, now: Now) -> ScheduleRow:
@@ -52,6 +57,19 @@ def first(row: ScheduleRow, now: Now) -> ScheduleRow:
 def with_times_of(old: ScheduleRow, row: ScheduleRow) -> ScheduleRow:
     """Return `row` with the next time of `old`."""
     return row._replace(due_ms=old.due_ms, calendar_ms=old.calendar_ms, former=old.former)
+
+
+def with_history_of(old: ScheduleRow, row: ScheduleRow) -> ScheduleRow:
+    """Return `row` with what `schedule()` does not change."""
+    return row._replace(
+        last=old.last, is_paused=old.is_paused, skipped=old.skipped, skipped_ms=old.skipped_ms
+    )
+
+
+def skipping(row: ScheduleRow, following: ScheduleRow, now: Now) -> ScheduleRow:
+    """Return `following` with the time of `row`, which is due, counted as skipped."""
+    wall_ms = row.calendar_ms or row.due_ms + now.offset_ms
+    return following._replace(skipped=row.skipped + 1, skipped_ms=wall_ms)
 
 
 def advanced(row: ScheduleRow, now: Now) -> ScheduleRow:

@@ -3,19 +3,23 @@
 A schedule is a row of the group, and an index row that sorts it by cluster time. The leader's host
 starts the run and advances the time in one transaction under the row's revision, so each time
 starts one run. All times that passed while there was no leader start one run together.
+
+The runs of a schedule with `overlap=False` share a key with a limit of 1 (`keys.py`). The key
+outlives the schedule's row, and also holds back a run that is retried.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from datetime import UTC, datetime
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
-from quorate.core.errors import Timeout, UsageError
+from quorate.core.errors import NotCommitted, NotFound, Timeout, UsageError
 from quorate.core.machine import commands, results
+from quorate.hosts.agents.runs import keys
 from quorate.hosts.agents.runs import schedule_times as times
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, opening, read_run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow
@@ -36,11 +40,11 @@ SLICE_STARTS: Final = 40
 REVIEW_ROWS: Final = 50
 AGAIN_MS: Final = 5000
 CALL_S: Final = 5.0
+KEY_PREFIX: Final = "schedule:"
+KEYS_AND_PAUSES_VERSION: Final = 9
 
 
-class Schedule(NamedTuple):
-    """A schedule, as `runs.schedules()` lists it."""
-
+class _ScheduleFields(NamedTuple):
     name: str
     agent: str
     method: str
@@ -50,6 +54,23 @@ class Schedule(NamedTuple):
     """The next run time, as a Unix timestamp."""
     last: str
     """The id of the run that it started last."""
+
+
+class Schedule(_ScheduleFields):
+    """A schedule, as `runs.schedules()` lists it.
+
+    It is a named tuple of `name`, `agent`, `method`, `every`, `tz`, `next` and `last`. The
+    attributes below are not part of the tuple.
+
+    Attributes:
+        paused: Whether the schedule is paused.
+        skipped: How many times started no run, because of a pause or of `overlap=False`.
+        last_skipped: The last of these times as a Unix timestamp, or None.
+    """
+
+    paused: bool = False
+    skipped: int = 0
+    last_skipped: float | None = None
 
 
 def read_schedule(record: KvRecord) -> ScheduleRow:
@@ -88,9 +109,10 @@ class Schedules(LeaderTask):
         for record in self._group.machine.kv_range(start=start, ns=SCHEDULES, limit=limit):
             row = read_schedule(record)
             next_s = (row.calendar_ms or self._group.time.to_wall_ms(row.due_ms)) / 1000
-            found.append(
-                Schedule(record.key, row.agent, row.method, row.every, row.tz, next_s, row.last)
-            )
+            one = Schedule(record.key, row.agent, row.method, row.every, row.tz, next_s, row.last)
+            one.paused, one.skipped = row.is_paused, row.skipped
+            one.last_skipped = row.skipped_ms / 1000 if row.skipped else None
+            found.append(one)
         return found
 
     def planned(self, row: ScheduleRow) -> ScheduleRow:
@@ -101,14 +123,42 @@ class Schedules(LeaderTask):
         """Create, change or (with None) delete a schedule. Unchanged timing keeps its next run
         time.
         """
+
+        def change(old: ScheduleRow | None) -> ScheduleRow | None:
+            if old is None or wanted is None:
+                return wanted
+            same = (old.every, old.tz) == (wanted.every, wanted.tz) and old.due_ms != FOREVER_MS
+            return times.with_history_of(old, times.with_times_of(old, wanted) if same else wanted)
+
+        await self._update(name, change, self._group.clock.monotonic() + left_s)
+
+    async def set_paused(self, name: str, left_s: float, *, is_paused: bool) -> None:
+        """Pause or resume a schedule. Raises `NotFound`, `Unavailable`."""
         group = self._group
         until = group.clock.monotonic() + left_s
+        await group.read_time_ms(left_s)  # a new cluster has no command version before its time
+        await group.read_point("linearizable", max(0.0, until - group.clock.monotonic()))
+        if is_paused and not group.versions.may_use(KEYS_AND_PAUSES_VERSION):
+            why = group.versions.why_not(KEYS_AND_PAUSES_VERSION) or "wait for the upgrade to end"
+            raise NotCommitted(
+                f"pausing a schedule needs a release that supports it on every member: {why}"
+            )
+
+        def change(old: ScheduleRow | None) -> ScheduleRow:
+            if old is None:
+                raise NotFound(f"there is no schedule {name!r}")
+            return old._replace(is_paused=is_paused)
+
+        await self._update(name, change, until)
+
+    async def _update(
+        self, name: str, change: Callable[[ScheduleRow | None], ScheduleRow | None], until: float
+    ) -> None:
+        """Replace a schedule by `change` of it. Repeat that if it was changed meanwhile."""
+        group = self._group
         while (left_s := until - group.clock.monotonic()) > 0:
-            record, row = group.machine.kv_get(name, SCHEDULES), wanted
-            if record is not None and row is not None:
-                old = read_schedule(record)
-                same = (old.every, old.tz) == (row.every, row.tz) and old.due_ms != FOREVER_MS
-                row = (times.with_times_of(old, row) if same else row)._replace(last=old.last)
+            record = group.machine.kv_get(name, SCHEDULES)
+            row = change(None if record is None else read_schedule(record))
             if await self._replace(name, record, row, None, left_s):
                 return
         raise Timeout(
@@ -141,7 +191,10 @@ class Schedules(LeaderTask):
             size_bytes += 2 * len(row.body)
             if run is not None:
                 same.append(commands.compare(row.last, "exists", "=", False, ns=RUNS))
-                then += opening(row.last, run, 0)
+                then += opening(row.last, run, keys.QUEUED_MS if run.key else 0)
+                if run.key:
+                    same.append(keys.same_place(row.last, None))
+                    then += keys.joining(self._group.machine, row.last, run, 0)
         _, _, answer = await self._group.propose(commands.txn(same, then), size_bytes, timeout_s)
         return bool(results.raise_for(answer, f"schedule {name!r}")[1])
 
@@ -196,13 +249,22 @@ class Schedules(LeaderTask):
             raise
         if row.due_ms > now.cluster_ms:
             return row == stored or await self._replace(name, record, row, None, CALL_S)
-        last = None if row.overlap or not row.last else machine.kv_get(row.last, RUNS)
-        is_busy = last is not None and read_run(last.value).status not in OVER
         run = None
-        if not is_busy and (id_ := self._run_id(name, row, following, now)):
+        if row.is_paused or (not row.overlap and self._has_open_run(name, row)):
+            following = times.skipping(row, following, now)
+        elif id_ := self._run_id(name, row, following, now):
             run = RunRow(row.agent, row.method, row.body, now.cluster_ms, now.cluster_ms)
+            if not row.overlap and self._group.versions.may_use(KEYS_AND_PAUSES_VERSION):
+                run = run._replace(key=KEY_PREFIX + name, key_limit_runs=1)
             following = following._replace(last=id_)
         return await self._replace(name, record, following, run, CALL_S)
+
+    def _has_open_run(self, name: str, row: ScheduleRow) -> bool:
+        machine = self._group.machine
+        # The last run has no key if it started before the upgrade, or with `overlap=True`.
+        last = machine.kv_get(row.last, RUNS) if row.last else None
+        is_open = last is not None and read_run(last.value).status not in OVER
+        return is_open or keys.has_runs(machine, KEY_PREFIX + name)
 
     def _run_id(self, name: str, row: ScheduleRow, following: ScheduleRow, now: times.Now) -> str:
         """Return the ID for the run that is due, or "" if this time has had its run."""

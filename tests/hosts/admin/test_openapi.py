@@ -117,6 +117,8 @@ async def _make(ask: Tour) -> None:
     await ask("POST /v1/runs/{id}/cancel", id=run_id)
     await ask("PUT /v1/run-retention", {"seconds": 3600})
     await ask("PUT /v1/schedules/{name}", {**call, "every": 86_400})
+    await ask("POST /v1/schedules/{name}/pause")
+    await ask("POST /v1/schedules/{name}/resume")
     await ask("PUT /v1/topics/{name}", {"ttl": 3600})
     await ask("POST /v1/topics/{name}/messages?consistency=strong", {"subject": "s", "value": 1})
     for verb in ("extend", "release", "fail", "done"):

@@ -93,6 +93,8 @@ CHANGES: dict[str, tuple[str, object]] = {
     "delete_v1_runs_id": ("runs/nothing", None),
     "put_v1_run_retention": ("run-retention", {"seconds": 3600}),
     "put_v1_schedules_name": ("schedules/daily", {**WAIT, "every": 86_400}),
+    "post_v1_schedules_name_pause": ("schedules/daily/pause", None),
+    "post_v1_schedules_name_resume": ("schedules/daily/resume", None),
     "delete_v1_schedules_name": ("schedules/daily", None),
     "post_v1_queues_name_jobs": ("queues/other/jobs", {"value": 1}),
     "post_v1_queues_name_jobs_batch": ("queues/other/jobs:batch", {"values": [1, 2]}),

@@ -37,6 +37,22 @@ def test_the_command_starts_runs_with_a_key(capsys: Capture) -> None:
     in_shell(capsys, steps)
 
 
+def test_the_commands_pause_and_resume_a_schedule(capsys: Capture) -> None:
+    async def steps(shell: Shell, host: Host) -> None:
+        gate = await host.agents.start(Gate, "gate")
+        await host.runs.schedule("daily", gate.wait(), every=86_400)
+        for command, is_paused in (("pause-schedule", True), ("resume-schedule", False)):
+            assert await shell.run("run", command, "daily") == 0
+            assert await shell.run("run", "schedules", "--json") == 0
+            (shown,) = json.loads(shell.out)["schedules"]
+            assert (shown["paused"], shown["last_skipped"]) == (is_paused, None)
+        assert await shell.run("run", "schedules") == 0
+        assert "skipped" in shell.out.lower()
+        assert await shell.run("run", "pause-schedule", "weekly") != 0
+
+    in_shell(capsys, steps)
+
+
 def test_the_timeline_from_the_command_and_a_client(capsys: Capture) -> None:
     async def steps(shell: Shell, host: Host) -> None:
         agent = await host.agents.start(Orders, "orders")

@@ -204,6 +204,9 @@ async def runs(one: Client) -> None:
     assert [(row.name, row.tz) for row in await one.runs.schedules()] == [
         ("daily", "Europe/Berlin")
     ]
+    for change, is_paused in ((one.runs.pause_schedule, True), (one.runs.resume_schedule, False)):
+        await change("daily", retry=3)
+        assert [(row.paused, row.skipped) for row in await one.runs.schedules()] == [(is_paused, 0)]
     await one.runs.forget("daily")
     assert not await one.runs.schedules()
 

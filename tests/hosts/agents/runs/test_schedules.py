@@ -2,7 +2,11 @@
 
 from datetime import datetime
 
+import pytest
+
 import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.hosts.agents.runs import schedules
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
@@ -12,6 +16,26 @@ class Clerk(quorate.Agent):
     async def work(self, seconds=0):
         await quorate.sleep(seconds)
         return seconds
+
+    @quorate.durable
+    async def export(self):
+        await quorate.step("export", export)
+
+
+class Exports:
+    started = at_work = most = 0
+
+
+async def export():
+    Exports.started += 1
+    if Exports.started == 1:
+        raise ConnectionError("the database is down")
+    Exports.at_work += 1
+    Exports.most = max(Exports.most, Exports.at_work)
+    try:
+        await pause(7)
+    finally:
+        Exports.at_work -= 1
 
 
 def seconds_between(runs):
@@ -57,5 +81,69 @@ def test_missed_times_are_one_run_and_overlap_can_be_refused():
             await cluster.restart("b")
             await pause(2)
             assert len(await runs.list("missed@*")) == 1
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("is_injected", [False, True], ids=["keys", "injected bug: no keys"])
+@pytest.mark.parametrize("how", ["forget", "retry"])
+def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, monkeypatch):
+    if is_injected:
+        monkeypatch.setattr(schedules, "KEYS_AND_PAUSES_VERSION", 1000)
+    Exports.started = Exports.most = 0
+    name = "n" * schedules.NAME_BYTES_MAX
+
+    async def scenario():
+        async with one_on_b(Clerk) as (cluster, clerk):
+            runs = cluster.hosts["a"].runs
+            await runs.schedule(name, clerk.export(), every=2, overlap=False)
+            await pause(5)
+            (failed,) = await runs.list(status="failed")
+            if how == "forget":
+                await runs.forget(name)
+                await runs.schedule(name, clerk.export(), every=2, overlap=False)
+            else:
+                await failed.retry()
+            await pause(20)
+            assert Exports.started >= 4 and (failed.status == "done") is (how == "retry")
+
+    run_scenario(scenario())
+    assert (Exports.most > 1) is is_injected
+
+
+def test_a_paused_schedule_skips_its_times_and_shows_them():
+    async def scenario():
+        async with one_on_b(Clerk) as (cluster, clerk):
+            runs, other = cluster.hosts["a"].runs, cluster.hosts["c"].runs
+            with pytest.raises(quorate.NotFound, match="no schedule 'tick'"):
+                await runs.pause_schedule("tick")
+            await runs.schedule("tick", clerk.work(3), every=2, overlap=False)
+            await other.pause_schedule("tick")
+            await pause(3)
+            await runs.schedule("tick", clerk.work(3), every=2, overlap=False)
+            await pause(2)
+            (tick,) = await runs.schedules()
+            assert (len(tick), tick.paused, tick.skipped, tick.last) == (7, True, 2, "")
+            assert tick.last_skipped == pytest.approx(tick.next - 2, abs=0.1)
+            await other.resume_schedule("tick")
+            await pause(0.5)
+            assert not await runs.list()
+            await pause(3.5)
+            (tick,) = await runs.schedules()
+            assert (tick.paused, tick.skipped, len(await runs.list())) == (False, 3, 1)
+
+    run_scenario(scenario())
+
+
+def test_a_pause_is_refused_until_all_members_support_it():
+    async def scenario():
+        async with VirtualCluster.local(1, command_version_max=8) as cluster:
+            host = cluster.hosts["a"]
+            clerk = await host.agents.start(Clerk, "one")
+            await host.runs.schedule("tick", clerk.work(), every=2, overlap=False)
+            with pytest.raises(quorate.NotCommitted, match="pausing a schedule"):
+                await host.runs.pause_schedule("tick")
+            await pause(3)
+            assert [run.describe()["key"] for run in await host.runs.list()] == [None]
 
     run_scenario(scenario())
