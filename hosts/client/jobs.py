@@ -29,7 +29,7 @@ from quorate.core.machine.job_rows import Verb
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.following import wait_for
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.queues.reports import CALL_S, How, Report, Shown
+from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, put_outcome
 from quorate.hosts.queues.workers import Workers
 
 log = logging.getLogger("quorate.queues")
@@ -126,22 +126,23 @@ class RemoteJobs:
                     queue,
                 )
 
-    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: How) -> None:
+    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: How) -> Shown | None:
         """See `Jobs.put`. Every release has the call for a job without a key or an expiry."""
         is_plain = how.key is None and how.expires_s is None
         if not is_plain or (how.declared and not self._is_old()):
             try:  # a single job that has no room raises `Overloaded`
-                await self._link.change("jobs.put_many", left_s, queue, [(id_, data)], tuple(how))
-                return
+                sent = queue, [(id_, data)], tuple(how)
+                _, known = put_outcome(await self._link.change("jobs.put_many", left_s, *sent))
+                return known[0] if known else None
             except Unsupported:
                 self._old = self._link.connection
             if not is_plain:
                 raise _too_old("a job with key= or expires=")
-        await self._link.change("jobs.put", left_s, queue, id_, data, how[:3])
+        return await self._link.change("jobs.put", left_s, queue, id_, data, how[:3])
 
     async def put_many(
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: How
-    ) -> int:
+    ) -> int | tuple[int, list[Shown]]:
         return await self._new_call("put_many()", "jobs.put_many", left_s, queue, jobs, tuple(how))
 
     async def purge(self, left_s: float, queue: str, status: str, after: Any, delete: bool) -> Any:

@@ -125,7 +125,16 @@ class RemoteRun(Run[R]):
         return cast(RunPieces, Following(self._way.link, "run.pieces", stream, cursor=after))
 
 
-@refuses_the_rest("runs", "schedules", "answer_of")
+def _schedule(row: Any) -> Schedule:
+    """Join a schedule with the attributes that are not part of its tuple. Old hosts send none."""
+    if isinstance(row, Schedule):
+        return row
+    schedule, attributes = row
+    cast("dict[str, Any]", vars(schedule)).update(attributes)
+    return schedule
+
+
+@refuses_the_rest("runs", "pause_schedule", "resume_schedule", "schedules", "answer_of")
 class RemoteRuns(Runs):
     """Starts, finds and schedules runs through a connected host. See `Runs`."""
 
@@ -179,12 +188,16 @@ class RemoteRuns(Runs):
     async def forget(self, name: str, **change: Unpack[Change]) -> None:
         await self._way.order("runs.forget", name, **change)
 
+    async def _set_paused(self, name: str, change: Change, *, is_paused: bool) -> None:
+        operation = "runs.pause_schedule" if is_paused else "runs.resume_schedule"
+        await self._way.order(WIRE_PREFIX + operation, {"name": name}, **change)
+
     async def _read_schedules(
         self, after: str, limit: int, timeout: float | None
     ) -> Sequence[Schedule]:
         link, seconds = self._way.link, self._way.seconds(timeout)
         try:
-            return await link.read("runs.schedules", seconds, after, limit)
+            return list(map(_schedule, await link.read("runs.schedules", seconds, after, limit)))
         except LimitExceeded:  # the answer has no cursor, so the host cannot truncate it
             if limit == 1:
                 raise

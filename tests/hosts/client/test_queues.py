@@ -58,3 +58,13 @@ async def test_a_bulk_put_returns_more_stored_jobs_than_fit_one_answer():
         await host.queue("q").put_many(values, request_id="r")
         jobs = await client.queue("q").put_many(range(6), request_id="r")
         assert [job.value for job in jobs] == [*values, 5]
+
+
+@scenario
+async def test_a_put_with_a_known_id_returns_the_stored_job():
+    async with connected() as (host, client):
+        await host.queue("q").put("first", request_id="r")
+        await (await anext(host.queue("q").take())).fail("no", again=False)
+        for key in (None, "k"):
+            job = await client.queue("q").put("second", key=key, request_id="r")
+            assert (job.status, job.value, job.key) == ("failed", "first", None)
