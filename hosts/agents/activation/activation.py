@@ -329,6 +329,16 @@ class Activation:
             self._begin_shared(message, method)
         return True
 
+    def may_overtake(self, message: Message) -> bool:
+        """Return whether a waiting ask can start beside the current turn, to end a deadlock."""
+        method = self.cls.methods.get(message.method)
+        return method is not None and method.shared and self.status is Status.ACTIVE
+
+    def overtake(self, message: Message) -> None:
+        """Start a waiting ask for which `may_overtake` is true."""
+        self.queue.remove(message)
+        self._begin_shared(message, self.cls.methods[message.method])
+
     def post(
         self,
         work: Work,
@@ -813,10 +823,15 @@ class Activation:
             if turn is not None and turn.message.options and STREAM in turn.message.options
         ]
 
+    def long_turns(self) -> list[Turn]:
+        """Return the turns that may last indefinitely: streams and shared turns."""
+        return [*(turn for turn in self.streams() if not turn.shared), *self.shared_turns]
+
     def end_streams(self, why: str) -> None:
-        """Roll back all open streams. Their readers get an error after the last item."""
-        for turn in self.streams():
-            text = f"agent {self.name!r}, {turn.message.method}: {why}; the stream was rolled back"
+        """Roll back all `long_turns`. The reader of a stream gets the error after the last item."""
+        for turn in self.long_turns():
+            what = "stream" if turn in self.streams() else "call"
+            text = f"agent {self.name!r}, {turn.message.method}: {why}; the {what} was rolled back"
             self._stop(turn, Fenced(f"{text}: call again"))
 
     def turn_of(self, message: Message) -> Turn | None:

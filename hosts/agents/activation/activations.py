@@ -336,8 +336,13 @@ class Activations:
         self._states.on_died(activation.name, activation.life, keep_state=keep_state)
 
     def on_stops_itself(self, activation: Activation, reason: str) -> None:
-        """Propose the stop that an agent requested. Applying the stop ends the activation."""
+        """Propose the stop that an agent requested. Applying the stop ends the activation.
+
+        Waiting messages are rerouted like later ones, so their proxies may start a new agent.
+        """
         activation.become(Happening.STOPS)
+        if not activation.anonymous:
+            self.send_back(activation.name, activation.take_queue())
         self._spawn(self._stop_binding(activation, reason))
 
     def lose(self, activation: Activation, happening: Happening = Happening.LOST) -> None:

@@ -136,6 +136,7 @@ class Asking:
         await self._hear_of(name, epoch)
         here = self._activations.here
         activation = here.get(name)
+        shown: dict[str, Any]
         if activation is not None:
             shown = activation.describe()
             shown["health"] = self._supervisor.of(activation)
@@ -160,6 +161,8 @@ class Asking:
                 status = record.status
             shown = {"name": name, "status": status, "epoch": record.epoch, "life": record.life}
             shown |= {"kind": record.kind, "mailbox": 0, "queued": []}
+        if failure := self._supervisor.last_failure(name, shown["life"]):
+            shown["last_failure"] = failure
         shown["host"] = self._host_id
         return shown
 

@@ -111,7 +111,7 @@ class Track:
             found.append("high_memory")
         if self.throttle_s:
             found.append("high_cpu")
-        if self.stuck >= STUCK_LOOKS or self.overdue > 1:
+        if self.overdue:
             found.append("unresponsive")
         return found
 

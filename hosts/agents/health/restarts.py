@@ -42,6 +42,7 @@ AGAIN_S: Final = 0.2
 HAND_BACK_S: Final = 1.0
 BROKEN_AGENTS_KEPT: Final = 10_000
 RESTARTS_KEPT: Final = 10
+REASON_CHARS_MAX: Final = 300
 
 Life = tuple[str, int]
 """(name, life)"""
@@ -84,6 +85,8 @@ class Restarts:
         self._waiting: dict[str, tuple[int, str]] = {}
         """Name -> (epoch, reason), for agents that wait for a restart."""
         self._repairs: dict[Life, Work] = {}
+        self.reasons: dict[Life, tuple[float, str]] = {}
+        """The Unix time and the reason of each agent's last failure on this host."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._stopped = False
         self._counts = dict.fromkeys(("restarts", "given_up"), 0)
@@ -152,9 +155,17 @@ class Restarts:
 
     # --- restarting -------------------------------------------------------------------------------
 
+    def _record_failure(self, activation: Activation, why: str) -> None:
+        life = (activation.name, activation.life)
+        self._waiting[activation.name] = (activation.epoch, why)
+        self.reasons.pop(life, None)
+        self.reasons[life] = (self._group.clock.wall(), why[:REASON_CHARS_MAX])
+        if len(self.reasons) > BROKEN_AGENTS_KEPT:
+            del self.reasons[next(iter(self.reasons))]
+
     def _later(self, activation: Activation, why: str, wait_s: float, *, fresh: bool) -> None:
         name, epoch = activation.name, activation.epoch
-        self._waiting[name] = (epoch, why)
+        self._record_failure(activation, why)
         self.last.append((self._group.clock.wall(), name, why))
         work = self._start_again(name, epoch, wait_s, fresh=fresh)
         task = self._world.loop.create_task(work, name=f"restart {name}")
@@ -228,7 +239,7 @@ class Restarts:
         )
         self._world.lasting.succeeded(_activating(name))
         self._repairs.pop((name, activation.life), None)
-        self._waiting[name] = (epoch, why)
+        self._record_failure(activation, why)
 
         async def tell() -> None:
             try:

@@ -308,6 +308,11 @@ class Supervisor:
             "used_bytes": _state_bytes(activation) + (0 if seen is None else seen.weight_bytes),
         }
 
+    def last_failure(self, name: str, life: int) -> dict[str, Any] | None:
+        """Return when and why this host last restarted an agent or marked it as failed."""
+        failure = self._restarts.reasons.get((name, life))
+        return None if failure is None else {"at": failure[0], "reason": failure[1]}
+
     def on_gone(self, activation: Activation) -> None:
         """Forget an activation that has left this host's memory."""
         self._seen.pop(activation, None)

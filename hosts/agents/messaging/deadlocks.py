@@ -5,7 +5,7 @@ sends a probe to the agents that it waits for, which pass the probe on to those 
 across hosts. Each agent passes a probe on once, so its cost is bounded by the number of waits. A
 probe that returns to its origin has found a deadlock. Among the cycle's asks that wait in
 mailboxes, the one whose sender has the greatest name fails. The probe of the agent that holds this
-ask detects that.
+ask detects that. If one of the asks calls a shared method, it starts instead, and none fails.
 
 This is edge chasing after Chandy, Misra and Haas, "Distributed Deadlock Detection", 1983 (AND
 model). A cycle persists until it is broken, so the result of a probe is never stale.
@@ -52,6 +52,8 @@ KEPT_S: Final = 5.0
 """How long a probe is remembered. By default no ask waits longer for its reply."""
 PATH_NAMES_MAX: Final = 96
 """A longer path keeps only its first and last names."""
+NO_ASKER: Final = "\U0010ffff"
+"""Sorts after every agent name, so that no ask is chosen to fail."""
 
 
 class _Begun(NamedTuple):
@@ -192,10 +194,12 @@ class Circles:
         activation = self._here.get(at)
         if activation is None or probe.get("back"):
             return
-        turns, lies_here = _working_for(activation, path[-1])
+        turns, queued = _working_for(activation, path[-1])
         askers = cast("list[str]", probe["askers"])
-        if lies_here:
-            askers = [max(*askers, path[-1])] if _is_ours(probe) else [*askers, path[-1]]
+        is_shared = bool(queued) and all(map(activation.may_overtake, queued))
+        if queued:
+            name = NO_ASKER if is_shared else path[-1]
+            askers = [max(*askers, name)] if _is_ours(probe) else [*askers, path[-1]]
         wait_for_it = int(probe["asker"])
         if at in path[:wait_for_it]:
             probe = {**probe, "askers": askers, "path": [*path, at]}
@@ -203,7 +207,7 @@ class Circles:
                 self._report(probe)
                 return
             self._be_alert(path)
-            if lies_here and askers[0] == path[-1]:
+            if is_shared or (queued and askers[0] == path[-1]):
                 self._break(activation, probe)
             return
         key = (str(probe["host"]), int(probe["id"]), str(probe["agent"]), at)
@@ -222,7 +226,7 @@ class Circles:
             self._send_to(str(probe["host"]), back, Lane.CALLS)
 
     def _break(self, activation: Activation, probe: dict[str, Any]) -> None:
-        """Fail the chosen ask, after a probe returned to its origin from that ask's sender."""
+        """Start or fail the chosen ask, after a probe returned from that ask's sender."""
         begun, path = self._probed.get(activation.name), cast("list[str]", probe["path"])
         if (
             begun is None
@@ -234,7 +238,11 @@ class Circles:
             return
         del self._probed[activation.name]  # probes still in flight saw this same cycle
         for message in list(activation.queue):
-            if _waits(message) and message.chain[-1] == path[-2]:
+            if not _waits(message) or message.chain[-1] != path[-2]:
+                continue
+            if activation.may_overtake(message):
+                activation.overtake(message)
+            else:
                 self.found += 1
                 self.last.append((self._wall(), activation.name, " > ".join(path)))
                 activation.queue.remove(message)
@@ -260,11 +268,11 @@ def _waits(message: Message) -> bool:
     return message.kind == "ask" and bool(message.chain) and not message.ended
 
 
-def _working_for(activation: Activation, asker: str) -> tuple[list[Turn], bool]:
-    """Return the turns that `asker` waits for, and whether one of its asks is still queued."""
+def _working_for(activation: Activation, asker: str) -> tuple[list[Turn], list[Message]]:
+    """Return the turns that `asker` waits for, and its asks that are still queued."""
     turns = [turn for turn in activation.shared_turns if turn.message.chain[-1:] == (asker,)]
     turn = activation.turn
-    lies_here = any(_waits(message) and message.chain[-1] == asker for message in activation.queue)
-    if turn is not None and (lies_here or turn.message.chain[-1:] == (asker,)):
+    queued = [one for one in activation.queue if _waits(one) and one.chain[-1] == asker]
+    if turn is not None and (queued or turn.message.chain[-1:] == (asker,)):
         turns.append(turn)
-    return turns, lies_here
+    return turns, queued

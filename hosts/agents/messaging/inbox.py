@@ -11,7 +11,14 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.codec import Malformed
-from quorate.core.errors import Fenced, LimitExceeded, Moved, NotCommitted, QuorateError
+from quorate.core.errors import (
+    AgentNotFound,
+    Fenced,
+    LimitExceeded,
+    Moved,
+    NotCommitted,
+    QuorateError,
+)
 from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.attempts import was_attempt
@@ -237,9 +244,12 @@ class Incoming:
         self._outbox.add(origin, [wire.ERROR, parts[1], wire.error_parts(Fenced(text))])
 
     def _give_back(self, origin: str, parts: wire.Envelope, error: QuorateError) -> None:
-        """Return an unhandled message for rerouting if the agent may be elsewhere, or fail it."""
+        """Return an unhandled message for rerouting if the agent may be elsewhere, or fail it.
+
+        A message to a dead agent is returned too, because its proxy may start a new one.
+        """
         self._counts["returned"] += 1
-        elsewhere = isinstance(error, Moved | Fenced) and home_of(parts[2]) is None
+        elsewhere = isinstance(error, Moved | Fenced | AgentNotFound) and home_of(parts[2]) is None
         record = self._directory.look(parts[2]) if elsewhere else None
         host, epoch = ("", 0) if record is None else (record.host, record.epoch)
         if elsewhere:
@@ -385,7 +395,7 @@ class Incoming:
         """Answer a flush, once all earlier messages were accepted, returned or forwarded."""
         _, token, target, origin, hops, epoch = parts
         here = self._here.get(target)
-        if here is not None and (not here.holds or self._is_moving(target)):
+        if here is not None and here.alive and (not here.holds or self._is_moving(target)):
             self._flushes.setdefault(target, []).append(parts)  # its mailbox may still be returned
             return
         way = self.forwards.of_flush(target, epoch)

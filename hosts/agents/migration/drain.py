@@ -60,7 +60,7 @@ class Drain:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""
         await self._lease.tell(max(0.1, until - self._now()))
         streaming: dict[str, asyncio.Task[tuple[int, str]]] = {}
-        """Agents that leave when their streams have ended."""
+        """Agents that leave when their streams and shared turns have ended."""
         try:
             moved = await self._move_all(until, streaming)
             return moved + sum([count for count, _ in await asyncio.gather(*streaming.values())])
@@ -82,7 +82,7 @@ class Drain:
             names = [record.name for record in records if record.name not in streaming]
             for name in names:
                 activation = self._here.get(name)
-                if activation is not None and activation.streams():
+                if activation is not None and activation.long_turns():
                     work = self._move_one(name, until, until - self._now())
                     streaming[name] = self._world.loop.create_task(work)
             waiting = iter([name for name in names if name not in streaming])

@@ -1,8 +1,8 @@
 """Pauses an agent for a move, and checkpoints its in-memory state.
 
-A running turn may finish within the move's timeout. A stream that takes longer is rolled back in
-time for the move, and its reader gets an error after the last item. Where possible, other messages
-are handled while the move waits.
+A running turn may finish within the move's timeout. A stream or a shared turn that takes longer is
+rolled back in time for the move, and its caller gets an error. Where possible, other messages are
+handled while the move waits.
 """
 
 from __future__ import annotations
@@ -13,15 +13,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import Fenced, LimitExceeded, Timeout
+from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.model.lifecycle import Happening, Status
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.model.turn import Turn
 
 STREAMS_SHARE: Final = 0.8
-"""The fraction of a move's timeout for which the agent's streams may continue."""
+"""The fraction of a move's timeout for which the agent's streams and shared turns may continue."""
 PAUSE_S: Final = 10.0
-"""The longest time for which a move pauses an agent while it waits for shared turns."""
+"""The longest time for which a move delays a message while it waits for shared turns."""
+CHECK_S: Final = 0.05
 CHECKPOINT_BYTES_MAX: Final = 8 * 1024 * 1024
 
 
@@ -30,7 +33,7 @@ async def wait_streams(activation: Activation, until: float) -> None:
 
     Other turns continue while only shared turns stream. After an exclusive stream, no turn starts.
     """
-    now, loop = activation.host.now, activation.host.world.loop
+    now = activation.host.now
     try:
         while (streams := activation.streams()) and (left_s := until - now()) > 0:
             turn = streams[0]
@@ -38,17 +41,16 @@ async def wait_streams(activation: Activation, until: float) -> None:
                 activation.resume()
             else:
                 activation.paused = True
-            ended = loop.create_future()
-            turn.on_closed.append(partial(_tell, ended))
-            await asyncio.wait([ended], timeout=left_s)
+            await asyncio.wait([_ended(activation, turn)], timeout=left_s)
     except asyncio.CancelledError:
         activation.resume()
         raise
 
 
-def _tell(ended: asyncio.Future[None]) -> None:
-    if not ended.done():
-        ended.set_result(None)
+def _ended(activation: Activation, turn: Turn) -> asyncio.Future[None]:
+    ended = activation.host.world.loop.create_future()
+    turn.on_closed.append(partial(ended.set_result, None))
+    return ended
 
 
 async def stand_still(
@@ -56,13 +58,22 @@ async def stand_still(
 ) -> None:
     """Pause the agent and wait until no turn runs. Raises `Timeout`, `Fenced`.
 
-    At `streams_until`, open streams are ended if `ends_streams` is true. Otherwise the move fails.
+    At `streams_until`, open streams and shared turns are ended if `ends_streams` is true. Otherwise
+    the move fails.
     """
-    rests = await _quiesce(activation, streams_until if activation.streams() else until)
-    if not rests and ends_streams and activation.streams():
-        activation.end_streams("the agent is moving to another host")
-        rests = await _quiesce(activation, until)
-    if not rests:
+    now = activation.host.now
+    while not await _quiesce(activation, streams_until) and now() < streams_until:
+        # The shared turns outlast what callers can wait, so serve the callers meanwhile.
+        ended = [_ended(activation, turn) for turn in activation.shared_turns]
+        activation.resume()
+        await asyncio.wait(ended, timeout=streams_until - now())
+    # A last short pause lets the quick shared turns finish.
+    if not await _quiesce(activation, now() + (until - now()) / 8) and activation.long_turns():
+        if ends_streams:
+            activation.end_streams("the agent is moving to another host")
+        else:
+            until = now()
+    if not await activation.quiesce(max(0.0, until - now())):
         what = "it has an open stream" if activation.streams() else "a turn ran too long"
         raise Timeout(f"agent {activation.name!r}: {what}, and it was not moved")
     if activation.status is Status.ACTIVE:
@@ -72,10 +83,20 @@ async def stand_still(
 
 
 async def _quiesce(activation: Activation, until: float) -> bool:
-    left_s = max(0.0, until - activation.host.now())
-    if activation.turn is None:
-        left_s = min(PAUSE_S, left_s)
-    return await activation.quiesce(left_s)
+    """Pause until no turn runs. Give up at `until`, or when shared turns delay others too much."""
+    now = activation.host.now
+    while not await activation.quiesce(min(CHECK_S, max(0.0, until - now()))):
+        if now() >= until or (activation.turn is None and _has_urgent_message(activation)):
+            return False
+    return True
+
+
+def _has_urgent_message(activation: Activation) -> bool:
+    """Return whether the mailbox is half full, or a message has used half of its time."""
+    now, queue = activation.host.now(), activation.queue
+    return 2 * len(queue) >= activation.queue_max or any(
+        now - one.came_at > min(PAUSE_S, (deadline_of(one) - one.came_at) / 2) for one in queue
+    )
 
 
 async def checkpoint_of(activation: Activation | None, how: str) -> list[Any]:

@@ -142,7 +142,7 @@ class MigrationSource:
     ) -> Location:
         """Move an agent from any host to the host `to`, and return its new location.
 
-        See `Agents.move` for the errors. With `ends_streams`, streams that are still open after
+        See `Agents.move` for the errors. With `ends_streams`, streams and shared turns that outlast
         `STREAMS_SHARE` of the timeout are ended. Otherwise the agent stays.
         """
         if strategy is not None and strategy not in CHOICES["migration"]:
