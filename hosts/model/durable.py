@@ -28,6 +28,8 @@ request_id: ContextVar[str] = ContextVar("quorate_request_id", default="")
 It is the same in every attempt, and empty for a call without a request ID.
 """
 MANNER: Final = "__quorate_manner__"
+PROBE: Final = "*probe"
+"""With this option, a call of a durable method only reports its run ID, after this prefix."""
 PLAIN_ID_BYTES_MAX: Final = 160
 
 
@@ -150,6 +152,8 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
             asked = blake2b(message.method.encode(), digest_size=10).hexdigest()
         if asked and manner_of(method).own_ids:
             asked = fitting_id(f"{agent.name}/{agent.life}/{asked}")
+        if PROBE in options:
+            raise RunStarted("the calling run starts this run as its child", run=PROBE + asked)
         name = turn.activation.host.services.common_name(agent.name, method.__name__)
         id_ = await runs.begin(agent.name, name, args, kwargs, asked)
         if message.kind == "ask":

@@ -8,7 +8,7 @@ leader sends it for whatever remains. A job stays in the outbox while its queue 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Generator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
@@ -19,6 +19,7 @@ from quorate.core.errors import NoQuorum, QuorateError, UsageError
 from quorate.core.group.once import Change
 from quorate.core.machine.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
+from quorate.hosts.agents.runs.call_scopes import content_of, current_scope
 from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.queues import checks
@@ -44,7 +45,31 @@ def committing_turn(delivery: str | None) -> Turn | None:
     if turn is None or turn.closed or turn.shared or turn.committing:
         return None
     holder: Any = turn.activation
-    return None if holder.anonymous else turn
+    if holder.anonymous:
+        raise UsageError(
+            'delivery="exactly_once" needs an agent with a name, because the turns of an anonymous '
+            "agent have no commit to carry the job: start the agent with a name, or omit delivery="
+        )
+    return turn
+
+
+async def put_in_run(
+    queue: str,
+    values: Sequence[bytes],
+    how: How,
+    change: Change,
+    put: Callable[[Change], Awaitable[object]],
+) -> str:
+    """Call `put` once for all executions of the running body or step.
+
+    Returns:
+        The request ID of the put, or "" if nothing was done because the caller is not in a run.
+    """
+    scope, asked_id = current_scope(), change.get("request_id")
+    if scope is None or not scope.records("put"):
+        return ""
+    content = content_of(f"{queue} {how.key} {asked_id}", *values)
+    return await scope.put(scope.name("put", content), content, change, put)
 
 
 class JobOutbox(LeaderTask):

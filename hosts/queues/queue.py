@@ -29,7 +29,7 @@ from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.model.stored import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Home, Job
-from quorate.hosts.queues.outbox import JobOutbox, committing_turn
+from quorate.hosts.queues.outbox import JobOutbox, committing_turn, put_in_run
 from quorate.hosts.queues.reports import How, Shown, chunks, put_outcome
 from quorate.hosts.queues.retries import with_retries
 from quorate.hosts.queues.working import WORKERS_MAX, Limits, Stage, Worker
@@ -158,7 +158,8 @@ class Queue(Generic[T]):
             expires: Seconds from now within which a worker must start the job. Otherwise it fails.
             delivery: With `"exactly_once"`, a job put in an agent's turn is enqueued if and only
                 if the turn commits. The call then takes no `request_id`, and the job can be
-                awaited or cancelled only after the turn. It has no effect outside a turn.
+                awaited or cancelled only after the turn. In the body or a step of a run, the job is
+                enqueued once, however often the code is replayed or retried.
             **change: `timeout` in seconds, `request_id` and `retry`. The request ID becomes the
                 job's ID, and a second `put` with that ID creates no new job while the first is
                 kept.
@@ -178,6 +179,12 @@ class Queue(Generic[T]):
         how = How(priority, delay, tracing.capture(), key, expires, self._rules or None)
         if (turn := committing_turn(delivery)) is not None:
             return (await self._put_with(turn, [data], how, change))[0]
+        put = partial(self._put, data, how)
+        if delivery and (id_ := await put_in_run(self.name, [data], how, change, put)):
+            return Job(self._home, {"id": id_, "data": data, "key": key})
+        return await put(change)
+
+    async def _put(self, data: bytes, how: How, change: Change) -> Job[T]:
         id_ = change["request_id"] = self._id(change.get("request_id"))
         stored = data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change)
 
@@ -186,7 +193,7 @@ class Queue(Generic[T]):
                 left_s = await self._say_rules(left_s)
             if known := await self._jobs.put(left_s, self.name, id_, stored, how):
                 return await self._stored_job(known, left_s)
-            return Job(self._home, {"id": id_, "data": data, "key": key})
+            return Job(self._home, {"id": id_, "data": data, "key": how.key})
 
         if change.keys() - {"timeout", "request_id"}:
             return await self._way.once.again(attempt, **change)
@@ -247,10 +254,20 @@ class Queue(Generic[T]):
         if isinstance(values, str | bytes | dict) or not hasattr(values, "__iter__"):
             raise UsageError("put_many() takes a list of values; use put() for a single value")
         how = How(priority, delay, tracing.capture(), key, expires, self._rules or None)
+        data = [self._encoded(value) for value in values]
         if (turn := committing_turn(delivery)) is not None:
-            return await self._put_with(turn, [self._encoded(one) for one in values], how, change)
+            return await self._put_with(turn, data, how, change)
+        put = partial(self._put_many, data, how)
+        if delivery and (id_ := await put_in_run(self.name, data, how, change, put)):
+            return [
+                Job(self._home, {"id": f"{id_}:{at}", "data": one, "key": key})
+                for at, one in enumerate(data)
+            ]
+        return await put(change)
+
+    async def _put_many(self, values: list[bytes], how: How, change: Change) -> Sequence[Job[T]]:
         named = change["request_id"] = self._id(change.get("request_id"))
-        jobs = [(f"{named}:{at}", self._encoded(value)) for at, value in enumerate(values)]
+        jobs = [(f"{named}:{at}", data) for at, data in enumerate(values)]
         checks.job_id(jobs[-1][0] if jobs else named)
         stored = [
             (id_, data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change))
@@ -279,7 +296,7 @@ class Queue(Generic[T]):
             return [
                 await self._stored_job(known[id_], change.get("timeout"))
                 if id_ in known
-                else Job(self._home, {"id": id_, "data": data, "key": key})
+                else Job(self._home, {"id": id_, "data": data, "key": how.key})
                 for id_, data in jobs
             ]
         except (Unavailable, Overloaded) as error:

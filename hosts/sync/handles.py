@@ -91,7 +91,9 @@ class Handle:
             # take the budget now, in case the caller never calls result()
             if isinstance(made, Budget):
                 return await made.__aenter__(), False
-            if inspect.iscoroutine(made) or (type(made) is Invocation and not knows(facade, name)):
+            if inspect.iscoroutine(made) or (
+                isinstance(made, Invocation) and not knows(facade, name)
+            ):
                 made = await made
                 return made, isinstance(made, Followed)
             return made, not isinstance(made, AsyncIterable | Awaitable)
@@ -201,7 +203,7 @@ class _Stepped(Handle):
             UsageError: This stream does not accept a timeout.
         """
         bridge, facade = self._here()
-        if timeout is not None and (inspect.isasyncgen(facade) or type(facade) is Invocation):
+        if timeout is not None and (inspect.isasyncgen(facade) or isinstance(facade, Invocation)):
             raise UsageError("a timeout would end this stream: only watches and queues take one")
         try:
             return shown(bridge, bridge.run(lambda: _within(timeout, anext(facade))))

@@ -11,12 +11,15 @@ from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.options import with_options
+from quorate.hosts.agents.runs.child_calls import ChildCall, check_unrecorded, tell_once
+from quorate.hosts.agents.runs.steps import is_in_run
 from quorate.hosts.model.durable import manner_of
 
 if TYPE_CHECKING:
     from quorate.core.retry import Retry
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.agents.messaging.repeats import Requested
+    from quorate.hosts.model.classes import Method
 
 
 class Pending:
@@ -81,6 +84,14 @@ class _Names:
         cls = self._cls
         return self._options if cls is None else cls.options(method, self._options)
 
+    def _declared(self, method: str) -> Method | None:
+        """Return the method, if the proxy or this host knows the agent's class."""
+        known = None if self._cls is None else self._cls.methods.get(method)
+        return known or self._calls.method_of(self._name, method)
+
+    def _is_durable(self, method: str) -> bool:
+        return (known := self._declared(method)) is not None and known.durable is not None
+
     def _method(self, method: str) -> Any:
         raise NotImplementedError
 
@@ -97,8 +108,11 @@ class Tells(_Names):
 
     def _method(self, method: str) -> Any:
         tell, name, options = self._calls.tell, self._name, self._asked(method)
+        to = self._calls, name, method, options
 
         def send(*args: Any, **kwargs: Any) -> None:
+            if is_in_run() and tell_once(to, args, kwargs, durable=self._is_durable(method)):
+                return
             tell(name, method, args, kwargs, options)
 
         return send
@@ -111,6 +125,8 @@ class Asks(_Names):
         ask, name, options = self._calls.ask, self._name, self._asked(method)
 
         def send(*args: Any, **kwargs: Any) -> Pending:
+            if is_in_run() and self._is_durable(method):
+                check_unrecorded((self._calls, name, method, options), "proxy.ask")
             return Pending(ask(name, method, args, kwargs, options))
 
         return send
@@ -123,11 +139,15 @@ class AgentProxy(_Names):
     and can be created before the agent exists. Get one from `agents.start` or `agents.get`.
     """
 
+    _detached = False
+
     def _method(self, method: str) -> Any:
         calls, name, options = self._calls, self._name, self._asked(method)
         to, ask = (calls, name, method, options), calls.ask
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
+            if is_in_run() and (known is None or known.durable is not None):
+                return ChildCall(to, args, kwargs, known, detached=self._detached)
             return Invocation(to, args, kwargs)
 
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`
@@ -144,7 +164,7 @@ class AgentProxy(_Names):
 
         async def another(*args: Any, **kwargs: Any) -> AgentProxy:
             cls = None if self._cls is None else self._cls._replace(starts=None)
-            return AgentProxy(calls, await call(*args, **kwargs), None, cls)
+            return AgentProxy(calls, await either(*args, **kwargs), None, cls)
 
         known = None if self._cls is None else self._cls.methods.get(method)
         if known is not None and known.signature is not None:  # for `quorate.step(name, method)`
@@ -180,6 +200,7 @@ class AgentProxy(_Names):
         retry: Retry | int | None = None,
         on_cancel: str | None = None,
         after: int | None = None,
+        detached: bool | None = None,
     ) -> AgentProxy:
         """Return a proxy for the same agent with different call options.
 
@@ -199,6 +220,7 @@ class AgentProxy(_Names):
             on_cancel: `"stop"` rolls the turn back if the call is cancelled or times out.
                 `"finish"` (the default) lets the turn complete.
             after: The number of items already read, to resume the stream with this `request_id`.
+            detached: If True, a child run is neither cancelled nor retried with its parent.
 
         Returns:
             A new proxy. This proxy is unchanged.
@@ -217,7 +239,9 @@ class AgentProxy(_Names):
             "after": after,
         }
         merged = with_options(self._options, given)
-        return AgentProxy(self._calls, self._name, merged, self._cls)
+        proxy = AgentProxy(self._calls, self._name, merged, self._cls)
+        proxy._detached = self._detached if detached is None else bool(detached)
+        return proxy
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, AgentProxy) and other._name == self._name

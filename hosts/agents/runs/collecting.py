@@ -23,6 +23,7 @@ from quorate.hosts.agents.runs.rows import (
     STEPS,
     RunRow,
     agent_and_id,
+    open_key,
     read_run,
     stamped,
 )
@@ -58,16 +59,24 @@ TRANSACTIONS_AT_ONCE: Final = 3
 CALL_S: Final = 5.0
 
 
-def closing(listed: KvRecord, run: RunRow | None) -> Command:
+def closing(machine: Machine, listed: KvRecord, run: RunRow | None) -> Command:
     """Return the command that moves a run from the open runs to the index of ended runs.
 
+    It also wakes the run's parent, which may have been unloaded while it waited.
+
     Args:
+        machine: This host's copy of the group's state.
         listed: Its row among the open runs. The command does nothing if that has changed.
         run: The ended run, or None if it was deleted.
     """
-    same = commands.compare(listed.key, "mod", "=", listed.mod_revision, ns=OPEN_RUNS)
-    indexed = [] if run is None else [indexing(agent_and_id(listed.key)[1], run)]
-    return commands.txn([same], [commands.delete(listed.key, OPEN_RUNS), *indexed])
+    same = [commands.compare(listed.key, "mod", "=", listed.mod_revision, ns=OPEN_RUNS)]
+    writes = [commands.delete(listed.key, OPEN_RUNS)]
+    writes += [] if run is None else [indexing(agent_and_id(listed.key)[1], run)]
+    key = open_key(run.parent[1], run.parent[0]) if run is not None and run.parent else ""
+    if key and machine.kv_get(key, OPEN_RUNS) is not None:
+        same.append(commands.compare(key, "exists", "=", True, ns=OPEN_RUNS))
+        writes.append(commands.put(key, codec.dumps(0), ns=OPEN_RUNS))
+    return commands.txn(same, writes)
 
 
 def _ended_key(ended_ms: int, id_: str) -> str:

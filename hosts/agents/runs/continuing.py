@@ -10,9 +10,11 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.machine import commands
+from quorate.hosts.agents.runs.links import LINKS_VERSION, open_children
 from quorate.hosts.agents.runs.pieces import speaker_prefix
 from quorate.hosts.agents.runs.rows import (
     CONTINUE,
+    LINK,
     MAIL,
     PIECES,
     RECEIVED,
@@ -58,6 +60,7 @@ async def start_next_generation(machine: Machine, journal: Journal) -> None:
                 generation=run.generation + 1,
                 changed_ms=journal.now_ms(),
                 suspended="",
+                predates_links=machine.command_version < LINKS_VERSION,
             )
             data = stamped(run.encode())
             same = commands.compare(id_, "version", "=", record.version, ns=RUNS)
@@ -67,8 +70,9 @@ async def start_next_generation(machine: Machine, journal: Journal) -> None:
 
 def _deletions(machine: Machine, id_: str, generation: int) -> Iterator[list[commands.Command]]:
     prefix = f"{id_}*"
+    kept = {prefix + CONTINUE, *(prefix + LINK + name for name in open_children(machine, id_))}
     for record in machine.kv_rows(prefix, STEPS):
-        if record.key == step_key(id_, CONTINUE):
+        if record.key in kept:
             continue
         row, writes = read_step(record.value), [commands.delete(record.key, STEPS)]
         if row is not None and row.mail.startswith(f"{prefix}="):  # sent with a request id

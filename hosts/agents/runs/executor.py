@@ -367,8 +367,11 @@ class LiveExecutor:
     # --- idling and shutdown ----------------------------------------------------------------------
 
     def waits_until_ms(self) -> int | None:
-        """Return when the first wait ends, if there is no work but recorded waits."""
-        return None if self._jobs or self._writes or self._slots else self._waits.until_ms()
+        """Return when the first wait ends, if there is no work but recorded waits and children."""
+        times = [job.waits_until_ms and job.waits_until_ms() for job in self._jobs]
+        times += [self._waits.until_ms()] if self._waits.open else []
+        is_busy = self._writes or self._slots or self._work.children.pending or None in times
+        return None if is_busy else min(filter(None, times), default=None)
 
     async def finish(self, *, undoes: bool) -> None:
         """Interrupt all steps, and wait until every row that will be written is committed.

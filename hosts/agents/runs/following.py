@@ -32,7 +32,7 @@ from quorate.hosts.agents.runs.rows import (
     read_step,
     waking,
 )
-from quorate.hosts.agents.runs.steps import current_run, current_voice
+from quorate.hosts.agents.runs.steps import is_in_run
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of
 from quorate.hosts.model.stored import loaded
@@ -76,6 +76,13 @@ def find_run(group: Group, id_: str) -> tuple[KvRecord, RunRow]:
     return record, read_run(record.value)
 
 
+def answer_of(group: Group, run: RunRow) -> Any:
+    """Return the plain result of an ended run, or raise its error."""
+    if run.error is not None:
+        raise error_of(run.error)
+    return codec.decode_value(loaded(group.machine, run.answer))
+
+
 async def catch_up(group: Group, id_: str, timeout: float | None = None) -> None:
     """Catch up with the Raft group if the run may just have been started or retried elsewhere."""
     group.own_loop.check()
@@ -98,8 +105,7 @@ async def wait_caught_up(group: Group, id_: str) -> None:
 
 def is_reported(run: RunRow) -> bool:
     """Return whether to report a suspension to the caller. A caller inside a run waits instead."""
-    in_run = current_run.get() is not None or current_voice.get() is not None
-    return bool(run.suspended) and not run.cancelled and not in_run
+    return bool(run.suspended) and not run.cancelled and not is_in_run()
 
 
 async def check_suspension(group: Group, id_: str) -> None:

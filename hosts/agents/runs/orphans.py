@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Final
 from quorate.core.errors import AgentNotFound
 from quorate.core.machine import commands
 from quorate.core.machine.effects import OPEN_RUNS
-from quorate.hosts.agents.runs.collecting import RunCleanup, closing, indexing
+from quorate.hosts.agents.runs.collecting import RunCleanup, closing
+from quorate.hosts.agents.runs.links import cancellation, open_children
 from quorate.hosts.agents.runs.rows import OVER, RUNS, agent_and_id, read_run, stamped
 from quorate.hosts.model.envelope import error_parts
 
@@ -121,27 +122,32 @@ class OrphanedRuns(RunCleanup):
 
     async def _fail(self, listed: KvRecord) -> bool:
         """Fail an open run, unless its agent is back. Returns False if the cluster is not ready."""
-        agent, id_ = agent_and_id(listed.key)
-        record = self._group.machine.kv_get(id_, RUNS)
+        machine, (agent, id_) = self._group.machine, agent_and_id(listed.key)
+        record = machine.kv_get(id_, RUNS)
         run = None if record is None else read_run(record.value)
         if record is None or run is None or run.status in OVER:
-            return await self._propose(closing(listed, run), 1000)
+            return await self._propose(closing(machine, listed, run), 1000)
         if not self._group.leads:
             return False
         if agent not in self._gone or run.agent != agent:
             return True
+        for link in open_children(machine, id_).values():
+            while (cancel := cancellation(machine, link)) is not None:
+                if not await self._propose(*cancel):
+                    return False
         why = error_parts(AgentNotFound(f"agent {agent!r} no longer exists"))
         now_ms = self._group.time.now_ms()
         failed = run._replace(status="failed", error=why, changed_ms=now_ms, suspended="")
         command = commands.txn(
             [commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)],
-            [
-                commands.put(id_, stamped(failed.encode()), ns=RUNS),
-                commands.delete(listed.key, OPEN_RUNS),
-                indexing(id_, failed),
-            ],
+            [commands.put(id_, stamped(failed.encode()), ns=RUNS)],
         )
-        return await self._propose(command, 1000 + len(record.value))
+        if not await self._propose(command, 1000 + len(record.value)):
+            return False
+        record = machine.kv_get(id_, RUNS)
+        if record is None or (run := read_run(record.value)).status not in OVER:
+            return True  # it changed meanwhile, so the next round looks again
+        return await self._propose(closing(machine, listed, run), 1000)
 
     async def _review(self) -> None:
         """Close the ended runs in one page of the open ones. Their host has failed to do so."""
@@ -152,4 +158,4 @@ class OrphanedRuns(RunCleanup):
             record = machine.kv_get(agent_and_id(row.key)[1], RUNS)
             run = None if record is None else read_run(record.value)
             if run is None or run.status in OVER:
-                await self._propose(closing(row, run), 1000)
+                await self._propose(closing(machine, row, run), 1000)

@@ -1,8 +1,9 @@
-"""Decides which rows `retry()` deletes, so that their steps are done again. Pure."""
+"""Decides which rows `retry()` deletes, so that their steps are done again. No I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING
 
 from quorate.core import codec
 from quorate.core.errors import UsageError
@@ -11,6 +12,7 @@ from quorate.hosts.agents.runs.rows import (
     AGAIN,
     ENDING,
     FAILED,
+    LINK,
     MAIL,
     STEPS,
     UNDO,
@@ -18,9 +20,13 @@ from quorate.hosts.agents.runs.rows import (
     RunRow,
     StepRow,
     kind_of,
+    read_step,
     stamped,
     step_key,
 )
+
+if TYPE_CHECKING:
+    from quorate.core.machine.machine import Machine
 
 
 def unhandled_failures(
@@ -91,7 +97,8 @@ def retry_writes(
         is_undone = undo is not None and undo.error is None
         if undo is not None:
             writes.append(delete(UNDO + name))
-        if is_undone:
+        is_new_call = LINK + name in rows and row.error is None and row.number >= first
+        if is_undone or is_new_call:  # a new request ID, or the finished child would stand for it
             mark = rows.get(
                 UNDONE + name, StepRow(row.number, now_ms, 0, "", codec.encode_value(0))
             )
@@ -105,3 +112,9 @@ def retry_writes(
                 writes.append(commands.delete(row.mail, MAIL))
         groups += [writes] if writes else []
     return groups
+
+
+def steps_of(machine: Machine, id_: str) -> dict[str, StepRow]:
+    """Return all rows of a run's journal, by name."""
+    rows = ((row.key, read_step(row.value)) for row in machine.kv_rows(f"{id_}*", STEPS))
+    return {key[len(id_) + 1 :]: step for key, step in rows if step is not None}

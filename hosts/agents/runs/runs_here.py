@@ -22,8 +22,10 @@ from quorate.core.machine.watches import changed_keys
 from quorate.core.tracing import capture
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.runs import keys
+from quorate.hosts.agents.runs.children import ChildArguments
 from quorate.hosts.agents.runs.collecting import closing
 from quorate.hosts.agents.runs.journal import Journal
+from quorate.hosts.agents.runs.links import LINKS_VERSION
 from quorate.hosts.agents.runs.rows import (
     MAIL,
     OVER,
@@ -109,24 +111,31 @@ class RunsHere(Deliveries):
         timeout: float | None = None,
         key: str = "",
         key_limit_runs: int = 0,
+        parent: tuple[list[str], list[commands.Command], commands.Command] | None = None,
     ) -> str:
         """Start a run of an agent's method, wherever the agent is, and return the run's ID.
 
         Repeating an ID refers to the same run. Raises `UsageError`, `Unavailable`, or `Refused` if
-        the ID belongs to a different run.
+        the ID belongs to a different run. For a child, `parent` is `RunRow.parent`, the comparisons
+        that guard its start, and the write of its link.
         """
+        is_in_run = isinstance(kwargs, ChildArguments)
+        if is_in_run and await kwargs.start(id_, delay_s, key, key_limit_runs):
+            return id_
         group = self._group
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
-        body = encode_call(args, kwargs, method)
+        body = encode_call(args, dict(kwargs), method)
         if is_large := len(body) > VALUE_BYTES_MAX:
             began = group.clock.monotonic()
             body = await group.large.upload(body, timeout)
             timeout = timeout and max(0.0, began + timeout - group.clock.monotonic())
         now_ms = self.now_ms()
-        run = RunRow(name, method, body, now_ms, now_ms, carried=capture())
+        is_old = group.machine.command_version < LINKS_VERSION
+        run = RunRow(name, method, body, now_ms, now_ms, carried=capture(), predates_links=is_old)
         new = [commands.compare(id_, "exists", "=", False, ns=RUNS)]
-        # This host's time may lag that of the agent's host. 0 is due regardless of clocks.
-        at_ms = now_ms + int(delay_s * 1000) + REPORT_DELAY_MS if delay_s else 0
+        at_ms, link = self.due_ms(delay_s), list[commands.Command]()
+        if parent is not None:
+            run, new, link = run._replace(parent=parent[0]), new + parent[1], [parent[2]]
         joining: list[commands.Command] = []
         if key:
             run = run._replace(
@@ -135,24 +144,32 @@ class RunsHere(Deliveries):
             new.append(keys.same_place(id_, None))
         if key and not delay_s:
             at_ms, joining = keys.QUEUED_MS, keys.joining(group.machine, id_, run, next(self._ties))
-        writes = [*opening(id_, run, at_ms), *joining]
+        writes = [*opening(id_, run, at_ms), *joining, *link]
         command = commands.txn(new, writes, [commands.get(id_, ns=RUNS)])
         if is_large:
             command = commands.with_uploads([body], command)
         size_bytes = len(body) + 2 * len(writes) * len(id_ + name + key)
         _, _, answer = await group.propose(command, size_bytes, timeout)
         _, is_new, found = results.raise_for(answer, f"start run {id_!r}")
-        if not is_new and found[0] is None:
+        if not is_new and found[0] is None and parent is None:
             raise NotCommitted(f"an expired run with the ID {id_!r} is still being removed: retry")
-        if not is_new:
-            present = read_run(found[0][0])
-            known = self._method_of(name, method)
-            if present.agent != name or present.method not in (known.names if known else (method,)):
-                raise Refused(
-                    f"the run ID {id_!r} already belongs to {present.agent!r}, {present.method}: "
-                    "use another ID"
-                )
+        if not is_new and found[0] is not None:
+            self.check_same(id_, read_run(found[0][0]), name, method)
         return id_
+
+    def due_ms(self, delay_s: float) -> int:
+        """Return the time at which a run with this delay begins."""
+        # This host's time may lag that of the agent's host. 0 is due regardless of clocks.
+        return self.now_ms() + int(delay_s * 1000) + REPORT_DELAY_MS if delay_s else 0
+
+    def check_same(self, id_: str, present: RunRow, name: str, method: str) -> None:
+        """Raise `Refused` unless the run with this ID is one of this agent and method."""
+        known = self._method_of(name, method)
+        if present.agent != name or present.method not in (known.names if known else (method,)):
+            raise Refused(
+                f"the run ID {id_!r} already belongs to {present.agent!r}, {present.method}: "
+                "use another ID"
+            )
 
     def _declared_limit(self, name: str, method: str) -> int:
         known = self._method_of(name, method)
@@ -329,7 +346,7 @@ class RunsHere(Deliveries):
         row = None if run is None else read_run(run.value)
         if record is not None and (row is None or row.status in OVER):
             with suppress(QuorateError):
-                await self._group.propose(closing(record, row), 3 * len(key), CALL_S)
+                await self._group.propose(closing(self._group.machine, record, row), 2000, CALL_S)
 
     # --- unloading --------------------------------------------------------------------------------
 

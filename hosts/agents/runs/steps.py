@@ -26,7 +26,11 @@ from quorate.core.errors import UsageError
 from quorate.core.retry import Retry, retry_of
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.runs.pieces import EventChannel
+    from quorate.hosts.agents.runs.call_scopes import BodyScope
+    from quorate.hosts.agents.runs.children import Children
+    from quorate.hosts.agents.runs.doing import Job
+    from quorate.hosts.agents.runs.pieces import EventChannel, Voice
+    from quorate.hosts.model.turn import Turn
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -42,6 +46,8 @@ class StepCall(NamedTuple):
     timeout_s: float | None = None
     undo: Callable[[Any], object] | None = None
     undo_retry: Retry | None = None
+    is_internal: bool = False
+    """Whether it records a child run or a job, and runs no user code."""
 
 
 class Steps(Protocol):
@@ -52,6 +58,8 @@ class Steps(Protocol):
     events: Callable[[], EventChannel | None]
     """Returns the run's "events" channel, or None if this execution writes nothing."""
 
+    @property
+    def calls(self) -> BodyScope: ...
     def section(self, label: str, /) -> AbstractContextManager[str]: ...
     async def step(self, name: str, call: StepCall, /) -> Any: ...
     async def receive(self, name: str, kind: Any, timeout_s: float | None, /) -> Any: ...
@@ -68,8 +76,17 @@ current_voice: ContextVar[Callable[[object], Awaitable[None]] | None] = ContextV
     "quorate_voice", default=None
 )
 """Set while a step runs. It receives the items that the step emits."""
+current_step: ContextVar[tuple[Children, Job, Voice, Turn | None] | None] = ContextVar(
+    "quorate_step", default=None
+)
+"""Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
 last_step: ContextVar[str] = ContextVar("quorate_last_step", default="")
 """The last step whose result this task, or its parent task, received."""
+
+
+def is_in_run() -> bool:
+    """Return whether the calling code belongs to a body or a step."""
+    return current_run.get() is not None or current_voice.get() is not None
 
 
 def _run_of(what: str) -> Steps:

@@ -17,9 +17,11 @@ from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.effects import OPEN_RUNS
 from quorate.core.machine.large_values import is_reference
 from quorate.hosts.agents.runs.following import find_run
+from quorate.hosts.agents.runs.links import link_of
 from quorate.hosts.agents.runs.rows import (
     FAILED,
     FOREVER_MS,
+    LINK,
     OVER,
     STEPS,
     UNDO,
@@ -143,6 +145,16 @@ class _Timeline:
         self._is_over = run.status in OVER
         self._active = None if self._is_over else active
         self._now_ms = group.time.now_ms()
+        self._children: dict[str, list[str]] = {}
+        """The IDs of the child runs, by the step that started them."""
+        self._awaited: dict[str, int] = {}
+        """The steps that only wait for a child, with their starts. The run may be unloaded."""
+        for name, row in rows.items():
+            link = link_of(row) if name.startswith(LINK) else None
+            if link is not None and link.child and link.generation == run.generation:
+                self._children.setdefault(link.step, []).append(link.child)
+                if name == LINK + link.step:
+                    self._awaited[link.step] = link.at_ms
         if self._active is not None:
             for name, (began_ms, until_ms) in self._active.waits.items():
                 rows.setdefault(name, StepRow(0, began_ms, 0, "", until_ms=until_ms))
@@ -152,7 +164,7 @@ class _Timeline:
 
     def names(self) -> list[str]:
         """Return the names of the entries, in the order in which they began."""
-        starts = {} if self._active is None else dict(self._active.steps)
+        starts = self._awaited | ({} if self._active is None else self._active.steps)
         order = {name: (ms or self._now_ms, FOREVER_MS) for name, ms in starts.items()}
         for name, row in self._rows.items():
             if name.startswith(FAILED):
@@ -184,6 +196,7 @@ class _Timeline:
             **dict.fromkeys(("attempts", "value", "error", "error_type", "traceback")),
             "value_cut": False,
             "failed_attempts": [],
+            "children": self._children.get(name, [])[:PAGE_ENTRIES_MAX],
         }
         if kind in ("step", "undo", "receive"):
             entry["name"] = wait_of(name)[1] if kind == "receive" else name.removeprefix(UNDO)
@@ -227,8 +240,9 @@ class _Timeline:
         entry["attempts"] = count
         if self._is_over or (row is not None and began_ms is None and self._knows(row)):
             return entry | {"status": "interrupted"}
-        if row is None:  # it waits for a turn of its agent, or for a circuit breaker
-            return entry | {"status": "waiting"}
+        if row is None:  # it waits for a child, a turn of its agent or a circuit breaker
+            since_ms = self._awaited.get(name)
+            return entry | {"status": "waiting", "started": since_ms and self.wall(since_ms)}
         return entry | {"status": "backoff", "until": self.wall(due_ms)}
 
 

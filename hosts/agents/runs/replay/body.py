@@ -20,6 +20,7 @@ from quorate.core.errors import LimitExceeded, Unavailable, UsageError
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.scopes import call_signature
+from quorate.hosts.agents.runs.call_scopes import BodyScope
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.patches import Patches
@@ -119,6 +120,7 @@ class Body:
         self._raised: dict[int, tuple[BaseException, int]] = {}
         """The recorded errors that were raised in the body: id -> (error, number of its row)."""
         self._refusals = 0
+        self.calls = BodyScope(self, run, rows)
 
     def start(self, agent: object, around: AbstractContextManager[None]) -> asyncio.Future[Outcome]:
         """Start the method on `agent`, inside `around`, and return its outcome."""

@@ -182,6 +182,8 @@ def start_in_given_order(strands: list[Strand], given: object) -> None:
     def key(coroutine: Any) -> tuple[int, str]:
         if id(coroutine) in index:
             return index[id(coroutine)], ""
+        if (number := getattr(coroutine, "number", None)) is not None:  # a `ChildCall`
+            return len(index) + 1 + number, ""
         frame = getattr(coroutine, "cr_frame", None)
         arguments = () if frame is None else frame.f_locals.values()
         return len(index), getattr(coroutine, "__qualname__", "") + simple_text(arguments)

@@ -1,0 +1,269 @@
+"""Names the child runs, jobs and messages of a body or a step, so that each takes effect once.
+
+A body's call is identified by its task and its position in that task, and is recorded as a step.
+An attempt of a step may take another path than the last one, so there a call is identified by its
+content.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from quorate.core.errors import UsageError
+from quorate.hosts.agents.runs.links import Link, link_of
+from quorate.hosts.agents.runs.replay.strands import digest
+from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
+from quorate.hosts.agents.runs.steps import StepCall, current_run, current_step
+from quorate.hosts.model.durable import fitting_id
+from quorate.hosts.model.turn import current_turn
+
+if TYPE_CHECKING:
+    from quorate.core.group.once import Change
+    from quorate.hosts.agents.runs.children import Children, ChildStart
+    from quorate.hosts.agents.runs.doing import Job
+    from quorate.hosts.agents.runs.replay.body import Body
+
+Put = Callable[["Change"], Awaitable[object]]
+
+
+class Child(NamedTuple):
+    """A call of a durable method."""
+
+    agent: str
+    start: ChildStart
+    asked_id: str = ""
+    """The `request_id` that the program gave."""
+    id: str = ""
+    """The child's ID, unless it is derived from the call."""
+    detached: bool = False
+    delay_s: float = 0.0
+    timeout_s: float | None = None
+
+    @property
+    def content(self) -> int:
+        return content_of(f"{self.agent} {self.start.method} {self.asked_id}", self.start.body)
+
+
+def content_of(recipient: str, *values: bytes) -> int:
+    """Return a digest of a call's recipient and its encoded arguments."""
+    return digest(" ".join([recipient, *(blake2b(value).hexdigest() for value in values)]))
+
+
+def current_scope() -> StepScope | BodyScope | None:
+    """Return the scope of the body or step that is running, if its calls can be recorded."""
+    turn = current_turn.get()
+    if (body := current_run.get()) is not None:
+        return body.calls if turn is None and body.calls.is_running else None
+    step = current_step.get()
+    if step is None:
+        return None
+    children, job, voice, its_turn = step
+    if voice.over or turn is not its_turn or not children.is_supported:
+        return None  # a task that has outlived the attempt, or that belongs to another turn
+    job.scope = job.scope or StepScope(children, job)
+    return job.scope
+
+
+def _identity(request_id: str, name: str, child: Child) -> int:
+    return digest(f"{request_id} {name} {child.agent} {child.asked_id}")
+
+
+def _child_id(children: Children, identity: int) -> str:
+    # A run that reuses the ID of a deleted run must not find that run's children.
+    journal = children.journal
+    return fitting_id(f"{journal.id}.{digest(f'{journal.run.at_ms} {identity}'):015x}")
+
+
+class StepScope:
+    """The calls of one attempt of a step."""
+
+    def __init__(self, children: Children, job: Job) -> None:
+        self.children, self._job = children, job
+        self._request_id = children.journal.request_id(job.name)
+        self._counts: Counter[int] = Counter()
+        self.started: dict[str, tuple[str, Child]] = {}
+        """The children that it has started: ID -> (the name of the link, the call)."""
+
+    def records(self, label: str) -> bool:
+        """Return whether the next call with this label is recorded. Ask once for each call."""
+        return True
+
+    def has_child(self, method: str, agent: str) -> bool:
+        """Return whether the next call of this method is known to be a child run."""
+        return False
+
+    def owns(self, id_: str) -> bool:
+        """Return whether a run ID was made from the step's request ID."""
+        return id_.startswith(self._request_id) or id_ == fitting_id(self._request_id)
+
+    def name(self, label: str, content: int, asked_id: str = "") -> str:
+        """Return the name of the next call."""
+        self._counts[content] += 1
+        call = asked_id or f"{content} {self._counts[content]}"
+        return f"{label}#{digest(f'{self._request_id} {call}'):015x}"
+
+    def _link(self, content: int) -> Link:
+        return Link(self._job.name, content, self.children.journal.run.retries, self._job.failures)
+
+    async def start(self, name: str, child: Child, *, awaited: bool = False) -> str:
+        """Start a child, or retry it if it failed in an earlier attempt. Returns its ID."""
+        identity = _identity(self._request_id, name, child)
+        link = self._link(child.content)._replace(
+            child=child.id or _child_id(self.children, identity),
+            agent=child.agent,
+            identity=identity,
+            detached=child.detached,
+            awaited=awaited,
+            delay_s=child.delay_s,
+            generation=self.children.journal.run.generation,
+        )
+        await self.children.start(name, link, child.start)
+        id_ = (self.children.link(name) or link).child
+        self.started[id_] = name, child
+        return id_
+
+    async def call(self, name: str, child: Child) -> Any:
+        """Start a child, and return its plain result."""
+        self._check_turn(child)
+        return await self.result(await self.start(name, child, awaited=True))
+
+    async def result(self, id_: str) -> Any:
+        """Return the plain result of a child in `started`."""
+        name, child = self.started[id_]
+        self._check_turn(child)
+        job = self._job if self._job.call.is_internal else None
+        return await self.children.result(name, child.timeout_s, job)
+
+    def _check_turn(self, child: Child) -> None:
+        if current_turn.get() is not None and child.agent == self.children.activation.name:
+            raise UsageError(
+                f"step {self._job.name!r} is a method of agent {child.agent!r}, so it holds the "
+                f"turn that the child run {child.start.method!r} needs: await the child in the "
+                "body, or in a step that is not a method of the agent"
+            )
+
+    async def put(self, name: str, content: int, change: Change, put: Put) -> str:
+        """Put jobs unless an earlier attempt has done so, and return the request ID."""
+        journal, identity = self.children.journal, digest(f"{self._request_id} {name}")
+        id_ = change.get("request_id") or f"{journal.run.at_ms:011x}{identity:015x}"
+        if (stored := self.children.link(name)) is None or stored.identity != identity:
+            await put({**change, "request_id": id_})
+            link = self._link(content)._replace(identity=identity)
+            await journal.keep_step(LINK + name, link.row())
+        return id_
+
+    def tell(self, name: str, content: int, send: Callable[[], object]) -> None:
+        """Send a message, unless an earlier attempt has done so."""
+        self.children.tell(name, self._link(content), send)
+
+
+def _step_scope() -> StepScope:
+    scope = current_scope()
+    assert isinstance(scope, StepScope)
+    return scope
+
+
+class BodyScope:
+    """The calls of one execution of a body. Its methods are documented in `StepScope`."""
+
+    def __init__(self, body: Body, run: RunRow, rows: Mapping[str, StepRow]) -> None:
+        self._body, self._run, self._rows = body, run, rows
+        self.children: Children | None = None
+        """Makes the calls, unless this execution writes nothing."""
+        self._counts: Counter[str] = Counter()
+        self.started: dict[str, tuple[str, Child]] = {}
+
+    @property
+    def is_running(self) -> bool:
+        return self._body.sequencer.scheduler.current is not None
+
+    def _next(self, label: str) -> tuple[str, str]:
+        strand = self._body.sequencer.scheduler.current
+        assert strand is not None
+        place = f"{strand.id} {label}"
+        return place, f"{label}#{digest(f'{place} {self._counts[place]}'):015x}"
+
+    def _link(self, name: str) -> Link | None:
+        return link_of(self._rows.get(LINK + name))
+
+    def records(self, label: str) -> bool:
+        place, name = self._next(label)
+        if LINK + name in self._rows or self._body.is_recorded(name):
+            return True
+        # An earlier release made this call without a row, and a step in its place would not fit.
+        is_passed = self._run.predates_links and bool(self._body.history.not_reached())
+        if is_passed or (self.children is not None and not self.children.is_supported):
+            self._counts[place] += 1  # later calls keep their names
+            return False
+        return True
+
+    def has_child(self, method: str, agent: str) -> bool:
+        link = self._link(self._next(method)[1])
+        return link is not None and link.agent == agent
+
+    def name(self, label: str, content: int, asked_id: str = "") -> str:
+        place, name = self._next(label)
+        self._counts[place] += 1
+        # After `retry()`, a call that has finished does not stand for one with other content.
+        while (link := self._link(name)) is not None and link.retries < self._run.retries:
+            if link.content == content or (link.child and not self._body.is_recorded(name)):
+                break
+            name += "+"
+        return name
+
+    def child_id(self, name: str, child: Child) -> str:
+        """Return the ID that `start` will give a child."""
+        link = self._link(name)
+        if link is not None and (link.retries == self._run.retries or self._body.is_recorded(name)):
+            return link.child
+        if self.children is None:
+            return "unstarted"  # this execution ends before new work
+        request_id = self.children.journal.request_id(name)
+        return _child_id(self.children, _identity(request_id, name, child))
+
+    async def _step(self, name: str, work: Callable[[StepScope], Awaitable[Any]]) -> Any:
+        async def call() -> Any:
+            return await work(_step_scope())
+
+        return await self._body.step(name, StepCall(call, is_internal=True))
+
+    async def start(self, name: str, child: Child) -> str:
+        id_ = await self._step(name, lambda step: step.start(name, child))
+        self.started[id_] = name, child
+        link, results = self._link(name), _result_label(id_)
+        if self.children is None or link is None or not self.children.is_resumable(link):
+            return id_
+        # A recorded result means that the body has dealt with the child's end.
+        if not any(row.startswith(results) for row in self._body.history.rows):
+            self.children.resume(name, link, child.start)
+        return id_
+
+    async def call(self, name: str, child: Child) -> Any:
+        try:
+            return await self._step(name, lambda step: step.call(name, child))
+        except asyncio.CancelledError:
+            if self.children is not None and not self._body.sequencer.outcome.done():
+                self.children.cancel(name)
+            raise
+
+    async def result(self, id_: str) -> Any:
+        def result(step: StepScope) -> Awaitable[Any]:
+            step.started[id_] = self.started[id_]
+            return step.result(id_)
+
+        return await self._step(self.name(_result_label(id_), 0), result)
+
+    async def put(self, name: str, content: int, change: Change, put: Put) -> str:
+        return await self._step(name, lambda step: step.put(name, content, change, put))
+
+    def tell(self, name: str, content: int, send: Callable[[], object]) -> None:
+        if self.children is not None and not self._body.sequencer.outcome.done():
+            self.children.tell(name, Link(name, content, self._run.retries), send)
+
+
+def _result_label(id_: str) -> str:
+    return f"result of {id_}"

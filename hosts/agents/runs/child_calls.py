@@ -1,0 +1,197 @@
+"""The calls of a proxy inside a body or a step: child runs, and messages that are sent once."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Generator
+from contextvars import Context, copy_context
+from functools import partial
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from quorate.core.errors import RunStarted, UsageError
+from quorate.hosts.agents.messaging.invocation import Invocation, To
+from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
+from quorate.hosts.agents.runs.call_scopes import (
+    BodyScope,
+    Child,
+    StepScope,
+    content_of,
+    current_scope,
+)
+from quorate.hosts.agents.runs.children import ChildArguments, ChildStart
+from quorate.hosts.agents.runs.steps import current_run, current_step
+from quorate.hosts.model.durable import PROBE, manner_of
+from quorate.hosts.model.envelope import decode_call, encode_call
+from quorate.hosts.model.names import check_durable
+from quorate.hosts.model.stored import check_id
+from quorate.hosts.model.turn import current_turn
+
+if TYPE_CHECKING:
+    from quorate.hosts.model.classes import Method
+
+_numbers: Final = count()
+
+
+def _scope_of(to: To, label: str, *, must_record: bool) -> StepScope | BodyScope | None:
+    """Return the scope that records a call, or None if the call is an ordinary one."""
+    scope = current_scope()
+    if scope is not None and scope.children is not None and not scope.children.is_own(to[0]):
+        if must_record:
+            check_unrecorded(to, "a call through a client or another host")
+        return None
+    return scope if scope is not None and scope.records(label) else None
+
+
+def check_unrecorded(to: To, how: str) -> None:
+    """Refuse a call that each replay of a body would repeat. Raises `UsageError`."""
+    scope, (_, agent, method, options) = current_scope(), to
+    if isinstance(scope, BodyScope) and "request_id" not in (options or {}) and scope.records(how):
+        raise UsageError(
+            f"agent {agent!r}, {method}: each replay of a durable method would repeat {how}: "
+            "call the method on a proxy from self.agents, or pass a request_id"
+        )
+
+
+def _parts(to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[bytes, Known]:
+    known = taken_out({KNOWN: Known(None, None), **(to[3] or {})}, args, kwargs)[1]
+    return encode_call(args, kwargs, to[2]), known
+
+
+def tell_once(to: To, args: tuple[Any, ...], kwargs: dict[str, Any], *, durable: bool) -> bool:
+    """Send a tell of a run once, if it is `exactly_once` or a body starts a run with it.
+
+    Returns:
+        False if the caller must send it as usual. A step that is a turn commits its own tells.
+    """
+    is_in_body, step = current_run.get() is not None, current_step.get()
+    is_once = (to[3] or {}).get("delivery") == "exactly_once" or (durable and is_in_body)
+    if not is_once or current_turn.get() is not None:
+        return False
+    tell = partial(copy_context().run, _tell_once, to, args, kwargs)
+    return tell() if is_in_body or step is None else step[0].own_loop.call(tell)  # from any thread
+
+
+def _tell_once(to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+    calls, agent, method, options = *to[:3], to[3] or {}
+    if (scope := _scope_of(to, "tell", must_record=True)) is None:
+        return False
+    body, known = _parts(to, args, kwargs)
+    options = {**options, KNOWN: known._replace(signature=None), "delivery": "exactly_once"}
+    send = partial(calls.tell, agent, method, *decode_call(body), options)
+    if asked_id := options.get("request_id", ""):  # a turn's commit would drop the ID
+        send = partial(Context().run, send)
+    content = content_of(f"{agent} {method} {asked_id}", body)
+    scope.tell(scope.name("tell", content), content, send)
+    return True
+
+
+class ChildCall(Invocation):
+    """A call inside a run, of a method that is durable or that this host does not know."""
+
+    __slots__ = ("_detached", "_method", "number")
+
+    def __init__(
+        self,
+        to: To,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        method: Method | None,
+        *,
+        detached: bool,
+    ) -> None:
+        super().__init__(to, args, kwargs)
+        self._method, self._detached = method, detached
+        self.number = next(_numbers)
+        """Orders the calls that `asyncio.as_completed` takes from a set."""
+
+    def _scope(self) -> StepScope | BodyScope | None:
+        if self._args is None:  # it was sent already
+            return None
+        return _scope_of(self._to, self._to[2], must_record=self._method is not None)
+
+    def _child(self, args: tuple[Any, ...], id_: str = "") -> Child:
+        calls, agent, method, options = *self._to[:3], self._to[3] or {}
+        check_durable(agent, method)
+        body, known = _parts(self._to, args, self._kwargs)
+        start = ChildStart(calls.common_name(agent, method, options), body, known.starts)
+        asked_id = options.get("request_id", "")
+        id_ = asked_id and check_id(id_ or asked_id)
+        return Child(agent, start, asked_id, id_, self._detached, 0.0, options.get("timeout"))
+
+    def _probes(self, scope: StepScope | BodyScope) -> bool:
+        """Prepare to ask the agent whether the method is durable, or which ID the run gets."""
+        calls, agent, method, options = *self._to[:3], self._to[3] or {}
+        is_clear = self._method is not None and not (
+            "request_id" in options and manner_of(self._method.function).own_ids
+        )
+        if is_clear or scope.has_child(method, agent):
+            return False
+        self._to = calls, agent, method, {**options, PROBE: True}
+        return True
+
+    def __await__(self) -> Generator[Any, Any, Any]:
+        scope = self._scope()
+        return (yield from super().__await__() if scope is None else self._call(scope).__await__())
+
+    async def _call(self, scope: StepScope | BodyScope) -> Any:
+        args, id_ = self._begin(), ""
+        if self._probes(scope):
+            calls, agent, method, options = self._to
+            message = calls.ask(agent, method, args, self._kwargs, options)
+            try:
+                return await cast("Awaitable[Any]", message.future)
+            except RunStarted as started:
+                id_ = _probed_id(started)
+            except asyncio.CancelledError:
+                await message.give_up()
+                raise
+        child = self._child(args, id_)
+        value = await scope.call(scope.name(self._to[2], child.content, child.asked_id), child)
+        known: Known | None = (self._to[3] or {}).get(KNOWN)
+        return value if known is None or known.signature is None else known.signature.made(value)
+
+    async def __anext__(self) -> Any:
+        args, id_ = self._args, ""
+        if args is None or (scope := self._scope()) is None:
+            return await super().__anext__()
+        if self._probes(scope):
+            stream = self._running = self._open()
+            try:
+                return await stream.next()
+            except RunStarted as started:
+                id_ = _probed_id(started)
+        self._args = self._running = None
+        child = self._child(args, id_)
+        id_ = await scope.start(scope.name(self._to[2], child.content, child.asked_id), child)
+        self._started = RunStarted(f"the call started run {id_!r}, which continues", run=id_)
+        return await super().__anext__()
+
+    def taken(self) -> tuple[To, tuple[Any, ...], dict[str, Any]]:
+        """See `Invocation.taken`. `RunsHere.begin` hands the start back to the call's scope."""
+        scope = _scope_of(self._to, self._to[2], must_record=False)
+        to, args, kwargs = super().taken()
+        if scope is None:
+            return to, args, kwargs
+        child, label, options, name = self._child(args), self._to[2], dict(to[3] or {}), ""
+        if isinstance(scope, BodyScope):
+            name = scope.name(label, child.content)
+            options.setdefault("request_id", scope.child_id(name, child))
+            if KNOWN in options:  # a replay must not start the agent again
+                options[KNOWN] = options[KNOWN]._replace(starts=None)
+
+        async def start(id_: str, delay_s: float, key: str, key_limit_runs: int) -> bool:
+            if isinstance(scope, StepScope) and not scope.owns(id_):
+                return False
+            keyed = child.start._replace(key=key, key_limit_runs=key_limit_runs)
+            whole = child._replace(start=keyed, id=id_, delay_s=delay_s, timeout_s=None)
+            await scope.start(name or scope.name(label, child.content, id_), whole)
+            return True
+
+        return (*to[:3], options), args, ChildArguments(kwargs, start)
+
+
+def _probed_id(started: RunStarted) -> str:
+    if not started.run.startswith(PROBE):
+        raise started  # an ordinary method has passed on the error of its own call
+    return started.run.removeprefix(PROBE)

@@ -1,0 +1,358 @@
+"""Starts, retries, awaits and cancels the child runs of one run, and sends its messages once.
+
+Each operation compares the stored link with what is wanted, so any execution of the run may repeat
+it. A failed child is retried only if its link is from an earlier attempt of the parent or the step.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from contextvars import Context
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from quorate.core import tracing
+from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
+from quorate.core.machine import commands, results
+from quorate.core.shielding import shield
+from quorate.hosts.agents.runs import links
+from quorate.hosts.agents.runs.collecting import is_being_deleted
+from quorate.hosts.agents.runs.following import answer_of, find_run
+from quorate.hosts.agents.runs.links import Link
+from quorate.hosts.agents.runs.retrying import retry_writes, steps_of
+from quorate.hosts.agents.runs.rows import (
+    FOREVER_MS,
+    LINK,
+    OVER,
+    RUNS,
+    STEPS,
+    RunRow,
+    batches,
+    opening,
+    read_run,
+    stamped,
+    step_key,
+)
+from quorate.hosts.model.envelope import decode_call
+from quorate.hosts.model.stored import VALUE_BYTES_MAX
+from quorate.hosts.model.turn import current_turn
+
+if TYPE_CHECKING:
+    from quorate.core.machine.records import KvRecord
+    from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.api.agent import AgentServices
+    from quorate.hosts.agents.messaging.calls import Calls
+    from quorate.hosts.agents.messaging.known import Starts
+    from quorate.hosts.agents.runs.doing import Job
+    from quorate.hosts.agents.runs.journal import Journal
+
+CALL_S: Final = 5.0
+AGAIN_S: Final = 0.1
+MESSAGES: Final = "messages"
+"""Stands for the name of a link in the queue of all messages, which keep their order."""
+
+
+class ChildStart(NamedTuple):
+    """What a child run is started with."""
+
+    method: str = ""
+    body: bytes = b""
+    """Its arguments. If empty, a retried child keeps the ones that it has."""
+    starts: Starts | None = None
+    key: str = ""
+    key_limit_runs: int = 0
+
+
+class ChildArguments(dict[str, Any]):
+    """The keyword arguments that `runs.start` takes from a call inside a run.
+
+    Args:
+        kwargs: The arguments.
+        start: Takes the ID, delay, key and key limit. Returns False if the run is not a child.
+    """
+
+    def __init__(
+        self, kwargs: dict[str, Any], start: Callable[[str, float, str, int], Awaitable[bool]]
+    ) -> None:
+        super().__init__(kwargs)
+        self.start = start
+
+
+class Children:
+    """The children of one execution of a run."""
+
+    def __init__(self, activation: Activation, journal: Journal) -> None:
+        self.activation, self.journal = activation, journal
+        self._world = activation.host.world
+        self._group = self._world.group
+        self._machine = self._group.machine
+        self.own_loop = self._group.own_loop
+        self._services: AgentServices = activation.host.services
+        self._runs = self._services.runs
+        self.pending: dict[str, asyncio.Task[None]] = {}
+        """The last unfinished operation on each link."""
+
+    @property
+    def is_supported(self) -> bool:
+        """Whether all hosts of the cluster know links."""
+        return self._group.versions.may_use(links.LINKS_VERSION)
+
+    def is_own(self, calls: Calls) -> bool:
+        """Return whether a proxy belongs to this host. Any other may lead to another cluster."""
+        return calls.method_of == self._services.method_of
+
+    def link(self, name: str) -> Link | None:
+        """Return the stored link with this name."""
+        return links.link_of(self.journal.look(LINK + name))
+
+    # --- operations that outlast their caller -----------------------------------------------------
+
+    def _enqueue(self, name: str, attempt: Callable[[], Awaitable[bool]]) -> asyncio.Task[None]:
+        """Repeat `attempt` until it returns True, after the earlier operations on this link."""
+        earlier, carried = self.pending.get(name), tracing.capture()
+
+        async def work() -> None:
+            if earlier is not None:
+                with suppress(Exception):  # its own caller gets the error
+                    await earlier
+            with tracing.resumed(carried, ""):
+                await self._repeat(attempt)
+
+        def forget(task: asyncio.Task[None]) -> None:
+            if not task.cancelled():
+                task.exception()
+            if self.pending.get(name) is task:
+                del self.pending[name]
+
+        task = self.pending[name] = self._world.loop.create_task(work(), context=Context())
+        task.add_done_callback(forget, context=Context())
+        return task
+
+    async def _repeat(self, attempt: Callable[[], Awaitable[bool]]) -> None:
+        what = f"the calls of the runs of agent {self.activation.name!r}"
+        with self._world.lasting.retries(what) as failed:
+            while self.activation.alive:
+                try:
+                    if not self.activation.holds:
+                        await asyncio.sleep(AGAIN_S)
+                    elif await attempt():
+                        return
+                except Unavailable as error:
+                    failed(error)
+                    await asyncio.sleep(AGAIN_S)
+        raise Fenced(f"agent {self.activation.name!r} left this host")
+
+    async def _propose(self, command: commands.Command, size_bytes: int) -> bool:
+        _, _, answer = await self._group.propose(command, size_bytes, CALL_S)
+        return bool(results.raise_for(answer, f"a child of run {self.journal.id!r}")[1])
+
+    async def wait_kept(self) -> None:
+        """Wait until all operations are committed. Raises `Fenced`."""
+        while self.pending:
+            await asyncio.wait(self.pending.values())
+        if not self.activation.alive:
+            raise Fenced(f"agent {self.activation.name!r} left this host")
+
+    async def wait_sent(self) -> None:
+        """Wait until the messages so far are committed. Raises `Fenced`."""
+        if MESSAGES in self.pending:
+            await shield(self.pending[MESSAGES])
+
+    def stop(self) -> None:
+        """Abandon all operations. The next execution repeats them."""
+        for task in self.pending.values():
+            task.cancel()
+
+    # --- starting and retrying --------------------------------------------------------------------
+
+    def start(self, name: str, link: Link, start: ChildStart) -> Awaitable[None]:
+        """Start the child, or retry it if it failed in an earlier attempt, and store its link.
+
+        Raises:
+            Refused: The child's ID belongs to a run of another agent or method.
+            UsageError: The child cannot be started with these options.
+        """
+        return shield(self._enqueue(name, partial(self._try_start, name, link, start)))
+
+    def is_resumable(self, link: Link) -> bool:
+        """Return whether the parent was retried since it started a child that is not done."""
+        if link.detached or link.retries == self.journal.run.retries:
+            return False
+        record = self._machine.kv_get(link.child, RUNS)
+        return record is not None and read_run(record.value).status != "done"
+
+    def resume(self, name: str, link: Link, start: ChildStart) -> None:
+        """Retry a child if it has failed, although the step that started it is not repeated."""
+        link = link._replace(retries=self.journal.run.retries)
+        self._enqueue(name, partial(self._try_start, name, link, start))
+
+    async def resume_started(self) -> None:
+        """Resume the children that no replay reaches: of finished steps and earlier generations."""
+        journal = self.journal
+        for name, link in list(links.links_of(self._machine, journal.id)):
+            is_of_step = name != link.step and not link.awaited and link.step in journal.steps
+            if (is_of_step or link.generation < journal.run.generation) and self.is_resumable(link):
+                self.resume(name, link, ChildStart())
+        await self.wait_kept()
+
+    async def _try_start(self, name: str, link: Link, start: ChildStart) -> bool:
+        parent, stored = self.journal.id, self.link(name)
+        if stored is not None and _attempt_of(stored) == _attempt_of(link):
+            return True
+        if stored is not None and stored.identity == link.identity and link.awaited:
+            link = link._replace(child=stored.child)
+        if start.starts is not None and self._machine.agent(link.agent) is None:
+            await start.starts(self._group.clock.monotonic() + CALL_S)
+        record = self._machine.kv_get(link.child, RUNS)
+        child = None if record is None else read_run(record.value)
+        if child is not None and start.method:
+            self._runs.check_same(link.child, child, link.agent, start.method)
+        if child is not None and not self._is_mine(link.child, child):
+            link = link._replace(detached=True)
+        row = link._replace(at_ms=self.journal.now_ms()).row()
+        put = commands.put(step_key(parent, LINK + name), stamped(row.encode()), ns=STEPS)
+        # A proposal that is delayed must not start a child after the parent has failed.
+        revision = find_run(self._group, parent)[0].mod_revision
+        same = [commands.compare(parent, "mod", "=", revision, ns=RUNS)]
+        if record is None or child is None:
+            await self._runs.begin(
+                *(link.agent, start.method, *decode_call(start.body)),
+                *(link.child, link.delay_s, CALL_S, start.key, start.key_limit_runs),
+                parent=([parent, self.activation.name], same, put),
+            )
+        elif child.status in ("failed", "cancelled") and not link.detached:
+            await self._retry(record, link, start.body, same, put)
+        else:
+            await self._propose(commands.txn(same, [put]), 2000)
+        return False
+
+    def _is_mine(self, id_: str, child: RunRow) -> bool:
+        """Earlier releases stored no parent, but a step's request ID starts with the run's ID."""
+        parent = self.journal.id
+        return child.parent[0] == parent if child.parent else id_.startswith(f"{parent}/")
+
+    async def _retry(
+        self,
+        record: KvRecord,
+        link: Link,
+        body: bytes,
+        same: list[commands.Command],
+        put: commands.Command,
+    ) -> None:
+        id_, child, now_ms = record.key, read_run(record.value), self.journal.now_ms()
+        if is_being_deleted(self._machine, id_):
+            raise NotFound(f"the child run {id_!r} is being deleted, so it cannot be retried")
+        uploads = [await self._group.large.upload(body)] if len(body) > VALUE_BYTES_MAX else []
+        due_ms = self._runs.due_ms(link.delay_s)
+        again = child.reopened()._replace(
+            body=uploads[0] if uploads else (not child.generation and body) or child.body,
+            start_ms=due_ms,
+            parent=[self.journal.id, self.activation.name],
+        )
+        groups = retry_writes(id_, child, steps_of(self._machine, id_), "", now_ms)
+        *earlier, last = batches([*groups, [*opening(id_, again, due_ms), put]])
+        same = [*same, commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)]
+        for writes in earlier:
+            if not await self._propose(commands.txn(same, writes), 500 * len(writes)):
+                return
+        command = commands.txn(same, last)
+        command = commands.with_uploads(uploads, command) if uploads else command
+        await self._propose(command, len(again.body) + 500 * len(last))
+
+    # --- waiting ----------------------------------------------------------------------------------
+
+    async def result(self, name: str, timeout_s: float | None, job: Job | None) -> Any:
+        """Wait for the end of a child, and return its plain result or raise its error.
+
+        Args:
+            name: The name of its link.
+            timeout_s: Raise `RunStarted` this long after the child was started.
+            job: The step that does nothing but wait, so that its run can be unloaded meanwhile.
+        """
+        if name in self.pending:
+            await asyncio.wait([self.pending[name]])
+        link, group = self.link(name), self._group
+        assert link is not None
+        until_ms = FOREVER_MS if timeout_s is None else link.at_ms + int(timeout_s * 1000)
+        if job is not None:
+            job.waits_until_ms = lambda: until_ms if self._will_wake(link.child) else None
+        if not await self._wait_ended(link.child, until_ms):
+            raise RunStarted(f"the child run {link.child!r} has not ended yet", run=link.child)
+        return answer_of(group, find_run(group, link.child)[1])
+
+    def _will_wake(self, id_: str) -> bool:
+        """Return whether the end of this child is still to come, and will wake the parent."""
+        record = self._machine.kv_get(id_, RUNS)
+        child = None if record is None else read_run(record.value)
+        parent = [self.journal.id, self.activation.name]
+        return child is not None and child.status not in OVER and child.parent == parent
+
+    async def _wait_ended(self, id_: str, until_ms: int = FOREVER_MS) -> bool:
+        group = self._group
+        while True:
+            with group.subscriptions.under("kv", id_, RUNS) as changes:
+                record = self._machine.kv_get(id_, RUNS)
+                if record is None or read_run(record.value).status in OVER:
+                    return True
+                if self.journal.now_ms() >= until_ms:
+                    return False
+                group.check_running()
+                is_timed = until_ms < FOREVER_MS
+                timer = group.timers.call_at(until_ms, changes.wake) if is_timed else None
+                try:
+                    await changes.wait()
+                finally:
+                    if timer is not None:
+                        timer.cancel()
+
+    # --- cancelling -------------------------------------------------------------------------------
+
+    def cancel(self, name: str) -> None:
+        """Cancel a child, if it was started, is attached and has not ended."""
+
+        async def attempt() -> bool:
+            link = self.link(name)
+            command = None if link is None else links.cancellation(self._machine, link)
+            return command is None or await self._propose(*command)
+
+        self._enqueue(name, attempt)
+
+    async def cancel_all(self) -> None:
+        """Cancel the unfinished children, and wait until they are undone. Raises `Fenced`."""
+        children = links.open_children(self._machine, self.journal.id)
+        for name in children:
+            self.cancel(name)
+        await self.wait_kept()
+        for link in children.values():
+            await self._wait_ended(link.child)
+
+    # --- messages ---------------------------------------------------------------------------------
+
+    def tell(self, name: str, link: Link, send: Callable[[], object]) -> None:
+        """Call `send` in a turn of the agent whose commit stores the link, unless it exists."""
+        activation = self.activation
+
+        async def turn(_: object) -> None:
+            await activation.state.settled()  # an earlier turn's outcome may have been unknown
+            if self.link(name) is None:
+                send()
+                key = step_key(self.journal.id, LINK + name)
+                activation.state.begin(current_turn.get()).add_row(STEPS, key, link.row().encode())
+
+        async def attempt() -> bool:
+            ended: asyncio.Queue[BaseException | None] = asyncio.Queue()
+            activation.post(turn, label="send a message of a run", done=ended.put_nowait)
+            if isinstance(error := await ended.get(), Unavailable):
+                raise error
+            if error is not None:
+                self._world.on_problem(f"run {self.journal.id!r} cannot send a message: {error}")
+            return True
+
+        if self.link(name) is None:
+            self._enqueue(MESSAGES, attempt)
+
+
+def _attempt_of(link: Link) -> tuple[int, int]:
+    return link.retries, link.failures

@@ -1,0 +1,95 @@
+"""The rows that link a run to its child runs, and to the jobs and messages that it sent once.
+
+A link is a row of the parent's journal. It is written in the transaction that starts or retries the
+child, so a child without a link does not exist. No I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from quorate.core import codec
+from quorate.core.machine import commands
+from quorate.hosts.agents.runs.rows import (
+    LINK,
+    OVER,
+    RUNS,
+    STEPS,
+    UNDO,
+    StepRow,
+    opening,
+    read_run,
+    read_step,
+    step_key,
+)
+
+if TYPE_CHECKING:
+    from quorate.core.machine.machine import Machine
+
+LINKS_VERSION: Final = 9
+"""From this command version on, every host keeps links and wakes the parent of an ended run."""
+
+
+class Link(NamedTuple):
+    """One call of a run that must take effect once."""
+
+    step: str
+    """The step that made the call."""
+    content: int
+    """A digest of the recipient and the arguments."""
+    retries: int
+    """`RunRow.retries` of the parent, when it last made the call."""
+    failures: int = 0
+    """How many attempts of the step had failed by then."""
+    at_ms: int = 0
+    child: str = ""
+    """The ID of the child run; empty for a job or a message."""
+    agent: str = ""
+    identity: int = 0
+    """A digest of what determines the child's ID."""
+    detached: bool = False
+    awaited: bool = False
+    """Whether the step waits for the child, instead of only starting it."""
+    delay_s: float = 0.0
+    generation: int = 0
+    """`RunRow.generation` of the parent."""
+
+    def row(self) -> StepRow:
+        """Return the link as a row of the journal."""
+        return StepRow(0, self.at_ms, 0, "", codec.encode_value(list(self)))
+
+
+def link_of(row: StepRow | None) -> Link | None:
+    """Decode the row of a link."""
+    return None if row is None else Link(*codec.decode_value(row.value)[: len(Link._fields)])
+
+
+def links_of(machine: Machine, id_: str) -> Iterator[tuple[str, Link]]:
+    """Yield the name and the link of each child of a run."""
+    prefix = step_key(id_, LINK)
+    for record in machine.kv_rows(prefix, STEPS):
+        if (link := link_of(read_step(record.value))) is not None and link.child:
+            yield record.key[len(prefix) :], link
+
+
+def open_children(machine: Machine, id_: str) -> dict[str, Link]:
+    """Return the links of the unfinished children that a failure of the run cancels, by name."""
+    return {name: link for name, link in links_of(machine, id_) if is_open(machine, link)}
+
+
+def is_open(machine: Machine, link: Link) -> bool:
+    """Return whether the child is attached and has not ended. The child of an undo must go on."""
+    record = machine.kv_get(link.child, RUNS)
+    is_attached = not link.detached and not link.step.startswith(UNDO)
+    return is_attached and record is not None and read_run(record.value).status not in OVER
+
+
+def cancellation(machine: Machine, link: Link) -> tuple[commands.Command, int] | None:
+    """Return the command that cancels a child and its size, or None if there is nothing to do."""
+    record = machine.kv_get(link.child, RUNS)
+    if record is None or not is_open(machine, link) or (run := read_run(record.value)).cancelled:
+        return None
+    same = commands.compare(link.child, "mod", "=", record.mod_revision, ns=RUNS)
+    writes = opening(link.child, run._replace(cancelled=True), 0)
+    return commands.txn([same], writes), len(record.value) + 1000
