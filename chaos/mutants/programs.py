@@ -12,7 +12,8 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import NO_SUBJECT, Mutant
 from quorate.core import codec
-from quorate.hosts.agents.runs import undoing
+from quorate.hosts.agents.runs import children, links, undoing
+from quorate.hosts.agents.runs.call_scopes import BodyScope
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
@@ -97,6 +98,30 @@ def undo_oldest_first(steps_to_undo: Bug, *args: Any) -> list[str]:
 def same_key_after_undo(_: Bug, journal: Journal, name: str) -> str:
     """A step that is done again after its undo has its old idempotency key."""
     return f"{journal.id}/{journal.run.generation}/{name}"
+
+
+@_replaces(BodyScope, "records", "child-at-each-replay", "children")
+def child_at_each_replay(*_: Any) -> bool:
+    """The call of a durable method is not recorded."""
+    return False
+
+
+@_replaces(links, "is_open", "child-outlives-parent", "children")
+def child_outlives_parent(*_: Any) -> bool:
+    """A run that fails or is cancelled leaves its children running."""
+    return False
+
+
+@_replaces(links, "is_open", "detached-child-cancelled", "children")
+def detached_child_cancelled(is_open: Bug, machine: Any, link: links.Link) -> bool:
+    """A detached child is cancelled like any other."""
+    return is_open(machine, link._replace(detached=False))
+
+
+@_replaces(children, "_attempt_of", "failed-child-not-retried", "children")
+def failed_child_not_retried(*_: Any) -> int:
+    """A retried run only reads the old error of its child."""
+    return 0
 
 
 @_replaces(Running, "_end", "cancelled-ends-as-failed", "cancel")

@@ -27,6 +27,7 @@ from quorate.chaos.virtual.programs.syntax import (
     walk,
 )
 from quorate.core.errors import Unavailable
+from quorate.hosts.agents.runs.steps import current_run
 
 END = "end"
 """The message that tells the body that no other message follows."""
@@ -45,6 +46,17 @@ class Runner(quorate.Agent):
     async def body(self, seed: int, round_: int) -> int:
         """Execute one round of a program. Return the checksum of what it observed."""
         return await Interpreter(self, HISTORIES[seed], round_).run()
+
+    @quorate.durable
+    async def child(self, seed: int, round_: int, label: str) -> str:
+        """Do one step of a program as a child run."""
+        history, run = HISTORIES[seed], current_run.get()
+        assert run is not None
+        step = history.children[run.id] = history.steps[label]
+        retry = quorate.Retry(step.tries, delay=step.pause_s, delay_max=step.pause_s)
+        return await quorate.step(
+            label, effects.work, seed, round_, label, retry=retry, timeout=step.timeout_s
+        )
 
     async def write(self, seed: int, round_: int, label: str) -> str:
         """Do a step as a turn."""
@@ -97,6 +109,8 @@ class Interpreter(Recorder):
 
     async def _node(self, task: Task, node: Node) -> None:
         match node:
+            case Step() if node.child:
+                await self._child(task, node)
             case Step():
                 await self._step(task, node)
             case Sleep(label, seconds, durable):
@@ -147,6 +161,21 @@ class Interpreter(Recorder):
                 self._failures[error] = self._result(step, None)
                 raise
         self._result(step, token)
+        self._observe(task, f"{step.label} = {token}")
+
+    async def _child(self, task: Task, step: Step) -> None:
+        proxy: Any = self._agent.me.options(detached=step.child == "detach")
+        call = proxy.child(self._history.program.seed, self._execution.round, step.label)
+        host, token = self._execution.machine.host, None
+        assert host is not None
+        with self._waiting(task, step.label, float("inf")):
+            try:
+                run = call if step.child == "await" else await host.runs.start(call)
+                if step.child != "detach":
+                    self._result(step, token := await run)
+            except (PlannedError, TimeoutError) as error:
+                self._failures[error] = self._result(step, None)
+                raise
         self._observe(task, f"{step.label} = {token}")
 
     def _result(self, step: Step, token: str | None) -> Result:

@@ -23,6 +23,7 @@ PROMISES = {
     "messages": "no acknowledged message is lost, received twice or received out of order",
     "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
     "keys": "an idempotency key is stable across attempts, and new after an undo",
+    "children": "a child starts once, and is cancelled and retried with its parent unless detached",
     "cancel": "a cancelled run ends as cancelled",
     "cleanup": "a cancelled run can do steps in `finally`",
     "timers": "a wait ends neither early nor much too late",
@@ -57,6 +58,7 @@ def check(history: History, faults: Sequence[Fault]) -> list[Violation]:
         ("undo", _undone(history)),
         ("undo", _undo_order(history)),
         ("keys", _keys(history)),
+        ("children", _children(history)),
         ("cancel", _cancellation(history, faults)),
         ("timers", _timers(history, faults)),
         ("outcome", _outcomes(history)),
@@ -270,6 +272,25 @@ def _keys(history: History) -> Iterator[str]:
                 yield f"different calls for {one.token} and {later.token} had the key {one.key!r}"
             elif one.token in undone and one.token != later.token:
                 yield f"{one.token} was undone, but {later.token} reused the key {one.key!r}"
+
+
+def _children(history: History) -> Iterator[str]:
+    for (_, label), attempts in _by_step(history).items():
+        if attempts[0].step.child and len({one.key for one in attempts}) > 1:
+            yield f"{label} was started as more than one child run"
+    for ending in history.endings:
+        for id_, status in ending.children.items():
+            if history.children[id_].child == "detach":
+                if status == "cancelled":
+                    yield f"the detached child {id_} was cancelled"
+            elif ending.status != "done" and status in ("running", "waiting"):
+                yield f"the run is {ending.status}, but its child {id_} is {status}"
+    for one in (one for one in history.attempts if one.step.child in ("await", "start")):
+        for undo in history.attempts:
+            if undo.undoes and _same_stay(one, undo) and undo.tick < (one.returned or one.tick):
+                yield f"the child {one.token} went on after the undo of {undo.token} had begun"
+        if sum(ending.error.endswith(f" {one.token}") for ending in history.endings) > 1:
+            yield f"retry() did not retry the failed child {one.token}"
 
 
 # --- undo -----------------------------------------------------------------------------------------

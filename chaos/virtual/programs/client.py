@@ -225,6 +225,7 @@ class Client:
         async def read(host: Host) -> None:
             ending.written = await host.agents.get(Runner, history.agent).written(seed)
             await host.kv.get(self._id)
+            ending.children = {id_: host.runs.get(id_).status for id_ in history.children}
             steps = host.runs.get(self._id).watch()
             ending.listed = [one.value async for one in steps if one.error is None]
 

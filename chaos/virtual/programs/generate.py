@@ -58,6 +58,7 @@ FEATURES: dict[str, float] = {
     "undo": 0.7,
     "failed-undo": 0.02,  # an undo fails until the client calls `cancel()` on the ended run
     "own-steps": 0.5,
+    "children": 0.35,
     "io": 0.35,
     "cancel": 0.3,
     "retry": 0.4,
@@ -205,6 +206,8 @@ class _Generator:
             step = replace(step, failures=failures, tries=tries, pause_s=self._seconds())
         if self._uses("failures", 0.1):
             step = replace(step, timeout_s=self._short() or 0.1)
+        if not own and self._uses("children", 0.4):
+            return replace(step, child=rng.choice(("await", "await", "start", "detach")))
         if self._uses("undo", 0.55):
             step = replace(step, undo=rng.choice(UNDO_KINDS))
             if self._uses("failed-undo"):

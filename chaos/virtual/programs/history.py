@@ -109,6 +109,8 @@ class Ending:
     error: str
     listed: list[str] = field(default_factory=list[str])
     """The results that `watch()` lists."""
+    children: dict[str, str] = field(default_factory=dict[str, str])
+    """The status of each child run."""
     written: list[str] = field(default_factory=list[str])
     """What methods of the agent have committed to its state."""
     undisturbed: list[str] = field(default_factory=list[str])
@@ -139,6 +141,8 @@ class History:
         """When the client first called `cancel()`."""
         self.cancelled_at: float | None = None
         """When `cancel()` returned, if the run was still open then."""
+        self.children: dict[str, Step] = {}
+        """The child runs that have begun, by ID."""
         self.undo_repaired = False
         self.endings: list[Ending] = []
         self.violations: list[Violation] = []

@@ -104,7 +104,8 @@ def _step(step: Step) -> str:
         words.append(f"undo={step.undo}")
     if step.undo_failures:
         words.append(f"undo_fails={_times(step.undo_failures)}")
-    return f"await step({', '.join(words)})"
+    call = f"step({', '.join(words)})"
+    return f"{step.child} child({call})" if step.child else f"await {call}"
 
 
 def _times(failures: int) -> str:

@@ -190,7 +190,7 @@ class _Simulation:
         commit, leave = Bindings.commit, running.Running.leave
 
         def on_leave(run: running.Running, *args: Any, **kwargs: Any) -> None:
-            if (history := self._history_in(run.id)) is not None:
+            if (history := self._history_in(run.id)) is not None and run.id == history.run_id:
                 history.leave()
             leave(run, *args, **kwargs)
 

@@ -14,6 +14,7 @@ ALWAYS = 99
 """As a number of failures: more than any step or undo is attempted."""
 
 UndoKind = Literal["", "function", "closure", "method"]
+ChildKind = Literal["", "await", "start", "detach"]
 ParallelKind = Literal[
     "gather",
     "gather_all",
@@ -36,6 +37,8 @@ class Step:
     label: str
     seconds: float
     own: bool = False
+    child: ChildKind = ""
+    """It is the only step of a child run: awaited, started and then awaited, or detached."""
     failures: int = 0
     tries: int = 1
     pause_s: float = 0.0
