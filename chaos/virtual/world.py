@@ -22,6 +22,7 @@ from quorate.chaos.virtual.time import EventQueue
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.errors import StorageFull
 from quorate.hosts.model import failures
+from quorate.hosts.model.loop_bound import warn_once
 
 HOST_IDS = "abcdefg"
 FOLDERS_IN_TRACEBACK = re.compile(r'(?<=File ")[^"\n]*[/\\]')
@@ -154,6 +155,7 @@ class World:
         before = log.propagate, log.level, log.handlers[:]
         log.propagate, log.handlers = False, [handler]
         log.setLevel(logging.WARNING)
+        warn_once.cache_clear()  # a transcript must not depend on earlier runs in this process
         try:
             with changed([(failures, "trace_of", without_folders)]):
                 yield

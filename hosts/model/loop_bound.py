@@ -11,10 +11,11 @@ from __future__ import annotations
 import asyncio
 import dis
 import inspect
+import logging
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import lru_cache, partial
-from itertools import islice, takewhile
+from itertools import islice
 from types import (
     BuiltinMethodType,
     CodeType,
@@ -24,6 +25,8 @@ from types import (
     ModuleType,
 )
 from typing import Any, Final, cast
+
+log = logging.getLogger("quorate")
 
 DEPTH_MAX: Final = 4
 """How many attributes, container items and helper functions are followed in a row."""
@@ -67,12 +70,16 @@ _CONTAINERS: Final[dict[type, Callable[[Any], Iterable[object]]]] = {
     list: vars(list)["__iter__"],
     tuple: vars(tuple)["__iter__"],
 }
-_SETUP_OPERATIONS: Final = ("RESUME", "COPY_FREE_VARS", "PUSH_NULL")
+_GLOBAL_READS: Final = ("LOAD_GLOBAL", "LOAD_NAME", "IMPORT_NAME")
+_ATTRIBUTE_READS: Final = ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR", "IMPORT_FROM")
 _OWN_PACKAGES: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.")
 
 
 def needs_loop(fn: Callable[..., Any], args: tuple[Any, ...] = ()) -> bool:
-    """Return whether `fn(*args)` is async or visibly uses an object that belongs to the loop."""
+    """Return whether `fn(*args)` is async or visibly uses an object that belongs to the loop.
+
+    The second case is logged once for each function.
+    """
     if type(fn) is FunctionType and fn.__code__.co_flags & inspect.CO_COROUTINE:
         return True
     while isinstance(fn, partial):
@@ -81,35 +88,21 @@ def needs_loop(fn: Callable[..., Any], args: tuple[Any, ...] = ()) -> bool:
         fn = fn.__call__
     if inspect.iscoroutinefunction(fn) or _is_own(getattr(fn, "__module__", None)):
         return True
-    return _only_calls_async(fn) or _Search(fn).finds([fn], frozenset(), 0, args)
-
-
-def _only_calls_async(fn: object) -> bool:
-    """Recognize `lambda: fetch(url)`, for which a thread would only add cost."""
-    if type(fn) is not FunctionType or not (path := _only_callee(fn.__code__)):
+    if not _Search(fn).finds([fn], frozenset(), 0, args):
         return False
-    cells = dict(zip(fn.__code__.co_freevars, fn.__closure__ or (), strict=True))
-    try:
-        found = cells[path[0]].cell_contents if path[0] in cells else fn.__globals__.get(path[0])
-    except ValueError:  # not assigned yet
-        return False
-    for name in path[1:]:
-        found = inspect.getattr_static(found, name, None)
-    return type(found) in (FunctionType, MethodType) and inspect.iscoroutinefunction(found)
+    code, name = getattr(fn, "__code__", None), getattr(fn, "__qualname__", type(fn).__name__)
+    warn_once(f"{name} ({code.co_filename}:{code.co_firstlineno})" if code else name)
+    return True
 
 
 @lru_cache(maxsize=1024)
-def _only_callee(code: CodeType) -> tuple[str, ...]:
-    """Return `("a", "b")` for a lambda whose body is the single call `a.b(...)`, else `()`."""
-    steps = [one for one in dis.get_instructions(code) if one.opname not in _SETUP_OPERATIONS]
-    calls = [at for at, one in enumerate(steps) if one.opname.startswith("CALL")]
-    is_single_call = code.co_name == "<lambda>" and calls == [len(steps) - 2]
-    if not is_single_call or any(one.is_jump_target for one in steps):
-        return ()
-    if steps[0].opname not in ("LOAD_GLOBAL", "LOAD_DEREF"):
-        return ()
-    attributes = takewhile(lambda one: one.opname in ("LOAD_ATTR", "LOAD_METHOD"), steps[1:])
-    return tuple(one.argval for one in (steps[0], *attributes))
+def warn_once(function: str) -> None:
+    """Log that the plain function with this description stays on the loop."""
+    log.warning(
+        "The plain function %s uses the event loop, so it runs on the loop instead of in a thread. "
+        "It must not block, and no timeout can interrupt it. Declare it with `async def`.",
+        function,
+    )
 
 
 class _Search:
@@ -148,10 +141,12 @@ class _Search:
             return self.finds(_parts(value, names), names, depth)
         if value.__module__ != self._module or inspect.iscoroutinefunction(value):
             return False
-        names = _names(value.__code__)
-        if not names.isdisjoint(_THREAD_AWARE):
+        global_names = _names(value.__code__, _GLOBAL_READS)
+        names = _names(value.__code__, _ATTRIBUTE_READS)  # the built-in `set` is not `Event.set`
+        if not _THREAD_AWARE.isdisjoint(names | global_names):
             return False
-        return self.finds([*_referents(value, names), *args], names, depth)
+        names |= global_names & {"RuntimeError"}  # for `_is_loop_bound`
+        return self.finds([*_referents(value, global_names), *args], names, depth)
 
 
 def _is_loop_bound(value: Any, names: frozenset[str]) -> bool:
@@ -181,14 +176,15 @@ def _is_own(module: object) -> bool:
 
 
 @lru_cache(maxsize=1024)
-def _names(code: CodeType) -> frozenset[str]:
-    """Return the global and attribute names in `code`, except those in nested async functions."""
+def _names(code: CodeType, operations: tuple[str, ...]) -> frozenset[str]:
+    """Return the names that `operations` read in `code`, except in nested async functions."""
+    own = [step.argval for step in dis.get_instructions(code) if step.opname in operations]
     nested = [
-        _names(one)
+        _names(one, operations)
         for one in code.co_consts
         if isinstance(one, CodeType) and not one.co_flags & inspect.CO_COROUTINE
     ]
-    return frozenset(code.co_names).union(*nested)
+    return frozenset(own).union(*nested)
 
 
 def _referents(fn: FunctionType, names: frozenset[str]) -> Iterator[object]:

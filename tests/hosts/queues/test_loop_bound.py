@@ -72,8 +72,6 @@ def test_functions_that_use_the_loop_stay_on_it():
             lambda: asyncio.get_running_loop().run_in_executor(None, print),
             lambda: loop.call_later(1, print),
             lambda: start(),
-            lambda: fetch(value=1),
-            lambda: event.wait(),
             lambda: events["a"][0].set(),
             lambda given=queue: given.put_nowait(1),
             lambda: db.execute("select 1"),
@@ -95,6 +93,10 @@ def test_other_functions_go_to_a_thread():
         functions = [
             *(print, str, [].append, flag.set, queue.put_nowait, Signal(flag)),
             *(has_loop, with_own_loop, logged(has_loop)),
+            lambda: fetch(value=1),  # its result is awaited on the loop
+            lambda: event.wait(),
+            lambda: set() if event.is_set() else None,  # not `event.set`
+            lambda: threading.Thread().start(),  # not the global `start`
             lambda: fetch(flag.wait()),
             lambda: asyncio.run(fetch()),
             lambda: fetch and flag.wait(),
@@ -104,6 +106,17 @@ def test_other_functions_go_to_a_thread():
             lambda: lazy.value,
         ]
         assert misplaced(functions, False) == []
+
+
+def test_a_plain_function_on_the_loop_is_logged_once(caplog):
+    event = asyncio.Event()
+    for _ in range(3):
+        assert needs_loop(lambda: event.set())
+        assert needs_loop(functools.partial(fetch, 1))
+        assert not needs_loop(lambda: event.is_set())
+    (message,) = caplog.messages
+    assert "logged_once.<locals>.<lambda>" in message
+    assert "test_loop_bound.py:" in message
 
 
 @on_three_hosts
