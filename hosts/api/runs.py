@@ -84,6 +84,8 @@ class Run(Struct):
     key: str | UnsetType | None = UNSET
     queued: Annotated[bool, Meta(description="It waits for a slot of its key")] | UnsetType = UNSET
     error_type: str | UnsetType | None = UNSET
+    parent: Annotated[str | None, Meta(description="The run whose child it is")] | UnsetType = UNSET
+    children: Annotated[list[str], Meta(description="Up to 100 child runs")] | UnsetType = UNSET
     answer: Value = UNSET
 
 
@@ -295,6 +297,7 @@ class TimelineEntry(Struct):
     error: str | None
     error_type: str | None
     traceback: str | None
+    children: Annotated[list[str], Meta(description="Up to 200 child runs that it started")]
 
 
 class Timeline(Run, kw_only=True):

@@ -19,6 +19,8 @@ def show(run: Mapping[str, Any]) -> str:
     given += [f"{name}={_value(one, run['args_cut'])}" for name, one in named.items()]
     call = f"{run['method']}({'…' if run['args'] is None else ', '.join(given)})"
     parts = [line(f"{run['id']}: {call} on {run['agent']}, {run['status']}")]
+    if parent := run.get("parent"):
+        parts.append(line(f"parent: {parent}"))
     if begins := run.get("delayed_until"):
         parts.append(f"delayed: it begins in {max(0.0, begins - run['now']):.1f} s")
     if warning := run.get("warning"):
@@ -59,6 +61,8 @@ def _rows(run: Mapping[str, Any], entry: Mapping[str, Any]) -> Iterator[tuple[ob
     for one in entry["failed_attempts"]:
         times = _times(run, one["started"], one["ended"])
         yield (*times, f"  attempt {one['attempt']}", "failed", None, _cut(one["error"]))
+    for child in entry.get("children", ()):
+        yield None, None, "  child run", None, None, child
 
 
 def _times(run: Mapping[str, Any], start: float | None, end: float | None) -> list[str | None]:

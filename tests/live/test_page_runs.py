@@ -144,6 +144,22 @@ async def long_lists(reader, cluster, expect):
     await expect(page.locator("#runs a").first).to_be_in_viewport()
 
 
+async def parents_and_children(reader, cluster, expect):
+    page, a = reader.page, cluster.hosts["a"]
+    call = a.agents.get(Orders, "orders:eu").bundle(2)
+    run = await a.runs.start(call, request_id="bundle", retry=AGAIN)
+    await run
+    children = [one for entry in (await run.timeline())["entries"] for one in entry["children"]]
+    await page.evaluate("narrow({ run: 'bundle' })")
+    await expect(page.locator("#steps .child a")).to_have_text(children)
+    await expect(page.locator("#parent")).to_have_count(0)
+    await reader.looks("run-parent")
+    await reader.presses("#steps .child a", children[1])
+    await expect(page.locator("#one h2")).to_have_text(children[1])
+    await reader.presses("#parent a", "bundle")
+    await expect(page.locator("#one h2")).to_have_text("bundle")
+
+
 async def charts_and_events(reader, cluster, expect):
     page, log = reader.page, cluster.hosts["a"].runtime.host_log
     log.tell("test.stack", STACK)
@@ -182,7 +198,8 @@ def test_runs_charts_and_events(tmp_path):
             await reader.page.goto(f"http://{cluster.hosts['a'].admin_address}/")
             await reader.signs_in(TOKENS["read"])
             slow = [long_lists] if os.environ.get("QUORATE_SOAK") == "1" else []
-            for scene in (the_list, single_runs, *slow, awkward_runs, charts_and_events):
+            runs = the_list, single_runs, *slow, awkward_runs, parents_and_children
+            for scene in (*runs, charts_and_events):
                 await scene(reader, cluster, expect)
 
     asyncio.run(scenario())

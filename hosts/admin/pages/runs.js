@@ -38,7 +38,6 @@ function steady(name, where, show, fits = () => true) {
 function runsView(all, place) {
   const { run, state, after, schedules } = place, agent = place.agent?.trim();
   const pattern = (place.pattern ?? "").trim().replace(/[[?]/g, "[$&]");  // only * is special
-  const runLink = id => link(id, { ...place, run: id, offset: "" });
   const call = one => [one.agent, " · ", one.method];
   const chosen = { agent, ...startedIn(place, all.at) }, counted = "run-counts" + query(chosen);
   const sort = /too many/.test(known(counted).error?.message) ? "id" : "newest";

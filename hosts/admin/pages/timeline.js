@@ -7,6 +7,7 @@ const LIBRARY_FRAME = /^[ |]*File ".*[\\/](quorate[\\/](hosts|core|consistency)|
 const ended = run => ["done", "failed", "cancelled"].includes(run.status);
 const lasting = seconds => seconds < 0.001 ? "<\u00a01\u00a0ms" : span(seconds);
 const cutValue = (value, isCut) => isCut ? [h("code", value), remark("(truncated)")] : json(value);
+const runLink = id => link(id, { ...here(), run: id, offset: "" });
 
 /** A folded stack trace. The frames of quorate and asyncio are folded again inside it. */
 function trace(summary, text, open = false) {
@@ -42,6 +43,7 @@ function oneRun(run) {
         : run.status == "done" ? cutValue(run.answer, run.answer_cut) : "")),
     h("div", facts({
       Call: [agentLink(run.agent), " · ", run.method, run.host && remark("on host " + run.host)],
+      Parent: run.parent && h("span", { id: "parent" }, runLink(run.parent)),
       Arguments: h("div", { id: "arguments" }, argumentsOf(run)),
       Started: [time(run.started), remark(`${ended(run) ? "took" : "open for"} ${lasting(took)}`)],
       Delayed: run.delayed_until && ["until ", time(run.delayed_until),
@@ -123,6 +125,7 @@ function entryRow(run, entry, bar, retryFrom) {
     h("div.track", { title: started && "Started at " + new Date(1000 * started).toLocaleTimeString() }, bars),
     h("span", started && end ? lasting(end - started) : NONE),
     h("div.more",
+      entry.children.map(id => h("div.child", h("span.faint", "child run "), runLink(id))),
       hasValue && h("div", cutValue(entry.value, entry.value_cut)),
       entry.error != null && h("div.wrong", foldedText(`${entry.error_type}: ${entry.error}`)),
       status == "backoff" && h("p", `Attempt ${attempts + 1} ${entry.until > run.now ? "in " + left : "is due"}. `,

@@ -7,6 +7,7 @@ child, so a child without a link does not exist. No I/O.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorate.core import codec
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
 LINKS_VERSION: Final = 9
 """From this command version on, every host keeps links and wakes the parent of an ended run."""
+DESCRIBED_CHILDREN_MAX: Final = 100
 
 
 class Link(NamedTuple):
@@ -71,6 +73,11 @@ def links_of(machine: Machine, id_: str) -> Iterator[tuple[str, Link]]:
     for record in machine.kv_rows(prefix, STEPS):
         if (link := link_of(read_step(record.value))) is not None and link.child:
             yield record.key[len(prefix) :], link
+
+
+def described_children(machine: Machine, id_: str) -> list[str]:
+    """Return the IDs of the children that the description of a run lists."""
+    return [link.child for _, link in islice(links_of(machine, id_), DESCRIBED_CHILDREN_MAX)]
 
 
 def open_children(machine: Machine, id_: str) -> dict[str, Link]:

@@ -24,6 +24,7 @@ from quorate.hosts.agents.runs.index import (
     id_of,
     position_of,
 )
+from quorate.hosts.agents.runs.links import described_children
 from quorate.hosts.agents.runs.rows import RUNS, STATUSES, RunRow, read_run, status_of
 from quorate.hosts.agents.runs.run import Run
 
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 Order = Literal["id", "newest"]
 FIELD_NAMES: Final = (
     "id agent method status started changed error suspended not_undone steps key queued error_type"
+    " parent children"
 )
 """The fields that a client receives with each run. They count towards the size of a page."""
 SLICE_STEPS: Final = 2000
@@ -146,9 +148,8 @@ class Listing:
                 if (run := self._matching(wanted, entry)) is None:
                     continue
                 id_ = id_of(entry)
-                fits = budget.take(
-                    (id_, run.agent, run.method, run.error, run.suspended, run.key, FIELD_NAMES)
-                )
+                own = id_, run.agent, run.method, run.error, run.suspended, run.key, FIELD_NAMES
+                fits = budget.take((*own, run.parent, described_children(group.machine, id_)))
                 if fits:
                     found.append(Run(group, id_))
                     last = entry

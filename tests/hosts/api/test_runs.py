@@ -70,3 +70,28 @@ def test_the_timeline_from_the_command_and_a_client(capsys: Capture) -> None:
             assert found["args"] == [b"tea"] and found["entries"][0]["name"] == "charge"
 
     in_shell(capsys, steps)
+
+
+def test_parents_and_children_are_linked(capsys: Capture) -> None:
+    async def steps(shell: Shell, host: Host) -> None:
+        agent = await host.agents.start(Orders, "orders")
+        await (await host.runs.start(agent.bundle(1), request_id="bundle"))
+        assert await shell.run("run", "get", "bundle", "--json") == 0
+        (child,) = json.loads(shell.out)["children"]
+        assert await shell.run("run", "get", child, "--json") == 0
+        assert json.loads(shell.out)["parent"] == "bundle"
+        assert await shell.run("run", "get", "bundle") == 0
+        assert child in shell.out
+        assert await shell.run("run", "list") == 0
+        assert child in shell.out
+        assert await shell.run("run", "timeline", "bundle") == 0
+        assert "child run" in shell.out and child in shell.out and "parent" not in shell.out
+        assert await shell.run("run", "timeline", child) == 0
+        assert "parent: bundle" in shell.out
+        async with quorate.connect(host.admin_address, **PATIENT) as client:
+            found = await client.runs.get("bundle").timeline()
+            assert found["children"] == found["entries"][0]["children"] == [child]
+            (listed,) = await client.runs.list(child)
+            assert listed.describe()["parent"] == "bundle"
+
+    in_shell(capsys, steps)

@@ -53,5 +53,9 @@ class Orders(quorate.Agent):
         for number in range(steps):
             await quorate.step(f"page {number}", self.note, number)
 
+    @quorate.durable
+    async def bundle(self, children):
+        await asyncio.gather(*(self.me.many(0) for _ in range(children)))
+
     async def note(self, number):
         return number

@@ -401,6 +401,21 @@ def test_concurrent_children_get_their_own_results():
     run_scenario(scenario())
 
 
+def test_the_ids_of_children_count_towards_the_size_of_a_page(monkeypatch):
+    async def body(agent, worker):
+        await asyncio.gather(*(worker.options(request_id=f"{n:0150}").work("x") for n in range(20)))
+
+    async def scenario():
+        async with family(body) as (_, host, run):
+            await run
+            await host.runs.start(host.agents.get(Worker, "worker").work("y"), request_id="q")
+            assert len(await host.runs.list("[pq]")) == 2
+            monkeypatch.setattr("quorate.core.pages.PAGE_BYTES_MAX", 3000)
+            assert len(await host.runs.list("[pq]")) == 1
+
+    run_scenario(scenario())
+
+
 def test_a_timeout_cancels_an_awaited_child_but_the_calls_own_timeout_does_not():
     async def body(agent, worker):
         with pytest.raises(TimeoutError):
