@@ -208,6 +208,10 @@ class LockLost(Refused):
     """The lock or leadership was lost, because its lease expired or was not renewed in time."""
 
 
+class AgentLost(Refused):
+    """An agent that was started with `link=True` died, so its owner's block was cancelled."""
+
+
 class Compacted(Refused):
     """The history at the requested revision is no longer available.
 

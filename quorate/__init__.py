@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from quorate.consistency.store.store import Store
     from quorate.core.errors import (
         AgentError,
+        AgentLost,
         AgentNotFound,
         BreakerOpen,
         Cancelled,
@@ -164,6 +165,7 @@ _HOMES = {
         "JobFailed",
         "JobLost",
         "AgentError",
+        "AgentLost",
         "AgentNotFound",
         "BreakerOpen",
         "Cancelled",
@@ -288,6 +290,7 @@ __all__ = [
     "KV",
     "Agent",
     "AgentError",
+    "AgentLost",
     "AgentNotFound",
     "BackupInfo",
     "Barrier",

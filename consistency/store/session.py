@@ -12,7 +12,8 @@ from typing import Protocol, Self
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
-from quorate.core.errors import UsageError
+from quorate.core.errors import QuorateError, UsageError
+from quorate.core.group.scope import CancelScope
 from quorate.core.misuse import needs_async_with
 
 
@@ -61,6 +62,7 @@ class Session:
         """The replica and past of the last successful coverage check. Replicas never regress."""
         self._closed = False
         self._on_close: list[Callable[[], Awaitable[object]]] = []
+        self._scope: CancelScope | None = None
         if token is not None:
             self._unread = check_shape(token)
             if keys.is_ready():
@@ -70,6 +72,9 @@ class Session:
 
     async def __aenter__(self) -> Self:
         await self.ready()
+        if self._scope is None:
+            self._scope = CancelScope()
+            self._scope.enter()
         return self
 
     async def __aexit__(
@@ -78,7 +83,26 @@ class Session:
         value: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self.close()
+        scope, self._scope = self._scope, None
+        try:
+            if scope is not None and (error := await scope.leave(kind)):
+                raise error
+        finally:
+            await self.close()
+
+    @property
+    def has_block(self) -> bool:
+        """Whether the session's `async with` block is running."""
+        return self._scope is not None
+
+    def interrupt(self, make_error: Callable[[], QuorateError]) -> None:
+        """Cancel the session's block, unless the session is closed.
+
+        Args:
+            make_error: Returns the error that the block then raises.
+        """
+        if self._scope is not None and not self._closed:
+            self._scope.trip(make_error)
 
     @property
     def closed(self) -> bool:

@@ -1,4 +1,4 @@
-"""Cancels a block when its lock or leadership is lost, in the manner of `asyncio.timeout`.
+"""Cancels a block when its lock, leadership or linked agent is lost, like `asyncio.timeout`.
 
 The task is cancelled once, and only that cancellation is converted to the given error. A
 cancellation from outside stays a cancellation.

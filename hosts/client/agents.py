@@ -25,6 +25,7 @@ from quorate.hosts.agents.messaging.dead_letters import DeadLetter, KeptLetter
 from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
+from quorate.hosts.agents.ownership.owner_links import check_link
 from quorate.hosts.client.calls import RemoteCalls
 from quorate.hosts.client.groups import RemoteGroups
 from quorate.hosts.client.jobs import RemoteJobs
@@ -75,6 +76,7 @@ class RemoteAgents(Agents):
         cls: Any,
         name: str,
         *,
+        link: bool = False,
         on_conflict: Policy = "fail",
         timeout: float | None = None,
         request_id: str | None = None,
@@ -82,6 +84,7 @@ class RemoteAgents(Agents):
         **start: Any,
     ) -> Any:
         check_name(name)
+        check_link(link, start.get("owner"))
         what, now = cls, self._way.clock.monotonic
         if isinstance(cls, Blueprint):
             what, timeout = BUILT_IN, timeout or START_S
@@ -90,6 +93,8 @@ class RemoteAgents(Agents):
         words = await Starting(self._kind(what)[0], start, self._owners).words(until)
         change = Change(timeout=max(0.0, until - now()), request_id=request_id, retry=retry)
         await self._way.order("agents.start", name, words, on_conflict, **change)
+        if link:
+            await self._owners.link(self, name, start["owner"], until)
         if on_conflict == "use_existing":
             self._check_args(cls, name, start.get("args"))
         return self._known(cls, name, None)

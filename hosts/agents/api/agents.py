@@ -47,6 +47,7 @@ from quorate.hosts.agents.directory.history import AgentHistory
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter
 from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.ownership.owner_links import check_link
 from quorate.hosts.agents.placement.demand import Demand
 from quorate.hosts.model import failed_starts
 from quorate.hosts.model.classes import BUILT_IN
@@ -270,6 +271,7 @@ class Agents:
         name: str,
         *,
         owner: Any = None,
+        link: bool = False,
         on_conflict: Policy = "fail",
         on_orphan: str = "stop",
         resources: Mapping[str, float] | None = None,
@@ -292,6 +294,8 @@ class Agents:
                 without `*`, a leading `~`, or leading or trailing whitespace.
             owner: An agent (proxy or name), a lease (or its ID), a session, an asyncio task, or a
                 list of these. The agent dies with its last owner. By default it has no owner.
+            link: Whether the agent's death cancels its owner's block, which then raises
+                `AgentLost`. The owner must be a session whose `async with` block is running.
             on_conflict: What to do if the name is in use. `"fail"` raises `NameTaken`.
                 `"use_existing"` adds the owners to the existing agent and returns its proxy.
                 `"replace"` stops the existing agent.
@@ -324,6 +328,7 @@ class Agents:
             Unavailable: The cluster did not answer in time.
         """
         check_name(name)
+        check_link(link, owner)
         _one_of("on_conflict", on_conflict, POLICIES)
         _one_of("on_orphan", on_orphan, ORPHANS)
         if partition is not None:
@@ -392,6 +397,8 @@ class Agents:
 
         left_s = max(0.0, until - self._now())
         await once.again(attempt, timeout=left_s, request_id=request, retry=retry)
+        if link:
+            await self._ownership.leases.link(self, name, cast(Any, owner), until)
         if on_conflict == "use_existing":
             self._check_args(cls, name, args)
         return cast(A, self._known(cls, name, None))
@@ -757,7 +764,7 @@ class Agents:
             cls: The class, its kind, a `Pool` or a `Supervisor`. If this is the only argument, it
                 is the agent's name.
             name: The name of the agent.
-            **start: The options of `start` to use if the agent must be started.
+            **start: The options of `start` to use if the agent must be started, except `link`.
 
         Returns:
             A proxy, which stays valid when the agent moves.
@@ -765,6 +772,8 @@ class Agents:
         Raises:
             UsageError: The name or the class definition is invalid.
         """
+        if "link" in start:
+            raise UsageError("get() takes no link=: use start() to link an agent to its owner")
         if cls and name:
             proxy = self._known(cls, check_name(name), start)
             self._check_args(cls, name, start.get("args"))

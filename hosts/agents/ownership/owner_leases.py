@@ -20,8 +20,10 @@ from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
+from quorate.core.retry import OutcomeTracker
 from quorate.core.shielding import shield
 from quorate.hosts.agents.ownership import reasons
+from quorate.hosts.agents.ownership.owner_links import AgentLookup, OwnerLink
 
 Owner = Session | asyncio.Task[Any]
 
@@ -36,12 +38,13 @@ PREFIX: Final = "owner/"
 class _Holding:
     """The lease and the description of one owner."""
 
-    __slots__ = ("granting", "lease", "text")
+    __slots__ = ("granting", "lease", "links", "text")
 
     def __init__(self, text: str) -> None:
         self.text = text
         self.lease: Lease | None = None
         self.granting: asyncio.Task[Lease] | None = None
+        self.links: dict[str, asyncio.Task[None]] = {}
 
 
 class OwnerLeases:
@@ -80,6 +83,18 @@ class OwnerLeases:
         lease = await shield(holding.granting)
         self._check(owner)  # the owner may have ended, and revoked the lease, meanwhile
         return lease
+
+    async def link(self, agents: AgentLookup, name: str, session: Session, until: float) -> None:
+        """Make the death of an agent that has started end its owner's block. See `OwnerLink`."""
+        with OutcomeTracker(may_be_applied=True):
+            lease = await self.lease_of(session, until)
+        links = self._held[session].links
+        if name not in links:
+            link = OwnerLink(agents, name, session, lease)
+            links[name] = self._spawn(link.run())
+            left_s = until - self._group.clock.monotonic()
+            waits = (link.watching, links[name])
+            await asyncio.wait(waits, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
 
     def _text(self, owner: Owner) -> str:
         if isinstance(owner, Session):
@@ -129,6 +144,8 @@ class OwnerLeases:
         holding = self._held.pop(owner, None)
         if holding is None:
             return
+        for link in holding.links.values():
+            link.cancel()
         lease = holding.lease
         with suppress(QuorateError):  # the lease is no longer renewed, so it expires
             if lease is None and holding.granting is not None:

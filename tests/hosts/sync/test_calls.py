@@ -114,6 +114,15 @@ def test_a_lost_lock_ends_the_calls_of_its_block(host):
     assert host.kv.get("stale") is None
 
 
+def test_the_death_of_a_linked_agent_ends_the_block(either):
+    cluster, name = either
+    with pytest.raises(quorate.AgentLost, match="sold"), cluster.session() as session:
+        cluster.agents.start(Shop, f"linked:{name}", owner=session, link=True)
+        with pytest.raises(quorate.AgentLost):
+            cluster.agents.stop(f"linked:{name}", "sold")
+            cluster.kv.watch("never").next(120)
+
+
 def test_ctrl_c_gives_the_place_in_line_up(host, client):
     main = threading.get_ident()
 
