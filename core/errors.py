@@ -397,8 +397,8 @@ class RemovedFromCluster(NotCommitted):
 class Timeout(NotCommitted, TimeoutError):
     """The deadline passed, and the call had no effect.
 
-    The call was a read, or a write that was never sent or was always rejected. After a drain, or a
-    start whose agent is still starting, `outcome` is `unknown`.
+    The call was a read, or a write that was never sent or was always rejected. After a drain, an
+    arrival at a barrier, or a start whose agent is still starting, `outcome` is `unknown`.
     """
 
     retry_after: float | None = None

@@ -93,7 +93,8 @@ class Barrier:
             The caller's position in the round, from 0 for the first arrival to `parties - 1`.
 
         Raises:
-            Timeout: Not all parties arrived in time. The caller no longer counts as waiting.
+            Timeout: Not all parties arrived in time. The arrival is withdrawn in the background.
+                A round may still count it until then, so the outcome is `unknown`.
             Refused: A later call with the same `party` replaced this one.
             UsageError: Other callers are waiting with a different number of parties.
             OutcomeUnknown: The caller was out of contact for too long to be able to tell whether
@@ -101,19 +102,20 @@ class Barrier:
         """
         if party is not None:
             check_parts.text("party", party, PARTY_BYTES_MAX)
-        try:
-            async with asyncio.timeout(None if timeout is None else self._way.seconds(timeout)):
-                while True:
-                    if (place := await self._attend(party)) is not None:
-                        return place % self.parties
-        except TimeoutError as error:
-            if isinstance(error, QuorateError):
-                raise
-            raise Timeout(
-                f"{self._rows.what}: not all {self.parties} parties arrived within {timeout:g} s"
-            ) from None
+        timeout_s = None if timeout is None else self._way.seconds(timeout)
+        with OutcomeTracker() as outcome:
+            try:
+                async with asyncio.timeout(timeout_s):
+                    while (place := await self._attend(party, outcome)) is None:
+                        outcome.may_be_applied = False  # the arrival ended without a round
+                    return place % self.parties
+            except TimeoutError as error:
+                if isinstance(error, QuorateError):
+                    raise
+                text = f"not all {self.parties} parties arrived within {timeout:g} s"
+                raise Timeout(f"{self._rows.what}: {text}") from None
 
-    async def _attend(self, party: str | None) -> int | None:
+    async def _attend(self, party: str | None, outcome: OutcomeTracker) -> int | None:
         """Wait under one lease. Return the position in the row `round`, or None if the lease
         ends.
         """
@@ -126,13 +128,12 @@ class Barrier:
         place, here = None, claims.gatherings.setdefault((self.name, self.parties), Gathering())
         here.present += 1
         try:
-            with OutcomeTracker() as outcome:
-                if await self._arrive(part, lease, outcome):
-                    outcome.may_be_applied = True  # others may count this party from now on
-                    here.unseen.add(lease.id)
-                    async with here.looking:
-                        await self._with_retries(lambda: self._let_through(lease.id, here.unseen))
-                    place = await self._wait_named(changes, part, lease.id)
+            if await self._arrive(part, lease, outcome):
+                outcome.may_be_applied = True  # others may count this party from now on
+                here.unseen.add(lease.id)
+                async with here.looking:
+                    await self._with_retries(lambda: self._let_through(lease.id, here.unseen))
+                place = await self._wait_named(changes, part, lease.id)
         finally:
             leaving = claims.leases.drop(lease)
             here.unseen.discard(lease.id)
@@ -170,6 +171,9 @@ class Barrier:
                 await rows.write(row, given=[rows.not_on(part, lease.id)])
             except QuorateError as error:
                 outcome.record(error)
+                raise
+            except asyncio.CancelledError:  # the deadline passed while the write was in flight
+                outcome.may_be_applied = True
                 raise
 
         try:

@@ -16,7 +16,7 @@ from quorate.core.group.once import Change
 from quorate.core.group.rows import check_number
 from quorate.core.machine import commands, results
 from quorate.core.pages import LocalPages, Page, Pages, paged
-from quorate.core.retry import Retry
+from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
 from quorate.hosts.agents.runs import collecting
@@ -389,8 +389,9 @@ class Runs:
         """Wait for the result of a call that started a run. Raises `RunStarted` at its timeout."""
         limit = asyncio.timeout((options or {}).get("timeout"))
         try:
-            async with limit:
-                return await self.known(started.run, options)
+            with OutcomeTracker(may_be_applied=True):  # the run has started
+                async with limit:
+                    return await self.known(started.run, options)
         except TimeoutError:
             if limit.expired():
                 raise started from None

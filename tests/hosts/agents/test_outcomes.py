@@ -10,17 +10,27 @@ from typing import Any
 import pytest
 
 import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group.rows import Rows
 from quorate.core.lasting import LastingErrors
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.queues.retries import with_retries
 from tests.hosts.agents.conftest import World, until
-from tests.scenarios import run_scenario
+from tests.hosts.agents.runs.hosts import pause
+from tests.scenarios import FAST, run_scenario
 
 
 class Checkout(quorate.Agent):
     async def pay(self) -> None:
         await self.stop("paid")
+
+
+class Order(quorate.Agent):
+    @quorate.durable
+    async def place(self) -> None:
+        await quorate.receive("go")
+        raise quorate.NotFound("no such item")
 
 
 class SlowStarter(quorate.Agent):
@@ -125,3 +135,56 @@ def test_a_start_that_times_out_may_still_succeed(world: World) -> None:
         assert raised.value.outcome == "not_applied", "the message was never sent"
 
     world.run(scenario())
+
+
+@pytest.mark.parametrize("expected", [quorate.Stopped, quorate.NotFound])
+def test_a_call_whose_run_has_started_may_be_applied(expected: type) -> None:
+    async def scenario() -> None:
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            for host in cluster.hosts.values():
+                host.agents.register(Order)
+                await host.agents.ready(30)
+            a = cluster.hosts["a"]
+            order = await a.agents.start(Order, "order", hints={"host": "b"})
+            call = asyncio.ensure_future(order.place())
+            await pause(10)  # the call now waits for the run, no longer for the agent's reply
+            (run,) = await a.runs.list()
+            await (cluster.stop_host("a") if expected is quorate.Stopped else run.send("go"))
+            await call
+
+    error = error_of(scenario())
+    assert isinstance(error, expected)
+    assert error.outcome == "unknown"
+
+
+@pytest.mark.parametrize(("stage", "outcome"), [("before", "not_applied"), ("after", "unknown")])
+def test_a_barrier_times_out_around_the_arrival(stage: str, outcome: str) -> None:
+    async def scenario() -> None:
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            if stage == "before":
+                await cluster.kill("b")
+                await cluster.kill("c")
+            await cluster.hosts["a"].barrier("two", 2).wait(timeout=2)
+
+    error = error_of(scenario())
+    assert (type(error), error.outcome) == (quorate.Timeout, outcome)
+
+
+def test_a_barrier_times_out_while_the_arrival_is_in_flight(monkeypatch) -> None:
+    write = Rows.write
+
+    async def unanswered(*args: Any, **options: Any) -> None:
+        await write(*args, **options)
+        await pause(3)
+
+    monkeypatch.setattr(Rows, "write", unanswered)
+    test_a_barrier_times_out_around_the_arrival("after", "unknown")
+
+
+def test_injected_bug_a_started_run_or_an_arrival_is_forgotten(monkeypatch) -> None:
+    monkeypatch.setattr(OutcomeTracker, "__exit__", lambda *_: None)
+    for expected in (quorate.Stopped, quorate.NotFound):
+        with pytest.raises(AssertionError, match="not_applied"):
+            test_a_call_whose_run_has_started_may_be_applied(expected)
+    with pytest.raises(AssertionError, match="not_applied"):
+        test_a_barrier_times_out_around_the_arrival("after", "unknown")
