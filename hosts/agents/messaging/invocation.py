@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Coroutine, Generator
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import RunStarted, UsageError
+from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.messaging.reader import Stream
 from quorate.hosts.model.generators import STREAM
 
@@ -104,8 +105,9 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
             self._pieces = calls.runs.known(self._started.run, options).pieces(after=self.cursor)
         limit = asyncio.timeout((options or {}).get("timeout"))
         try:
-            async with limit:
-                return await anext(self._pieces)
+            with OutcomeTracker(may_be_applied=True):  # the run has started
+                async with limit:
+                    return await anext(self._pieces)
         except TimeoutError:
             if limit.expired():
                 raise self._started from None

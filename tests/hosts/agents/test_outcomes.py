@@ -138,7 +138,8 @@ def test_a_start_that_times_out_may_still_succeed(world: World) -> None:
 
 
 @pytest.mark.parametrize("expected", [quorate.Stopped, quorate.NotFound])
-def test_a_call_whose_run_has_started_may_be_applied(expected: type) -> None:
+@pytest.mark.parametrize("streams", [False, True])
+def test_a_call_whose_run_has_started_may_be_applied(expected: type, streams: bool) -> None:
     async def scenario() -> None:
         async with VirtualCluster.local(3, **FAST) as cluster:
             for host in cluster.hosts.values():
@@ -146,7 +147,7 @@ def test_a_call_whose_run_has_started_may_be_applied(expected: type) -> None:
                 await host.agents.ready(30)
             a = cluster.hosts["a"]
             order = await a.agents.start(Order, "order", hints={"host": "b"})
-            call = asyncio.ensure_future(order.place())
+            call = asyncio.ensure_future(anext(order.place()) if streams else order.place())
             await pause(10)  # the call now waits for the run, no longer for the agent's reply
             (run,) = await a.runs.list()
             await (cluster.stop_host("a") if expected is quorate.Stopped else run.send("go"))
@@ -185,6 +186,8 @@ def test_injected_bug_a_started_run_or_an_arrival_is_forgotten(monkeypatch) -> N
     monkeypatch.setattr(OutcomeTracker, "__exit__", lambda *_: None)
     for expected in (quorate.Stopped, quorate.NotFound):
         with pytest.raises(AssertionError, match="not_applied"):
-            test_a_call_whose_run_has_started_may_be_applied(expected)
+            test_a_call_whose_run_has_started_may_be_applied(
+                expected, streams=expected is quorate.Stopped
+            )
     with pytest.raises(AssertionError, match="not_applied"):
         test_a_barrier_times_out_around_the_arrival("after", "unknown")
