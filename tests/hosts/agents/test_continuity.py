@@ -11,6 +11,14 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.hosts.agents.activation.activation import Activation
+from quorate.hosts.agents.activation.activations import Activations
+from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.agents.health.health import Track
+from quorate.hosts.agents.health.supervisor import Supervisor
+from quorate.hosts.agents.messaging import deadlocks, inbox
+from quorate.hosts.agents.migration import quiesce
+from quorate.hosts.model.lifecycle import Happening
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -173,3 +181,83 @@ async def test_describe_shows_unresponsive_before_and_after_the_restart(cluster,
     assert findings == {"unresponsive"}
     assert shown["health"]["findings"] == []
     assert shown["last_failure"]["reason"].startswith("unresponsive: ")
+
+
+# --- injected bugs --------------------------------------------------------------------------------
+
+
+def stop_with_the_mailbox(self: Any, activation: Activation, reason: str) -> None:
+    activation.become(Happening.STOPS)
+    self._spawn(self._stop_binding(activation, reason))
+
+
+def starting_proxy(self: Any, cls: Any, name: str, start: Any, known: Any = Agents._known) -> Any:
+    return known(self, cls, name, start or {})
+
+
+BUGS = {
+    "a message to a dead agent fails": (
+        (inbox, "AgentNotFound", quorate.Moved),
+        test_a_call_after_a_self_stop_starts_a_new_agent,
+        quorate.AgentNotFound,
+    ),
+    "a self-stop fails the mailbox": (
+        (Activations, "on_stops_itself", stop_with_the_mailbox),
+        test_messages_that_wait_behind_a_self_stop_start_a_new_agent,
+        (quorate.AgentNotFound, AssertionError),
+    ),
+    "every proxy starts its agent": (
+        (Agents, "_known", starting_proxy),
+        test_a_proxy_without_a_class_starts_no_agent,
+        pytest.fail.Exception,
+    ),
+    "a drain does not wait for shared calls": (
+        (Activation, "long_turns", Activation.streams),
+        test_a_long_shared_call_fails_no_call_during_a_stop,
+        quorate.QuorateError,
+    ),
+    "a move stays paused while callers wait": (
+        (quiesce, "_has_urgent_message", lambda activation: False),
+        test_a_move_ends_a_shared_call_that_outlasts_it,
+        quorate.QuorateError,
+    ),
+    "a move ends no shared call": (
+        (Activation, "end_streams", lambda self, why: None),
+        test_a_move_ends_a_shared_call_that_outlasts_it,
+        quorate.Unavailable,
+    ),
+    "a move resumes the agent at once": (
+        (quiesce, "_has_urgent_message", lambda activation: True),
+        test_overlapping_short_shared_calls_do_not_delay_a_move,
+        AssertionError,
+    ),
+    "a shared method waits in a cycle": (
+        (Activation, "may_overtake", lambda self, message: False),
+        test_a_shared_method_answers_a_cycle_through_on_activate,
+        quorate.QuorateError,
+    ),
+    "a cycle with a shared method fails another ask": (
+        (deadlocks, "NO_ASKER", ""),
+        test_no_ask_fails_in_a_cycle_that_has_a_shared_method,
+        quorate.CircularAsk,
+    ),
+    "an overdue turn is not shown": (
+        (Track, "findings", []),
+        test_describe_shows_unresponsive_before_and_after_the_restart,
+        AssertionError,
+    ),
+    "the reason of a restart is forgotten": (
+        (Supervisor, "last_failure", lambda self, name, life: None),
+        test_describe_shows_unresponsive_before_and_after_the_restart,
+        KeyError,
+    ),
+}
+"""Bug -> (the patch, the test that catches it, how that test fails)."""
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_an_injected_bug_is_caught(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    patch, test, failure = BUGS[bug]
+    monkeypatch.setattr(*patch)
+    with pytest.raises(failure):
+        test()
