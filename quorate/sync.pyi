@@ -485,6 +485,7 @@ class Agents:
         name: str,
         *,
         owner: Any = None,
+        link: bool = False,
         on_conflict: Policy = "fail",
         on_orphan: str = "stop",
         resources: Mapping[str, float] | None = None,
@@ -862,6 +863,9 @@ class Session:
         value: BaseException | None,
         trace: TracebackType | None,
     ) -> None: ...
+    @property
+    def has_block(self) -> bool: ...
+    def interrupt(self, make_error: Callable[[], QuorateError]) -> None: ...
     @property
     def closed(self) -> bool: ...
     def when_closed(self, listener: Callable[[], Any]) -> None: ...
