@@ -42,6 +42,7 @@ from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.runs.admitting import Admissions
+from quorate.hosts.agents.runs.child_calls import RUN_CALLS
 from quorate.hosts.agents.runs.collecting import RunCollector
 from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.orphans import OrphanedRuns
@@ -198,7 +199,7 @@ class Parts:
         self.schedules = Schedules(world)
         self.run_index = RunIndex(world.group)
         self.runs = Runs(world, self.runs_here, self.schedules, self.directory, self.run_index)
-        self.calls.runs = self.runs
+        self.calls.runs, self.calls.run_calls = self.runs, RUN_CALLS
         self.jobs = Jobs(world.group)
         self.jobs_maintenance = Maintenance(world, self.jobs)
         self.job_outbox = JobOutbox(world, self.jobs)

@@ -29,6 +29,7 @@ from quorate.hosts.agents.messaging.guaranteed import SENT
 from quorate.hosts.agents.messaging.known import KNOWN, Known, StartedRuns, taken_out
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.repeats import Repeats, Requested, is_repeated
+from quorate.hosts.agents.runs.child_calls import RUN_CALLS
 from quorate.hosts.client import frames
 from quorate.hosts.client.exchange import Exchange
 from quorate.hosts.client.link import log
@@ -114,7 +115,7 @@ class RemoteCalls:
     def __init__(self, way: RemoteTransport, runs: StartedRuns) -> None:
         link = self._link = way.link
         self._now = way.clock.monotonic
-        self.runs = runs
+        self.runs, self.run_calls = runs, RUN_CALLS
         self._repeats = Repeats(link.loop, link.rng, link.timeout_s, self.ask)
         self.named = self._repeats.named
         self._lines: dict[str, deque[_Held]] = {}

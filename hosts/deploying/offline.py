@@ -15,6 +15,7 @@ from quorate.consistency.store.views import View
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.agents.runs.child_calls import RUN_CALLS
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.keys import Keys, scope_of
 from quorate.hosts.agents.state.logs import AgentKeys
@@ -139,7 +140,9 @@ class OfflineActivation:
             return None if found is None else found.methods.get(method)
 
         # A tell has no result, so the replay takes the same path without it.
-        calls = _Absent(self._refuse, "calls an agent", method_of=method_of, tell=_ignore)
+        calls = _Absent(
+            self._refuse, "calls an agent", method_of=method_of, tell=_ignore, run_calls=RUN_CALLS
+        )
         agents = _Agents(classes, calls, self._refuse)
         services = _Absent(self._refuse, "uses its host", agents=agents, method_of=method_of)
         self.host = SimpleNamespace(services=services)

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
+    from quorate.hosts.agents.messaging.run_calls import RunCalls
     from quorate.hosts.model.classes import Classes
     from quorate.hosts.model.environment import AgentWorld
 
@@ -107,6 +108,7 @@ class Calls:
         self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
         self.tell_host_of = giving_up.tell_host_of
         self.guaranteed = Guaranteed(world, directory, self.ask, dead_letters)
+        self.run_calls: RunCalls
         self.runs: StartedRuns
         self.dispatch, self.forget = self.finder.dispatch, self.finder.forget
 

@@ -11,8 +11,6 @@ from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.options import with_options
-from quorate.hosts.agents.runs.child_calls import ChildCall, check_unrecorded, tell_once
-from quorate.hosts.agents.runs.steps import is_in_run
 from quorate.hosts.model.durable import manner_of
 
 if TYPE_CHECKING:
@@ -109,6 +107,7 @@ class Tells(_Names):
     def _method(self, method: str) -> Any:
         tell, name, options = self._calls.tell, self._name, self._asked(method)
         to = self._calls, name, method, options
+        is_in_run, _, tell_once, _ = self._calls.run_calls
 
         def send(*args: Any, **kwargs: Any) -> None:
             if is_in_run() and tell_once(to, args, kwargs, durable=self._is_durable(method)):
@@ -123,6 +122,7 @@ class Asks(_Names):
 
     def _method(self, method: str) -> Any:
         ask, name, options = self._calls.ask, self._name, self._asked(method)
+        is_in_run, _, _, check_unrecorded = self._calls.run_calls
 
         def send(*args: Any, **kwargs: Any) -> Pending:
             if is_in_run() and self._is_durable(method):
@@ -144,10 +144,11 @@ class AgentProxy(_Names):
     def _method(self, method: str) -> Any:
         calls, name, options = self._calls, self._name, self._asked(method)
         to, ask = (calls, name, method, options), calls.ask
+        is_in_run, child_call, _, _ = calls.run_calls
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
             if is_in_run() and (known is None or known.durable is not None):
-                return ChildCall(to, args, kwargs, known, detached=self._detached)
+                return child_call(to, args, kwargs, known, detached=self._detached)
             return Invocation(to, args, kwargs)
 
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`

@@ -10,24 +10,51 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
+from contextvars import ContextVar
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from quorate.core.errors import UsageError
+from quorate.hosts.agents.runs.children import Children, ChildStart, WaitingStep
 from quorate.hosts.agents.runs.links import Link, link_of
 from quorate.hosts.agents.runs.replay.strands import digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
-from quorate.hosts.agents.runs.steps import StepCall, current_run, current_step
+from quorate.hosts.agents.runs.steps import StepCall, current_run
 from quorate.hosts.model.durable import fitting_id
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.group.once import Change
-    from quorate.hosts.agents.runs.children import Children, ChildStart
-    from quorate.hosts.agents.runs.doing import Job
-    from quorate.hosts.agents.runs.replay.body import Body
+    from quorate.hosts.agents.runs.pieces import Voice
+    from quorate.hosts.agents.runs.replay.history import History
+    from quorate.hosts.agents.runs.replay.sequencer import Sequencer
 
 Put = Callable[["Change"], Awaitable[object]]
+
+
+class Job(WaitingStep, Protocol):
+    """The part of `doing.Job` that a scope uses."""
+
+    name: str
+    call: StepCall
+    failures: int
+    scope: StepScope | None
+
+
+class Body(Protocol):
+    """The part of `replay.body.Body` that a scope uses."""
+
+    history: History
+    sequencer: Sequencer
+
+    async def step(self, name: str, call: StepCall, /) -> Any: ...
+    def is_recorded(self, name: str, /) -> bool: ...
+
+
+current_step: ContextVar[tuple[Children, Job, Voice, Turn | None] | None] = ContextVar(
+    "quorate_step", default=None
+)
+"""Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
 
 
 class Child(NamedTuple):

@@ -12,15 +12,17 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from quorate.core.errors import RunStarted, UsageError
 from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
+from quorate.hosts.agents.messaging.run_calls import RunCalls
 from quorate.hosts.agents.runs.call_scopes import (
     BodyScope,
     Child,
     StepScope,
     content_of,
     current_scope,
+    current_step,
 )
 from quorate.hosts.agents.runs.children import ChildArguments, ChildStart
-from quorate.hosts.agents.runs.steps import current_run, current_step
+from quorate.hosts.agents.runs.steps import current_run, is_in_run
 from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.names import check_durable
@@ -68,7 +70,7 @@ def tell_once(to: To, args: tuple[Any, ...], kwargs: dict[str, Any], *, durable:
     is_once = (to[3] or {}).get("delivery") == "exactly_once" or (durable and is_in_body)
     if not is_once or current_turn.get() is not None:
         return False
-    tell = partial(copy_context().run, _tell_once, to, args, kwargs)
+    tell = partial(copy_context().run, partial(_tell_once, to, args, kwargs))
     return tell() if is_in_body or step is None else step[0].own_loop.call(tell)  # from any thread
 
 
@@ -115,7 +117,7 @@ class ChildCall(Invocation):
         check_durable(agent, method)
         body, known = _parts(self._to, args, self._kwargs)
         start = ChildStart(calls.common_name(agent, method, options), body, known.starts)
-        asked_id = options.get("request_id", "")
+        asked_id = str(options.get("request_id", ""))
         id_ = asked_id and check_id(id_ or asked_id)
         return Child(agent, start, asked_id, id_, self._detached, 0.0, options.get("timeout"))
 
@@ -148,7 +150,7 @@ class ChildCall(Invocation):
                 raise
         child = self._child(args, id_)
         value = await scope.call(scope.name(self._to[2], child.content, child.asked_id), child)
-        known: Known | None = (self._to[3] or {}).get(KNOWN)
+        known = cast("Known | None", (self._to[3] or {}).get(KNOWN))
         return value if known is None or known.signature is None else known.signature.made(value)
 
     async def __anext__(self) -> Any:
@@ -189,6 +191,9 @@ class ChildCall(Invocation):
             return True
 
         return (*to[:3], options), args, ChildArguments(kwargs, start)
+
+
+RUN_CALLS: Final = RunCalls(is_in_run, ChildCall, tell_once, check_unrecorded)
 
 
 def _probed_id(started: RunStarted) -> str:

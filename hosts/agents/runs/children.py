@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core import tracing
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
@@ -42,16 +42,20 @@ from quorate.hosts.model.turn import current_turn
 if TYPE_CHECKING:
     from quorate.core.machine.records import KvRecord
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.api.agent import AgentServices
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.agents.messaging.known import Starts
-    from quorate.hosts.agents.runs.doing import Job
     from quorate.hosts.agents.runs.journal import Journal
 
 CALL_S: Final = 5.0
 AGAIN_S: Final = 0.1
 MESSAGES: Final = "messages"
 """Stands for the name of a link in the queue of all messages, which keep their order."""
+
+
+class WaitingStep(Protocol):
+    """A step that can wait for a child: see `doing.Job`."""
+
+    waits_until_ms: Callable[[], int | None] | None
 
 
 class ChildStart(NamedTuple):
@@ -89,7 +93,7 @@ class Children:
         self._group = self._world.group
         self._machine = self._group.machine
         self.own_loop = self._group.own_loop
-        self._services: AgentServices = activation.host.services
+        self._services = activation.host.services
         self._runs = self._services.runs
         self.pending: dict[str, asyncio.Task[None]] = {}
         """The last unfinished operation on each link."""
@@ -263,7 +267,7 @@ class Children:
 
     # --- waiting ----------------------------------------------------------------------------------
 
-    async def result(self, name: str, timeout_s: float | None, job: Job | None) -> Any:
+    async def result(self, name: str, timeout_s: float | None, job: WaitingStep | None) -> Any:
         """Wait for the end of a child, and return its plain result or raise its error.
 
         Args:

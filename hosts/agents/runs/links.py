@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 LINKS_VERSION: Final = 9
 """From this command version on, every host keeps links and wakes the parent of an ended run."""
-DESCRIBED_CHILDREN_MAX: Final = 100
+DESCRIBED_CHILD_RUNS_MAX: Final = 100
 
 
 class Link(NamedTuple):
@@ -77,7 +77,7 @@ def links_of(machine: Machine, id_: str) -> Iterator[tuple[str, Link]]:
 
 def described_children(machine: Machine, id_: str) -> list[str]:
     """Return the IDs of the children that the description of a run lists."""
-    return [link.child for _, link in islice(links_of(machine, id_), DESCRIBED_CHILDREN_MAX)]
+    return [link.child for _, link in islice(links_of(machine, id_), DESCRIBED_CHILD_RUNS_MAX)]
 
 
 def open_children(machine: Machine, id_: str) -> dict[str, Link]:

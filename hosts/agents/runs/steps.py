@@ -26,11 +26,7 @@ from quorate.core.errors import UsageError
 from quorate.core.retry import Retry, retry_of
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.runs.call_scopes import BodyScope
-    from quorate.hosts.agents.runs.children import Children
-    from quorate.hosts.agents.runs.doing import Job
-    from quorate.hosts.agents.runs.pieces import EventChannel, Voice
-    from quorate.hosts.model.turn import Turn
+    from quorate.hosts.agents.runs.pieces import EventChannel
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -59,7 +55,7 @@ class Steps(Protocol):
     """Returns the run's "events" channel, or None if this execution writes nothing."""
 
     @property
-    def calls(self) -> BodyScope: ...
+    def calls(self) -> Any: ...  # a `BodyScope`, whose module imports this one
     def section(self, label: str, /) -> AbstractContextManager[str]: ...
     async def step(self, name: str, call: StepCall, /) -> Any: ...
     async def receive(self, name: str, kind: Any, timeout_s: float | None, /) -> Any: ...
@@ -76,10 +72,6 @@ current_voice: ContextVar[Callable[[object], Awaitable[None]] | None] = ContextV
     "quorate_voice", default=None
 )
 """Set while a step runs. It receives the items that the step emits."""
-current_step: ContextVar[tuple[Children, Job, Voice, Turn | None] | None] = ContextVar(
-    "quorate_step", default=None
-)
-"""Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
 last_step: ContextVar[str] = ContextVar("quorate_last_step", default="")
 """The last step whose result this task, or its parent task, received."""
 

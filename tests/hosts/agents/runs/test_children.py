@@ -685,7 +685,7 @@ async def nothing(*_):
         ("runs.children.Children.cancel_all", nothing, lambda: cancels_first(started)),
         ("runs.children._attempt_of", lambda _: 0, lambda: retries(awaited)),
         ("runs.collecting.open_key", lambda *_: "", lambda: unloads(awaited)),
-        ("messaging.proxy.tell_once", lambda *_, **__: False, sends_once),
+        ("runs.child_calls._tell_once", lambda *_: False, sends_once),
     ],
 )
 def test_an_injected_bug_is_found(monkeypatch, target, bug, scenario):
