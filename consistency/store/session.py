@@ -12,7 +12,7 @@ from typing import Protocol, Self
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
-from quorate.core.errors import QuorateError, UsageError
+from quorate.core.errors import AgentLost, UsageError
 from quorate.core.group.scope import CancelScope
 from quorate.core.misuse import needs_async_with
 
@@ -52,6 +52,8 @@ class Session:
         ```
     """
 
+    _scope: CancelScope | None = None
+
     def __init__(self, keys: SessionKeys, token: bytes | None = None) -> None:
         self._keys = keys
         self._vector: dict[int, int] = {}
@@ -62,7 +64,6 @@ class Session:
         """The replica and past of the last successful coverage check. Replicas never regress."""
         self._closed = False
         self._on_close: list[Callable[[], Awaitable[object]]] = []
-        self._scope: CancelScope | None = None
         if token is not None:
             self._unread = check_shape(token)
             if keys.is_ready():
@@ -95,14 +96,15 @@ class Session:
         """Whether the session's `async with` block is running."""
         return self._scope is not None
 
-    def interrupt(self, make_error: Callable[[], QuorateError]) -> None:
-        """Cancel the session's block, unless the session is closed.
+    def lose_agent(self, name: str, why: str) -> None:
+        """Cancel the session's block with `AgentLost`, unless the session is closed.
 
         Args:
-            make_error: Returns the error that the block then raises.
+            name: The name of the linked agent.
+            why: The reason, for the error message.
         """
         if self._scope is not None and not self._closed:
-            self._scope.trip(make_error)
+            self._scope.trip(lambda: AgentLost(f"agent {name!r} is lost: {why}"))
 
     @property
     def closed(self) -> bool:

@@ -102,10 +102,9 @@ class Barrier:
         """
         if party is not None:
             check_parts.text("party", party, PARTY_BYTES_MAX)
-        timeout_s = None if timeout is None else self._way.seconds(timeout)
         with OutcomeTracker() as outcome:
             try:
-                async with asyncio.timeout(timeout_s):
+                async with asyncio.timeout(None if timeout is None else self._way.seconds(timeout)):
                     while (place := await self._attend(party, outcome)) is None:
                         outcome.may_be_applied = False  # the arrival ended without a round
                     return place % self.parties

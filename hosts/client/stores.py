@@ -56,7 +56,6 @@ class RemoteSession(Session):
         self._turn = asyncio.Lock()
         self._closed = False
         self._on_close = []
-        self._scope = None
 
     @property
     def token(self) -> bytes:

@@ -19,11 +19,12 @@ from quorate.core.errors import OwnerDead, QuorateError, Timeout
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
+from quorate.core.machine.agent_owners import lease_owner
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker
 from quorate.core.shielding import shield
 from quorate.hosts.agents.ownership import reasons
-from quorate.hosts.agents.ownership.owner_links import AgentLookup, OwnerLink
+from quorate.hosts.agents.ownership.owner_links import run_link
 
 Owner = Session | asyncio.Task[Any]
 
@@ -84,17 +85,15 @@ class OwnerLeases:
         self._check(owner)  # the owner may have ended, and revoked the lease, meanwhile
         return lease
 
-    async def link(self, agents: AgentLookup, name: str, session: Session, until: float) -> None:
-        """Make the death of an agent that has started end its owner's block. See `OwnerLink`."""
+    async def link(self, agents: Any, name: str, session: Session, until: float) -> None:
+        """Make the death of an agent that has started end its owner's block. See `run_link`."""
         with OutcomeTracker(may_be_applied=True):
+            page = await agents.list(prefix=name, limit=1)
             lease = await self.lease_of(session, until)
-        links = self._held[session].links
-        if name not in links:
-            link = OwnerLink(agents, name, session, lease)
-            links[name] = self._spawn(link.run())
-            left_s = until - self._group.clock.monotonic()
-            waits = (link.watching, links[name])
-            await asyncio.wait(waits, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
+        if name not in (links := self._held[session].links):
+            # An owner that is cut off cannot hear of the death that its expired lease causes.
+            lease.when_lost(lambda why: session.lose_agent(name, f"its owner's lease ended: {why}"))
+            links[name] = self._spawn(run_link(agents, name, session, lease_owner(lease.id), page))
 
     def _text(self, owner: Owner) -> str:
         if isinstance(owner, Session):

@@ -10,9 +10,9 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.store.session import Session
 from quorate.core.group.leases import Lease
 from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.agents.ownership.owner_links import OwnerLink
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -87,7 +87,7 @@ async def test_closing_the_session_stops_the_agent_without_an_error(cluster, a) 
 
 
 def link_tasks() -> list[asyncio.Task[Any]]:
-    return [task for task in asyncio.all_tasks() if "OwnerLink.run" in repr(task.get_coro())]
+    return [task for task in asyncio.all_tasks() if "run_link" in repr(task.get_coro())]
 
 
 @on_cluster
@@ -131,8 +131,21 @@ async def test_a_link_without_a_block_is_refused(cluster, a) -> None:
     assert await a.agents.list() == []
 
 
+def test_a_link_survives_the_loss_of_history(monkeypatch) -> None:
+    watch, errors = Agents.watch, [quorate.Compacted("too far behind")]
+
+    def compacted_once(*args: Any, **options: Any) -> Any:
+        if errors:
+            raise errors.pop()
+        return watch(*args, **options)
+
+    monkeypatch.setattr(Agents, "watch", compacted_once)
+    test_a_move_a_failover_and_other_deaths_do_not_end_the_block()
+    assert not errors
+
+
 def test_injected_bug_a_death_is_ignored(monkeypatch) -> None:
-    monkeypatch.setattr(OwnerLink, "_trip", lambda self, why: None)
+    monkeypatch.setattr(Session, "lose_agent", lambda self, name, why: None)
     with pytest.raises(pytest.fail.Exception, match="DID NOT RAISE"):
         test_a_death_ends_the_block_and_the_other_agents()
 
