@@ -27,6 +27,8 @@ STALL_S = 0.5
 """How long replication stalls at most before the kill, if no acknowledgement is observed."""
 BRIEF_S = (0.2, 0.6)
 """The length of a fault that a call with the default timeout outlasts."""
+RUN_KILLS_MAX = 2
+"""Aimed kills of one run. More could make a correct run fail with `TooManyCrashes`."""
 
 
 class Aimer:
@@ -41,6 +43,7 @@ class Aimer:
         self._stalled_until: dict[str, float] = {}
         self._awaited: list[Callable[[Call], object]] = []
         self._have_moved: set[random.Random] = set()
+        self._killed_runs: list[str] = []
         self.moving: asyncio.Future[None] | None = None
 
     def changes(self) -> list[Change]:
@@ -113,11 +116,12 @@ class Aimer:
         return True
 
     def kill_at_work(self, call: Call, rng: random.Random) -> bool:
-        """Kill a host when a job handler or a step has ended there."""
-        if not call.outcome or not self._may_stop(call.host):
+        """Kill a host when a job handler, a step's function or a step has ended there."""
+        is_spared = call.run and self._killed_runs.count(call.run) >= RUN_KILLS_MAX
+        if not call.outcome or is_spared or not self._may_stop(call.host):
             return False
-        why = f"after {call.text}"
-        self._soon(rng, lambda: self._kill(call.host, rng, why, (0.5, 3.0)))
+        self._killed_runs.append(call.run)
+        self._soon(rng, lambda: self._kill(call.host, rng, f"after {call.text}", (0.5, 3.0)))
         return True
 
     def lose_reply(self, call: Call, rng: random.Random) -> bool:
@@ -236,7 +240,7 @@ class Aim(NamedTuple):
 
 AIMED = {
     "kill_after_write": Aim(Aimer.kill_after_write, "kill", ("write",), ("start", "write")),
-    "kill_at_work": Aim(Aimer.kill_at_work, "kill", ("work",)),
+    "kill_at_work": Aim(Aimer.kill_at_work, "kill", ("work",), ("work",)),
     "lose_reply": Aim(Aimer.lose_reply, "one_way", ("ask", "other"), ("ask",)),
     "stall_replication": Aim(Aimer.stall_replication, "slow", ("write",)),
 }

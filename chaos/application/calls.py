@@ -24,6 +24,7 @@ from quorate.consistency.store import handles
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.invocation import Invocation
+from quorate.hosts.agents.runs.doing import Job, StepWork
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.queues.working import Worker
@@ -65,6 +66,8 @@ class Call:
     """Empty while the call is in progress."""
     failed: bool = False
     method: str = ""
+    run: str = ""
+    """The ID of the run, if the call is a step or an attempt of one."""
 
     @property
     def site(self) -> str:
@@ -179,6 +182,8 @@ async def _observe(listener: Listener, call: Call, start: Callable[[], Awaitable
 
 def _end(listener: Listener, call: Call, result: object, error: BaseException | None) -> None:
     call.failed = error is not None
+    if call.run and call.agent:  # an attempt's result is encoded, and its step shows it
+        result = None
     if error is not None:
         call.outcome = f"raised {type(error).__name__}"
     elif (result is None and call.role != "state") or _is_class_of(type(result), "quorate."):
@@ -240,8 +245,11 @@ def _messages(listener: Listener) -> list[Change]:
 
 
 def _work(listener: Listener) -> list[Change]:
-    """Observe the handlers of jobs and the steps of runs."""
-    handle, step = vars(Worker)["_call"], Body.step
+    """Observe the handlers of jobs and the steps of runs.
+
+    A step ends twice: when its function returns, and when its result has been committed.
+    """
+    handle, step, attempt = vars(Worker)["_call"], Body.step, vars(StepWork)["_call"]
 
     async def handled(worker: Worker, attempt: Any, value: Any) -> Any:
         call = Call(_running_host(), "work", f"job handler({_short.repr(value)})", "")
@@ -253,10 +261,18 @@ def _work(listener: Listener) -> list[Change]:
             frame = frame.f_back
         text = f"run {body.id}: step({name!r})"
         text += " from the journal" if body.is_recorded(name) else ""
-        call = Call(_running_host(), "work", text, _source(frame))
+        call = Call(_running_host(), "work", text, _source(frame), run=body.id)
         return await _observe(listener, call, lambda: step(body, name, *args, **kwargs))
 
-    return [(Worker, "_call", handled), (Body, "step", stepped)]
+    async def attempted(work: StepWork, job: Job, stop: Any) -> Any:
+        if job.call.is_internal:
+            return await attempt(work, job, stop)
+        agent, run = attrgetter("_activation.name", "_journal.id")(work)
+        text, fn = f"run {run}: attempt of {job.name!r}", getattr(job.call.fn, "__qualname__", "")
+        call = Call(_running_host(), "work", text, "", agent, method=fn or "step", run=run)
+        return await _observe(listener, call, lambda: attempt(work, job, stop))
+
+    return [(Worker, "_call", handled), (Body, "step", stepped), (StepWork, "_call", attempted)]
 
 
 def _caller() -> FrameType:

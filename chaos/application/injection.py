@@ -40,7 +40,9 @@ alone are too few: in a test of some seconds, they miss most lines.
 LINES_MAX = 10
 """Beyond this many lines the probability falls, so that a large application makes progress."""
 LINE_DELAY_S = 1.0
-"""A line's own fault waits at least this long after its first call, which spares short tests."""
+"""A line's own fault waits at least this long after its first call, which spares short tests.
+Jobs and steps do not wait, because the cluster repeats them without help from the test.
+"""
 
 
 @dataclass(slots=True)
@@ -253,7 +255,10 @@ class Injection:
             if rng.random() < probability and self._is_chosen(name):
                 armed = _Armed(name, kind, aim.strike, rng, aim.roles, aim.exposes, 0, call.site)
                 delay_s = LINE_DELAY_S + rng.random() / self._aimed_per_s
-                self._world.queue.after(delay_s, partial(self._armed.__setitem__, name, armed))
+                if call.role == "work":
+                    self._armed[name] = armed
+                else:
+                    self._world.queue.after(delay_s, partial(self._armed.__setitem__, name, armed))
 
     def _arm_opening(self) -> None:
         """Make the first call of this `run` meet a fault, however short the `run` is."""
