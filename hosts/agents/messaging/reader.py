@@ -151,29 +151,26 @@ class Stream:
 
     async def next(self) -> Any:
         """Return the next item. Raises `StopAsyncIteration` at the end."""
-        with self._outcome:
-            return await self._next()
-
-    async def _next(self) -> Any:
         now = asyncio.get_running_loop().time
         broke, until = None, 0.0
-        while True:
-            message = self._message
-            try:
-                return await message.next()
-            except Compacted as error:
-                raise broke or error from None  # the agent's new host does not have the items
-            except Unavailable as error:
-                if broke is None:
-                    broke, until = error, now() + message.wait_s
-                if not self._again or isinstance(error, Timeout) or now() >= until:
+        with self._outcome:
+            while True:
+                message = self._message
+                try:
+                    return await message.next()
+                except Compacted as error:  # the agent's new host does not have the items
+                    raise broke or error from None
+                except Unavailable as error:
+                    if broke is None:
+                        broke, until = error, now() + message.wait_s
+                    if not self._again or isinstance(error, Timeout) or now() >= until:
+                        raise
+                    self._outcome.record(error)
+                    await asyncio.sleep(AGAIN_S)
+                    self._message = self._ask(message.cursor)
+                except asyncio.CancelledError:
+                    await self.close()
                     raise
-                self._outcome.record(error)
-                await asyncio.sleep(AGAIN_S)
-                self._message = self._ask(message.cursor)
-            except asyncio.CancelledError:
-                await self.close()
-                raise
 
     async def close(self) -> None:
         """Stop reading, and wait up to a second for the turn to end."""

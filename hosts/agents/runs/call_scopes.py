@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.runs.replay.sequencer import Sequencer
 
 Put = Callable[["Change"], Awaitable[object]]
+Work = Callable[["StepScope"], Awaitable[Any]]
 
 
 class Job(WaitingStep, Protocol):
@@ -188,12 +189,6 @@ class StepScope:
         self.children.tell(name, self._link(content), send)
 
 
-def _step_scope() -> StepScope:
-    scope = current_scope()
-    assert isinstance(scope, StepScope)
-    return scope
-
-
 class BodyScope:
     """The calls of one execution of a body. Its methods are documented in `StepScope`."""
 
@@ -252,16 +247,19 @@ class BodyScope:
         request_id = self.children.journal.request_id(name)
         return _child_id(self.children, _identity(request_id, name, child))
 
-    async def _step(self, name: str, work: Callable[[StepScope], Awaitable[Any]]) -> Any:
-        async def call() -> Any:
-            return await work(_step_scope())
+    async def _step(self, name: str, content: int, work: Work) -> Any:
+        async def call(_: list[int]) -> Any:
+            scope = current_scope()
+            assert isinstance(scope, StepScope)
+            return await work(scope)
 
-        return await self._body.step(name, StepCall(call, is_internal=True))
+        # A replay warns if the content differs. In a list, it cannot also suspend the run.
+        return await self._body.step(name, StepCall(call, ([content],), is_internal=True))
 
     async def start(self, name: str, child: Child) -> str:
-        id_ = await self._step(name, lambda step: step.start(name, child))
+        id_ = await self._step(name, child.content, lambda step: step.start(name, child))
         self.started[id_] = name, child
-        link, results = self._link(name), _result_label(id_)
+        link, results = self._link(name), f"{_result_label(id_)}#"
         if self.children is None or link is None or not self.children.is_resumable(link):
             return id_
         # A recorded result means that the body has dealt with the child's end.
@@ -271,7 +269,7 @@ class BodyScope:
 
     async def call(self, name: str, child: Child) -> Any:
         try:
-            return await self._step(name, lambda step: step.call(name, child))
+            return await self._step(name, child.content, lambda step: step.call(name, child))
         except asyncio.CancelledError:
             if self.children is not None and not self._body.sequencer.outcome.done():
                 self.children.cancel(name)
@@ -282,12 +280,13 @@ class BodyScope:
             step.started[id_] = self.started[id_]
             return step.result(id_)
 
-        return await self._step(self.name(_result_label(id_), 0), result)
+        return await self._step(self.name(_result_label(id_), 0), 0, result)
 
     async def put(self, name: str, content: int, change: Change, put: Put) -> str:
-        return await self._step(name, lambda step: step.put(name, content, change, put))
+        return await self._step(name, content, lambda step: step.put(name, content, change, put))
 
     def tell(self, name: str, content: int, send: Callable[[], object]) -> None:
+        self._body.sequencer.final_timeout = None  # the body has acted on it, as with a step
         if self.children is not None and not self._body.sequencer.outcome.done():
             self.children.tell(name, Link(name, content, self._run.retries), send)
 

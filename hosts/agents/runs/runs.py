@@ -59,9 +59,10 @@ class _Call(NamedTuple):
     known: Known
 
 
-def _taken(call: object, what: str, misplaced: tuple[object, ...]) -> _Call:
+def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bool = True) -> _Call:
     """Extract the agent, method and arguments from an unsent call.
 
+    Inside a run, the call may become a child run only if the caller `starts` it now.
     Raises `UsageError`, or `TypeError` if `misplaced` positional arguments followed the call.
     """
     if misplaced:
@@ -76,7 +77,7 @@ def _taken(call: object, what: str, misplaced: tuple[object, ...]) -> _Call:
             f"{what} takes the call of a method that is marked @quorate.durable, as in "
             f"host.runs.start(writer.report('tea')), not {call!r:.60}"
         )
-    (_, name, method, options), args, kwargs = call.taken()
+    (_, name, method, options), args, kwargs = call.taken() if starts else Invocation.taken(call)
     check_durable(name, method)
     options, known = taken_out({KNOWN: Known(None, None), **(options or {})}, args, kwargs)
     return _Call(name, method, args, kwargs, options, known)
@@ -232,7 +233,7 @@ class Runs:
             UsageError: `call` is not a call of a durable method, or an argument is invalid.
             Unavailable: The cluster did not answer in time.
         """
-        taken = _taken(call, "runs.schedule()", misplaced)
+        taken = _taken(call, "runs.schedule()", misplaced, starts=False)
         check_schedule_name(name)
         body = encode_call(taken.args, taken.kwargs, taken.method)
         check_size(body, f"the call of schedule {name!r}", BODY_BYTES_MAX)

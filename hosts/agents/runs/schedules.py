@@ -21,6 +21,7 @@ from quorate.core.errors import NotCommitted, NotFound, Timeout, UsageError
 from quorate.core.machine import commands, results
 from quorate.hosts.agents.runs import keys
 from quorate.hosts.agents.runs import schedule_times as times
+from quorate.hosts.agents.runs.links import LINKS_VERSION
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, opening, read_run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow
 from quorate.hosts.model.leader_task import LeaderTask
@@ -254,6 +255,7 @@ class Schedules(LeaderTask):
             following = times.skipping(row, following, now)
         elif id_ := self._run_id(name, row, following, now):
             run = RunRow(row.agent, row.method, row.body, now.cluster_ms, now.cluster_ms)
+            run = run._replace(predates_links=machine.command_version < LINKS_VERSION)
             if not row.overlap and self._group.versions.may_use(KEYS_AND_PAUSES_VERSION):
                 run = run._replace(key=KEY_PREFIX + name, key_limit_runs=1)
             following = following._replace(last=id_)

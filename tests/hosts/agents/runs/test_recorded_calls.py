@@ -1,0 +1,119 @@
+"""The calls of a body keep their meaning across retries, deploys, upgrades and late messages."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+import quorate
+from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.agents.runs.test_children import (
+    EVENTS,
+    FAILING,
+    HERE,
+    Parent,
+    ended,
+    family,
+    note,
+    replay,
+    run_scenario,
+)
+
+
+def test_a_child_is_retried_although_its_id_is_a_prefix_of_a_finished_childs():
+    async def body(agent, worker):
+        first = await HERE["runs"].start(worker.work("one"), request_id="item-1")
+        await (await HERE["runs"].start(worker.work("ten"), request_id="item-10"))
+        return await first
+
+    async def scenario():
+        FAILING["one"] = 1
+        async with family(body) as (_, _, run):
+            assert await ended(run) == "failed"
+            await run.retry()
+            assert await run == "one"
+
+    run_scenario(scenario())
+
+
+def test_a_schedule_made_in_a_body_starts_its_agent():
+    async def body(agent, worker):
+        await HERE["runs"].schedule("often", worker.work("x"), every=5)
+
+    async def scenario():
+        async with family(body) as (_, _, run):
+            await run
+            await pause(8)
+            assert "x" in EVENTS
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("sent_after_s", [0.99, 1.0, 1.01])
+def test_a_timeout_that_was_announced_by_a_tell_is_not_taken_back(sent_after_s):
+    waits = asyncio.Event()
+
+    async def body(agent, worker):
+        await quorate.step("begin", note, "begin")
+        waits.set()
+        try:
+            result = await quorate.receive("result", timeout=1)
+        except quorate.Timeout:
+            result = "expired"
+        worker.options(delivery="exactly_once").tell.hear(result)
+        return result
+
+    async def scenario():
+        async with family(body) as (_, _, run):
+            await waits.wait()
+            await pause(sent_after_s)
+            with suppress(quorate.Refused):
+                await run.send("result", "approved")
+            result = await run
+            await pause(3)
+            assert EVENTS[1:] == [result]
+
+    run_scenario(scenario())
+
+
+def test_a_replay_warns_about_a_finished_child_with_other_arguments():
+    labels = ["old"]
+
+    async def body(agent, worker):
+        await worker.work(labels[0])
+        await quorate.sleep(10)
+
+    async def scenario():
+        async with family(body) as (_, host, run):
+            await replay(host, 1)
+            assert (await run.timeline())["warning"] is None
+            labels[0] = "new"
+            await host.agents.move("parent", "b")
+            await run
+            assert "work#" in (await run.timeline())["warning"]
+
+    run_scenario(scenario())
+
+
+def test_a_scheduled_run_from_before_links_continues(monkeypatch):
+    async def body(agent, worker):
+        await worker.work("early")
+        await quorate.step("between", note, "between")
+        return await quorate.receive("go")
+
+    async def scenario():
+        for module in ("links", "runs_here", "schedules"):
+            target = f"quorate.hosts.agents.runs.{module}.LINKS_VERSION"
+            monkeypatch.setattr(target, 99)
+        async with family(body) as (_, host, _):
+            await host.runs.schedule("once", host.agents.get(Parent, "parent").play(), every=5)
+            await pause(8)
+            [run] = host.runs.list("once@*")
+            await host.runs.forget("once")
+            monkeypatch.undo()
+            await replay(host, 1)
+            await run.send("go", 1)
+            assert await run == 1
+            assert run.describe()["children"] == []
+
+    run_scenario(scenario())
