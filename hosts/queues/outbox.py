@@ -68,7 +68,7 @@ async def put_in_run(
     scope, asked_id = current_scope(), change.get("request_id")
     if scope is None or not scope.records("put"):
         return ""
-    content = content_of(f"{queue} {how.key} {asked_id}", *values)
+    content = content_of(f"queue {queue!r}", [how.key, asked_id], *values)
     return await scope.put(scope.name("put", content), content, change, put)
 
 

@@ -11,12 +11,14 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextvars import ContextVar
+from functools import cached_property
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.children import Children, ChildStart, WaitingStep
 from quorate.hosts.agents.runs.links import Link, link_of
+from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.strands import digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.agents.runs.steps import StepCall, current_run
@@ -50,6 +52,7 @@ class Body(Protocol):
 
     async def step(self, name: str, call: StepCall, /) -> Any: ...
     def is_recorded(self, name: str, /) -> bool: ...
+    def warn_of_arguments(self, name: str, /) -> None: ...
 
 
 current_step: ContextVar[tuple[Children, Job, Voice, Turn | None] | None] = ContextVar(
@@ -72,13 +75,20 @@ class Child(NamedTuple):
     timeout_s: float | None = None
 
     @property
-    def content(self) -> int:
-        return content_of(f"{self.agent} {self.start.method} {self.asked_id}", self.start.body)
+    def content(self) -> str:
+        return content_of(
+            f"agent {self.agent!r}", [self.start.method, self.asked_id], self.start.body
+        )
 
 
-def content_of(recipient: str, *values: bytes) -> int:
-    """Return a digest of a call's recipient and its encoded arguments."""
-    return digest(" ".join([recipient, *(blake2b(value).hexdigest() for value in values)]))
+def content_of(recipient: str, options: list[object], *values: bytes) -> str:
+    """Return the `Link.content` of a call with these options and encoded arguments."""
+    hashes = [blake2b(value).hexdigest() for value in values]
+    return f"{recipient} {digest(f'{options} {hashes}'):015x}"
+
+
+def _recipient(content: str) -> str:
+    return content.rpartition(" ")[0]
 
 
 def current_scope() -> StepScope | BodyScope | None:
@@ -112,7 +122,7 @@ class StepScope:
     def __init__(self, children: Children, job: Job) -> None:
         self.children, self._job = children, job
         self._request_id = children.journal.request_id(job.name)
-        self._counts: Counter[int] = Counter()
+        self._counts: Counter[str] = Counter()
         self.started: dict[str, tuple[str, Child]] = {}
         """The children that it has started: ID -> (the name of the link, the call)."""
 
@@ -128,13 +138,13 @@ class StepScope:
         """Return whether a run ID was made from the step's request ID."""
         return id_.startswith(self._request_id) or id_ == fitting_id(self._request_id)
 
-    def name(self, label: str, content: int, asked_id: str = "") -> str:
+    def name(self, label: str, content: str, asked_id: str = "") -> str:
         """Return the name of the next call."""
         self._counts[content] += 1
         call = asked_id or f"{content} {self._counts[content]}"
         return f"{label}#{digest(f'{self._request_id} {call}'):015x}"
 
-    def _link(self, content: int) -> Link:
+    def _link(self, content: str) -> Link:
         return Link(self._job.name, content, self.children.journal.run.retries, self._job.failures)
 
     async def start(self, name: str, child: Child, *, awaited: bool = False) -> str:
@@ -174,7 +184,7 @@ class StepScope:
                 "body, or in a step that is not a method of the agent"
             )
 
-    async def put(self, name: str, content: int, change: Change, put: Put) -> str:
+    async def put(self, name: str, content: str, change: Change, put: Put) -> str:
         """Put jobs unless an earlier attempt has done so, and return the request ID."""
         journal, identity = self.children.journal, digest(f"{self._request_id} {name}")
         id_ = change.get("request_id") or f"{journal.run.at_ms:011x}{identity:015x}"
@@ -184,7 +194,7 @@ class StepScope:
             await journal.keep_step(LINK + name, link.row())
         return id_
 
-    def tell(self, name: str, content: int, send: Callable[[], object]) -> None:
+    def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
         """Send a message, unless an earlier attempt has done so."""
         self.children.tell(name, self._link(content), send)
 
@@ -198,6 +208,8 @@ class BodyScope:
         """Makes the calls, unless this execution writes nothing."""
         self._counts: Counter[str] = Counter()
         self.started: dict[str, tuple[str, Child]] = {}
+        self._displaced: set[str] = set()
+        """The contents of the links at whose positions this execution made other calls."""
 
     @property
     def is_running(self) -> bool:
@@ -227,7 +239,7 @@ class BodyScope:
         link = self._link(self._next(method)[1])
         return link is not None and link.agent == agent
 
-    def name(self, label: str, content: int, asked_id: str = "") -> str:
+    def name(self, label: str, content: str, asked_id: str = "") -> str:
         place, name = self._next(label)
         self._counts[place] += 1
         # After `retry()`, a call that has finished does not stand for one with other content.
@@ -235,7 +247,28 @@ class BodyScope:
             if link.content == content or (link.child and not self._body.is_recorded(name)):
                 break
             name += "+"
+        if link is None or (link.content != content and link.retries == self._run.retries):
+            self._check_changed(name, content, link)
         return name
+
+    def _check_changed(self, name: str, content: str, link: Link | None) -> None:
+        """Suspend the run if a call without a matching link would be mistaken for another one."""
+        recipient, why = _recipient(content), ""
+        if link is not None and _recipient(link.content) != recipient:
+            why = f"it has called {_recipient(link.content)} at this point, not {recipient}"
+        elif content in (self._displaced if link is None else self._recorded_contents):
+            why = f"it has made the call {name!r} to {recipient} at another position"
+        elif link is not None:
+            self._displaced.add(link.content)
+            self._body.warn_of_arguments(name)
+        if why:
+            hint = "Use quorate.patched() to add, remove or reorder calls"
+            self._body.sequencer.end(Outcome(mismatch=f"{why}. {hint}"))
+
+    @cached_property
+    def _recorded_contents(self) -> set[str]:
+        names = (name.removeprefix(LINK) for name in self._rows if name.startswith(LINK))
+        return {link.content for name in names if (link := self._link(name)) and link.step == name}
 
     def child_id(self, name: str, child: Child) -> str:
         """Return the ID that `start` will give a child."""
@@ -247,17 +280,16 @@ class BodyScope:
         request_id = self.children.journal.request_id(name)
         return _child_id(self.children, _identity(request_id, name, child))
 
-    async def _step(self, name: str, content: int, work: Work) -> Any:
-        async def call(_: list[int]) -> Any:
+    async def _step(self, name: str, work: Work) -> Any:
+        async def call() -> Any:
             scope = current_scope()
             assert isinstance(scope, StepScope)
             return await work(scope)
 
-        # A replay warns if the content differs. In a list, it cannot also suspend the run.
-        return await self._body.step(name, StepCall(call, ([content],), is_internal=True))
+        return await self._body.step(name, StepCall(call, is_internal=True))
 
     async def start(self, name: str, child: Child) -> str:
-        id_ = await self._step(name, child.content, lambda step: step.start(name, child))
+        id_ = await self._step(name, lambda step: step.start(name, child))
         self.started[id_] = name, child
         link, results = self._link(name), f"{_result_label(id_)}#"
         if self.children is None or link is None or not self.children.is_resumable(link):
@@ -269,7 +301,7 @@ class BodyScope:
 
     async def call(self, name: str, child: Child) -> Any:
         try:
-            return await self._step(name, child.content, lambda step: step.call(name, child))
+            return await self._step(name, lambda step: step.call(name, child))
         except asyncio.CancelledError:
             if self.children is not None and not self._body.sequencer.outcome.done():
                 self.children.cancel(name)
@@ -280,12 +312,12 @@ class BodyScope:
             step.started[id_] = self.started[id_]
             return step.result(id_)
 
-        return await self._step(self.name(_result_label(id_), 0), 0, result)
+        return await self._step(self.name(_result_label(id_), ""), result)
 
-    async def put(self, name: str, content: int, change: Change, put: Put) -> str:
-        return await self._step(name, content, lambda step: step.put(name, content, change, put))
+    async def put(self, name: str, content: str, change: Change, put: Put) -> str:
+        return await self._step(name, lambda step: step.put(name, content, change, put))
 
-    def tell(self, name: str, content: int, send: Callable[[], object]) -> None:
+    def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
         self._body.sequencer.final_timeout = None  # the body has acted on it, as with a step
         if self.children is not None and not self._body.sequencer.outcome.done():
             self.children.tell(name, Link(name, content, self._run.retries), send)

@@ -83,7 +83,7 @@ def _tell_once(to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
     send = partial(calls.tell, agent, method, *decode_call(body), options)
     if asked_id := options.get("request_id", ""):  # a turn's commit would drop the ID
         send = partial(Context().run, send)
-    content = content_of(f"{agent} {method} {asked_id}", body)
+    content = content_of(f"{method!r} of agent {agent!r}", [asked_id], body)
     scope.tell(scope.name("tell", content), content, send)
     return True
 

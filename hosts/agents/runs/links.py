@@ -38,8 +38,8 @@ class Link(NamedTuple):
 
     step: str
     """The step that made the call."""
-    content: int
-    """A digest of the recipient and the arguments."""
+    content: str
+    """The recipient, a space, and a digest of the arguments."""
     retries: int
     """`RunRow.retries` of the parent, when it last made the call."""
     failures: int = 0

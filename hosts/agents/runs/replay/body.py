@@ -262,9 +262,14 @@ class Body:
 
     def _compare_arguments(self, request: Request, row: StepRow) -> None:
         is_comparable = row.checksum and row.number > self.history.retried
-        if is_comparable and row.checksum != request.origin.checksum and not self.warning:
+        if is_comparable and row.checksum != request.origin.checksum:
+            self.warn_of_arguments(request.name)
+
+    def warn_of_arguments(self, name: str) -> None:
+        """Record that a step or a call has other arguments now, unless the run has a warning."""
+        if not self.warning:
             self.warning = (
-                f"a replay called the finished step {request.name!r} with other arguments. Unless "
+                f"a replay called the finished step {name!r} with other arguments. Unless "
                 "the code has changed, return random values and times from a step"
             )
             self.sequencer.marks[WARNING] = codec.encode_value(self.warning)

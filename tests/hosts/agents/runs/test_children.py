@@ -530,7 +530,7 @@ def test_types_streams_random_arguments_and_ordinary_calls_by_name():
             assert [word async for word in call] == ["word"]
             assert await call == "spoken"
         assert await agent.agents.get("worker").hear("plain") == "plain"
-        await agent.agents.get(Worker, f"w{uuid.uuid4()}").work(str(uuid.uuid4()), 100)
+        await agent.agents.get(Worker, "other").work(str(uuid.uuid4()), 100)
 
     async def scenario():
         async with family(body) as (_, host, run):
