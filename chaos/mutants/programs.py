@@ -17,9 +17,11 @@ from quorate.hosts.agents.runs.call_scopes import BodyScope
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
+from quorate.hosts.agents.runs.replay.sequencer import Sequencer
+from quorate.hosts.agents.runs.replay.strands import Blocked
 from quorate.hosts.agents.runs.rows import kind_of
 from quorate.hosts.agents.runs.running import Running
-from quorate.hosts.agents.runs.waiting import Mailbox, Wait, Waits
+from quorate.hosts.agents.runs.waiting import Wait, Waits
 
 MUTANTS: list[Mutant] = []
 Bug = Callable[..., Any]
@@ -71,11 +73,11 @@ def cancelled_receive_takes_message(add: Bug, waits: Waits, request: Any) -> Wai
     return add(waits, request)
 
 
-@_replaces(Mailbox, "__init__", "messages-received-again", "messages")
-def messages_received_again(load: Bug, mailbox: Any, *args: Any) -> None:
+@_replaces(Waits, "__init__", "messages-received-again", "messages")
+def messages_received_again(load: Bug, waits: Any, *args: Any) -> None:
     """An execution does not know which messages the earlier ones have received."""
-    load(mailbox, *args)
-    mailbox._seen.clear()
+    load(waits, *args)
+    waits.mailbox._seen.clear()
 
 
 @_replaces(Running, "_fail", "undo-only-seen-results", "undo")
@@ -151,6 +153,40 @@ def concurrency_is_a_change(_: Bug, history: History, request: Any) -> bool:
     """A replay expects the requests in the order in which their results were recorded."""
     row = request.recorded
     return row is not None and any(one.number < row.number for one in history.unasked.values())
+
+
+@_replaces(History, "has_passed", "patch-ignores-started-step", "patches")
+def patch_ignores_started_step(has_passed: Bug, history: History, **_: bool) -> bool:
+    """Only a step that has finished counts for `patched`."""
+    return has_passed(history, had_call=True)
+
+
+@_replaces(Sequencer, "_timer", "expired-timeout-not-recorded", "decisions")
+def expired_timeout_not_recorded(timer: Bug, sequencer: Sequencer, *args: Any) -> Any:
+    """A timeout whose deadline has passed fires without a row."""
+    seconds, is_sleep, fire = args
+    if seconds > 0 or is_sleep:
+        return timer(sequencer, *args)
+    sequencer.scheduler.push(fire)
+    return sequencer.request("timer")
+
+
+@_replaces(Sequencer, "is_idle", "unloaded-while-waiting-for-event", "ends")
+def unloaded_while_waiting_for_event(is_idle: Bug, sequencer: Sequencer, _: Blocked) -> bool:
+    """A run that waits for an event of the application is unloaded."""
+    return is_idle(sequencer, Blocked.UNKNOWN)
+
+
+@_replaces(Sequencer, "_timeout_of_receives", "late-message-lost", "messages")
+def late_message_lost(*_: Any) -> None:
+    """A run ends without looking for messages that arrived after its last timeout."""
+
+
+@_replaces(Body, "_compare_arguments", "warning-in-every-replay", "warnings")
+def warning_in_every_replay(compare: Bug, body: Body, *args: Any) -> None:
+    """A replay does not know that an earlier one has warned."""
+    body.warning = ""
+    compare(body, *args)
 
 
 @_replaces(Running, "_end", "answer-lost", "outcome")

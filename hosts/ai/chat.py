@@ -353,7 +353,7 @@ class Chat(Agent):
         self, run: str, text: str, chars: int, files_bytes: int
     ) -> tuple[list[str], int]:
         await self._check_fits(chars, files_bytes)
-        line = await self.pending()
+        line = await self._line()
         if len(line) >= QUESTIONS_MAX:
             raise Overloaded(f"chat {self.name!r}: {QUESTIONS_MAX} questions are already pending")
         await self.state.put(LINE, [*line, Question(run, text)], consistency="strong")
@@ -398,7 +398,7 @@ class Chat(Agent):
         return await self._room.free(files_bytes, may_forget=settings.when_long != "refuse")
 
     async def _keep(self, run: str, event: Event) -> None:
-        line = [one for one in await self.pending() if one.run != run]
+        line = [one for one in await self._line() if one.run != run]
         await self.state.put(LINE, line, consistency="strong")
         await self._transcript.clear_draft(event)
         await self._append({**event, "run": run})
@@ -418,12 +418,15 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached.
         """
+        if await self._line():  # the caller may have seen a run end before this host did
+            await PATIENT.call(self._activation.host.world.group.read_point, "linearizable", None)
+        return await self._line()
+
+    async def _line(self) -> list[Question]:
         line = [Question(*one) for one in await self.state.get(LINE, default=[])]
         return [one for one in line if self._is_open(one.run)]
 
     async def _pending_runs(self) -> list[str]:
-        if await self.pending():  # the caller may have seen a run end before this host did
-            await PATIENT.call(self._activation.host.world.group.read_point, "linearizable", None)
         return [one.run for one in await self.pending()]
 
     @shared
@@ -433,7 +436,7 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached, or a cancellation was not confirmed.
         """
-        for one in reversed(await self.pending()):
+        for one in reversed(await self._line()):
             await self._services.all_runs.get(one.run).cancel()
 
     # --- tool approvals ---------------------------------------------------------------------------
@@ -457,7 +460,7 @@ class Chat(Agent):
         await self._deny_if_overtaken()
 
     async def _deny_if_overtaken(self) -> None:
-        if len(await self.pending()) > 1:
+        if len(await self._line()) > 1:
             settings = settings_of(self, (await self._transcript.read()).settings)
             if settings.when_unapproved == "deny":
                 await self._approvals.overtake()

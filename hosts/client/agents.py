@@ -38,7 +38,7 @@ from quorate.hosts.model.names import check_name
 from quorate.hosts.queues.queue import Queue
 
 
-@refuses_the_rest("agents", "get", "find", "queue", "pipeline")
+@refuses_the_rest("agents", "get", "find", "queue", "pipeline", "runs")
 class RemoteAgents(Agents):
     """Starts, finds, calls and stops agents through a connected host. See `Agents`."""
 

@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 import quorate
 from quorate.chaos.virtual.programs import effects
 from quorate.chaos.virtual.programs.effects import PlannedError
-from quorate.chaos.virtual.programs.history import HISTORIES, History, Result
+from quorate.chaos.virtual.programs.history import HISTORIES, LATE, History, Result
 from quorate.chaos.virtual.programs.recorder import Recorder, Task, describe
 from quorate.chaos.virtual.programs.syntax import (
     Block,
@@ -18,6 +18,7 @@ from quorate.chaos.virtual.programs.syntax import (
     If,
     Node,
     Parallel,
+    Patch,
     Raise,
     RealIo,
     Receive,
@@ -32,6 +33,8 @@ from quorate.hosts.agents.runs.steps import current_run
 END = "end"
 """The message that tells the body that no other message follows."""
 DRAIN_S = 0.05
+GATE_S = 8.0
+DAY_S = 86_400
 SOCKET_S = (0.0, 0.002, 0.02, 0.15)
 
 
@@ -55,12 +58,12 @@ class Runner(quorate.Agent):
         step = history.children[run.id] = history.steps[label]
         retry = quorate.Retry(step.tries, delay=step.pause_s, delay_max=step.pause_s)
         return await quorate.step(
-            label, effects.work, seed, round_, label, retry=retry, timeout=step.timeout_s
+            label, effects.work, seed, round_, label, 0.0, retry=retry, timeout=step.timeout_s
         )
 
-    async def write(self, seed: int, round_: int, label: str) -> str:
+    async def write(self, seed: int, round_: int, label: str, noise: float) -> str:
         """Do a step as a turn."""
-        return await effects.work(seed, round_, label, self._append)
+        return await effects.work(seed, round_, label, noise, self._append)
 
     async def unwrite(self, token: str) -> None:
         """Undo a step as a turn."""
@@ -81,6 +84,7 @@ class Interpreter(Recorder):
     def __init__(self, agent: Runner, history: History, round_: int) -> None:
         super().__init__(history, round_)
         self._agent = agent
+        self._began_at = asyncio.get_running_loop().time()
 
     async def run(self) -> int:
         """Execute the program and record how the execution ends."""
@@ -130,6 +134,10 @@ class Interpreter(Recorder):
                 taken = bool(task.checksum % 2)
                 self._observe(task, f"{label} is {taken}")
                 await self._block(task, then if taken else otherwise)
+            case Patch(label, old, new, since):
+                name = f"{self._history.run_id}/{label}"
+                is_new = self._execution.number >= since and quorate.patched(name)
+                await self._step(task, new if is_new else old)
             case Try(kind="finally"):
                 await self._try_finally(task, node)
             case Try():
@@ -153,6 +161,7 @@ class Interpreter(Recorder):
                     self._history.program.seed,
                     self._execution.round,
                     step.label,
+                    float(self._execution.number * step.random_argument),
                     retry=retry if step.tries > 1 else None,
                     timeout=step.timeout_s,
                     undo=undos.get(step.undo),
@@ -166,11 +175,10 @@ class Interpreter(Recorder):
     async def _child(self, task: Task, step: Step) -> None:
         proxy: Any = self._agent.me.options(detached=step.child == "detach")
         call = proxy.child(self._history.program.seed, self._execution.round, step.label)
-        host, token = self._execution.machine.host, None
-        assert host is not None
+        runs, token = self._agent.agents.runs, None
         with self._waiting(task, step.label, float("inf")):
             try:
-                run = call if step.child == "await" else await host.runs.start(call)
+                run = call if step.child == "await" else await runs.start(call)
                 if step.child != "detach":
                     self._result(step, token := await run)
             except (PlannedError, TimeoutError) as error:
@@ -210,6 +218,9 @@ class Interpreter(Recorder):
             number = 0
             while await self._receive(task, f"rest-{sender.name}{number}", sender.name, DRAIN_S):
                 number += 1
+        self._ask_for(LATE, LATE)
+        with suppress(TimeoutError):  # not an observation: a late message takes this timeout back
+            self._execution.received[LATE].append(await quorate.receive(LATE, timeout=DRAIN_S))
 
     async def _real_io(self, node: RealIo) -> None:
         if node.kind == "state":
@@ -219,8 +230,10 @@ class Interpreter(Recorder):
         # Like a socket, this completes from outside the event loop and sets no timer on it.
         machine, ready = self._execution.machine, asyncio.Event()
         if (life := machine.life) is not None:
-            life.call_later(machine.rng.choice(SOCKET_S), ready.set)
-        await ready.wait()
+            delay_s = GATE_S if node.kind == "gate" else machine.rng.choice(SOCKET_S)
+            life.call_later(delay_s, ready.set)
+        async with asyncio.timeout(DAY_S if node.kind == "gate" else None):
+            await ready.wait()
 
     async def _try_except(self, task: Task, node: Try) -> None:
         caught = Exception if node.kind == "except" else asyncio.CancelledError
@@ -250,20 +263,22 @@ class Interpreter(Recorder):
 
     async def _deadline(self, task: Task, node: Deadline) -> None:
         # Cleanup delays a cancellation, and a task group that fails can swallow it.
-        prompt = not any(
+        prompt = not node.from_start and not any(
             (isinstance(one, Try) and one.kind == "finally")
             or (isinstance(one, Parallel) and one.kind == "task_group")
             for one in walk(node.body)
         )
+        elapsed_s = asyncio.get_running_loop().time() - self._began_at
+        seconds = node.seconds - elapsed_s * node.from_start
         exposed, task.exposed, outcome = task.exposed, True, "timed out"
         try:
             with self._waiting(task, node.label, node.seconds if prompt else float("inf")) as wait:
                 try:
                     if node.kind == "wait_for":
                         inner = self._block(task.child(node.label), node.body)
-                        outcome = f"gave {await asyncio.wait_for(inner, node.seconds)}"
+                        outcome = f"gave {await asyncio.wait_for(inner, seconds)}"
                     else:
-                        async with asyncio.timeout(node.seconds):
+                        async with asyncio.timeout(seconds):
                             outcome = f"gave {await self._block(task, node.body)}"
                 except TimeoutError as error:
                     wait.expired = prompt and error not in self._failures

@@ -8,6 +8,7 @@ from itertools import combinations, pairwise
 
 from quorate.chaos.virtual.programs.faults import Fault
 from quorate.chaos.virtual.programs.history import (
+    LATE,
     Attempt,
     Ending,
     Execution,
@@ -15,12 +16,14 @@ from quorate.chaos.virtual.programs.history import (
     Result,
     Violation,
 )
-from quorate.chaos.virtual.programs.syntax import ALWAYS, RealIo, walk
+from quorate.chaos.virtual.programs.syntax import ALWAYS, Patch, RealIo, walk
 
 PROMISES = {
     "decisions": "each execution makes the same decisions as the earlier ones",
     "steps": "a finished step is not repeated, and its writes are committed with its result",
     "messages": "no acknowledged message is lost, received twice or received out of order",
+    "patches": "a run never starts both branches of a patch",
+    "warnings": "changed arguments of a step cause one warning, and nothing else does",
     "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
     "keys": "an idempotency key is stable across attempts, and new after an undo",
     "children": "a child starts once, and is cancelled and retried with its parent unless detached",
@@ -55,6 +58,9 @@ def check(history: History, faults: Sequence[Fault]) -> list[Violation]:
         ("steps", _repeats(history)),
         ("steps", _writes(history)),
         ("messages", _messages(history)),
+        ("messages", _late_message(history)),
+        ("patches", _patches(history)),
+        ("warnings", _warnings(history)),
         ("undo", _undone(history)),
         ("undo", _undo_order(history)),
         ("keys", _keys(history)),
@@ -121,6 +127,25 @@ def _messages(history: History) -> Iterator[str]:
                     yield f"#{one.number} received {len(got)} of {history.sent[name]} {name!r}"
                 longest = max(longest, got, key=len)
             earlier = longest
+
+
+def _late_message(history: History) -> Iterator[str]:
+    is_done = history.endings and history.endings[0].status == "done"
+    if is_done and history.sent[LATE] and not any(one.received[LATE] for one in history.executions):
+        yield "the last message was acknowledged, but the run ended without it"
+
+
+def _patches(history: History) -> Iterator[str]:
+    started = {(one.era, one.round, one.step) for one in history.attempts if not one.undoes}
+    for node in (node for node in walk(history.program.body) if isinstance(node, Patch)):
+        if any(step is node.old and (*when, node.new) in started for *when, step in started):
+            yield f"both {node.old.label} and {node.new.label} were started"
+
+
+def _warnings(history: History) -> Iterator[str]:
+    is_random = any(step.random_argument for step in history.steps.values())
+    if history.warnings > history.program.rounds * is_random:
+        yield f"changed arguments were reported {history.warnings} times"
 
 
 def _drained(history: History, execution: Execution) -> bool:

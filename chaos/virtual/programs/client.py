@@ -11,8 +11,8 @@ from functools import partial
 from typing import Any, TypeVar
 
 from quorate.chaos.virtual.machine import Machine
-from quorate.chaos.virtual.programs.body import END, Runner
-from quorate.chaos.virtual.programs.history import Ending, History, Wait
+from quorate.chaos.virtual.programs.body import DRAIN_S, END, Runner
+from quorate.chaos.virtual.programs.history import LATE, Ending, History, Wait
 from quorate.chaos.virtual.programs.syntax import ALWAYS, Sender
 from quorate.core.errors import QuorateError, Refused, StepsChanged
 from quorate.hosts.host import Host
@@ -21,6 +21,7 @@ T = TypeVar("T")
 ENDED = ("done", "failed", "cancelled")
 AGAIN_S = 0.1
 LOOK_S = 0.5
+LATE_WITHIN_S = 0.02
 REPAIR_S = 30.0
 
 
@@ -133,6 +134,10 @@ class Client:
         await asyncio.gather(*map(send_each, self._program.senders))
         if not self._ended:
             await self._send(END)
+        await self._until(lambda: self._ended or bool(history.asked[LATE]))
+        await asyncio.sleep(DRAIN_S + self._rng.uniform(0, LATE_WITHIN_S))
+        if not history.era:
+            await self._send(LATE)
 
     async def _send(self, name: str) -> bool:
         """Send the next message of this name. Return False if the run has ended."""

@@ -22,6 +22,7 @@ from quorate.chaos.virtual.programs.syntax import (
     Node,
     Parallel,
     ParallelKind,
+    Patch,
     Program,
     Raise,
     RealIo,
@@ -64,6 +65,9 @@ FEATURES: dict[str, float] = {
     "retry": 0.4,
     "delay": 0.1,
     "continue-as-new": 0.12,
+    "patches": 0.3,
+    "passed-deadlines": 0.4,
+    "random-arguments": 0.15,
 }
 """Each feature, and the share of programs that may use it."""
 
@@ -140,7 +144,9 @@ class _Generator:
         """`io`: nothing races with this statement, so it may contain real I/O."""
         rng = self._rng
         if io and self._uses("io", 0.25):
-            return RealIo(self._label("io"), rng.choice(("state", "socket")))
+            return RealIo(self._label("io"), rng.choice(("state", "socket") * 2 + ("gate",)))
+        if self._uses("patches", 0.15):
+            return Patch(self._label("patch"), self._step(), self._step(), rng.randint(1, 3))
         if depth >= NESTING_MAX_DEPTH or self._room <= 0 or rng.random() < 0.25 + 0.15 * depth:
             raises = depth > 0 and self._uses("failures", 0.03)
             return Raise(self._label("raise")) if raises else self._wait()
@@ -153,7 +159,10 @@ class _Generator:
             choices += [lambda: self._parallel(depth + 1, io=io)] * 5
         if self._uses("timeout"):
             kind = rng.choice(("timeout", "wait_for"))
-            choices += [lambda: Deadline(self._label("t"), kind, self._seconds(), block(False))] * 2
+            early = self._uses("passed-deadlines", 0.6)
+            choices += [
+                lambda: Deadline(self._label("t"), kind, self._seconds(), block(False), early)
+            ] * 2
         if self._uses("failures"):
             choices += [lambda: Try(self._label("try"), "except", block(), block())] * 2
         if self._uses("cleanup"):
@@ -208,6 +217,7 @@ class _Generator:
             step = replace(step, timeout_s=self._short() or 0.1)
         if not own and self._uses("children", 0.4):
             return replace(step, child=rng.choice(("await", "await", "start", "detach")))
+        step = replace(step, random_argument=self._uses("random-arguments", 0.5))
         if self._uses("undo", 0.55):
             step = replace(step, undo=rng.choice(UNDO_KINDS))
             if self._uses("failed-undo"):

@@ -17,6 +17,9 @@ from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.programs.syntax import Program, Step, walk
 from quorate.chaos.virtual.world import World
 
+LATE = "late"
+"""The message that races with the end of the run."""
+
 
 class Violation(NamedTuple):
     """A violation: the invariant's name in `checker.PROMISES`, and a description."""
@@ -144,6 +147,8 @@ class History:
         self.children: dict[str, Step] = {}
         """The child runs that have begun, by ID."""
         self.undo_repaired = False
+        self.warnings = 0
+        """How often the log has reported changed arguments."""
         self.endings: list[Ending] = []
         self.violations: list[Violation] = []
         """Those that are evident when they happen. The checker finds the others."""

@@ -9,6 +9,7 @@ from quorate.chaos.virtual.programs.syntax import (
     If,
     Node,
     Parallel,
+    Patch,
     Program,
     Raise,
     RealIo,
@@ -74,7 +75,10 @@ def _node(node: Node) -> list[str]:
             timeout = "" if timeout_s is None else f", timeout={timeout_s:g}"
             return [f"await receive({name!r}{timeout})  # {label}"]
         case RealIo(label, kind):
-            return [f"await {'self.state.get(key)' if kind == 'state' else 'socket()'}  # {label}"]
+            return [f"await real_io({kind!r})  # {label}"]
+        case Patch(label, old, new, since):
+            head = f"if patched({label!r}):  # deployed before execution #{since}"
+            return [head, *_block((new,)), "else:", *_block((old,))]
         case Raise(label):
             return [f"raise PlannedError({label!r})"]
         case If(label, then, otherwise):
@@ -82,11 +86,12 @@ def _node(node: Node) -> list[str]:
             return [head, *_block(then), "else:", *_block(otherwise)]
         case Try(label, kind, body, handler):
             return [f"try:  # {label}", *_block(body), CLAUSES[kind], *_block(handler)]
-        case Deadline(label, "timeout", seconds, body):
-            head = f"with suppress(TimeoutError): async with timeout({seconds:g}):  # {label}"
-            return [head, *_block(body)]
-        case Deadline(label, _, seconds, body):
-            call = f"with suppress(TimeoutError): await wait_for({label}(), {seconds:g})"
+        case Deadline(label, kind, seconds, body, from_start):
+            limit = f"{seconds:g}{' - elapsed' if from_start else ''}"
+            if kind == "timeout":
+                head = f"with suppress(TimeoutError): async with timeout({limit}):  # {label}"
+                return [head, *_block(body)]
+            call = f"with suppress(TimeoutError): await wait_for({label}(), {limit})"
             return [f"async def {label}():", *_block(body), call]
         case Parallel():
             return _parallel(node)
@@ -94,6 +99,8 @@ def _node(node: Node) -> list[str]:
 
 def _step(step: Step) -> str:
     words = [repr(step.label), "self.write" if step.own else "work", f"takes={step.seconds:g}"]
+    if step.random_argument:
+        words.append("random()")
     if step.failures:
         words.append(f"fails={_times(step.failures)}")
     if step.tries > 1:

@@ -232,6 +232,7 @@ class _Simulation:
         _, logged, text = line.partition(" log: ")
         if logged and (history := self._history_in(text)) is not None:
             history.note(f"log: {text}")
+            history.warnings += "other arguments" in text
             if "suspended" in text:
                 history.violated("unchanged", text)
 

@@ -32,7 +32,8 @@ ParallelKind = Literal[
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """`quorate.step`. The first `failures` attempts raise. `own`: it is a method of the agent."""
+    """`quorate.step`. The first `failures` attempts raise. `own`: it is a method of the agent.
+    `random_argument`: it gets another argument in each execution."""
 
     label: str
     seconds: float
@@ -45,6 +46,7 @@ class Step:
     timeout_s: float | None = None
     undo: UndoKind = ""
     undo_failures: int = 0
+    random_argument: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +69,11 @@ class Receive:
 
 @dataclass(frozen=True, slots=True)
 class RealIo:
-    """I/O outside any step, which takes a different time in each execution."""
+    """I/O outside any step, which takes a different time in each execution. A `gate` is an event of
+    the application, which is set after a long time and awaited under a timeout of a day."""
 
     label: str
-    kind: Literal["state", "socket"]
+    kind: Literal["state", "socket", "gate"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +93,16 @@ class If:
 
 
 @dataclass(frozen=True, slots=True)
+class Patch:
+    """A deploy replaces `old` by `new`, under `quorate.patched`, from execution number `since`."""
+
+    label: str
+    old: Step
+    new: Step
+    since: int
+
+
+@dataclass(frozen=True, slots=True)
 class Try:
     """`try` with `except Exception`, `except CancelledError` or `finally`."""
 
@@ -101,12 +114,14 @@ class Try:
 
 @dataclass(frozen=True, slots=True)
 class Deadline:
-    """`asyncio.timeout` or `asyncio.wait_for`. Its timeout is caught."""
+    """`asyncio.timeout` or `asyncio.wait_for`. Its timeout is caught. If `from_start`, the
+    seconds count from the start of the execution, so they may be over already."""
 
     label: str
     kind: Literal["timeout", "wait_for"]
     seconds: float
     body: Block
+    from_start: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +137,7 @@ class Parallel:
     joins: bool = False
 
 
-Node = Step | Sleep | Receive | RealIo | Raise | If | Try | Deadline | Parallel
+Node = Step | Sleep | Receive | RealIo | Raise | If | Patch | Try | Deadline | Parallel
 Block = tuple[Node, ...]
 
 
@@ -159,6 +174,8 @@ def walk(block: Block) -> Iterator[Node]:
         match node:
             case If():
                 yield from walk(node.then + node.otherwise)
+            case Patch():
+                yield from (node.old, node.new)
             case Try():
                 yield from walk(node.body + node.handler)
             case Deadline():

@@ -72,6 +72,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.migration.source import MigrationSource
     from quorate.hosts.agents.ownership.ownership import Ownership
     from quorate.hosts.agents.placement.placement import Placement
+    from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.model.classes import AgentClass, Classes
     from quorate.hosts.model.environment import AgentWorld
 
@@ -814,6 +815,11 @@ class Agents:
             await self.start(cls, name, on_conflict="use_existing", timeout=left_s, **start)
 
         return AgentProxy(self._calls, name, None, KnownClass(methods, starts))
+
+    @property
+    def runs(self) -> Runs:
+        """The same as `host.runs`. With it, a durable method starts a child run without waiting."""
+        return cast("Runs", self._calls.runs)
 
     def queue(
         self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]

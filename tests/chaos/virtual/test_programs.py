@@ -70,8 +70,8 @@ def test_the_generator_uses_every_construct():
         *("return_exceptions", "TaskGroup", "FIRST_COMPLETED", "as_completed([", "Semaphore"),
         *("as_completed(tasks", "Lock", "workers", "wait_for", "with timeout", "asyncio.sleep"),
         *("quorate.sleep", "receive(", "finally", "except Exception", "except CancelledError"),
-        *("self.write", "undo=closure", "undo_fails", "Retry(", "self.state.get", "delay="),
-        *("continue_as_new", "cancels the run", "retry()"),
+        *("self.write", "undo=closure", "undo_fails", "Retry(", "real_io(", "delay="),
+        *("patched(", "continue_as_new", "cancels the run", "retry()"),
     )
     assert [one for one in constructs if one not in text] == []
 

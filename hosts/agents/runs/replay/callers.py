@@ -8,6 +8,9 @@ from typing import Final
 
 _LOOPS: Final = ("asyncio.", "quorate.chaos.virtual.loop")
 _INTERNAL: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.")
+_WITH_OWN_EVENTS: Final = ("pydantic_ai.agent", "pydantic_ai._", "pydantic_graph.")
+"""Modules whose tasks wait only for events and queues that belong to one call. The limiters
+of `pydantic_ai.concurrency` are shared between runs."""
 _PART_OF_BODY: Final = ("quorate.hosts.ai.", "quorate.hosts.agents.runs.replay.")
 
 
@@ -21,6 +24,13 @@ def _is_internal(module: str) -> bool | None:
     if module.startswith(_LOOPS):
         return None
     return module.startswith(_INTERNAL) and not module.startswith(_PART_OF_BODY)
+
+
+def has_own_events(frame: FrameType | None) -> bool:
+    """Return whether the first caller outside asyncio and AnyIO shares no event with other runs."""
+    while frame is not None and module_of(frame).startswith((*_LOOPS, "anyio.")):
+        frame = frame.f_back
+    return frame is not None and module_of(frame).startswith(_WITH_OWN_EVENTS)
 
 
 def inspect_caller(frame: FrameType | None) -> tuple[bool, FrameType | None]:

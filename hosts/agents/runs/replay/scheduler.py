@@ -16,7 +16,7 @@ from types import FrameType
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
-from quorate.hosts.agents.runs.replay.callers import inspect_caller, module_of
+from quorate.hosts.agents.runs.replay.callers import has_own_events, inspect_caller, module_of
 from quorate.hosts.agents.runs.replay.hooks import Callback, LoopHooks, Ready
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.strands import (
@@ -298,6 +298,7 @@ class BodyScheduler:
         name = "" if unordered else getattr(coroutine, "__qualname__", "")
         strand = Strand(self, coroutine, parent, parent.place(f"task {name} {last_step.get()}"))
         strand.cleans_up |= sys.exception() is not None
+        strand.waits_for_own_event = name == "Event.wait" and has_own_events(caller)
         if unordered is not None:
             self._unordered.setdefault(unordered, []).append(strand)
         return self._spawn(strand, options)
@@ -396,7 +397,8 @@ class BodyScheduler:
         elif name in ("sleep", "_wait") or module == "asyncio.taskgroups":
             strand.made = future, Blocked.INSIDE
         elif module.startswith(("asyncio.tasks", "asyncio.locks", "asyncio.queues", "anyio.")):
-            strand.made = future, Blocked.UNKNOWN
+            is_own = strand.waits_for_own_event or has_own_events(caller)
+            strand.made = future, Blocked.INSIDE if is_own else Blocked.UNKNOWN
         if name == "_wait":
             strand.racers = tuple(caller.f_locals.get("fs", ()))
         return future

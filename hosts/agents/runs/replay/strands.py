@@ -65,6 +65,8 @@ class Strand(Coroutine[Any, Any, Any]):
     task: asyncio.Task[Any] | None = None
     cleans_up = False
     """It was created while an exception was being handled."""
+    waits_for_own_event = False
+    """It does nothing but wait for an event that only the body can set."""
     race = 0
     """A digest of the tasks that `asyncio.wait` has reported as done."""
     racers: tuple[asyncio.Future[Any], ...] = ()

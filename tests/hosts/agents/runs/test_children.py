@@ -138,7 +138,7 @@ async def by_name(agent, worker, *args):
 
 
 async def started(agent, worker, *args):
-    return await (await HERE["runs"].start(worker.work(*args)))
+    return await (await agent.agents.runs.start(worker.work(*args)))
 
 
 async def with_id(agent, worker, *args):
