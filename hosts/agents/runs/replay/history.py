@@ -76,6 +76,9 @@ class History:
         self._waiting: dict[str, Request] = {}
         self._postponed: dict[str, StepRow] = {}
         self._late: list[tuple[int, str]] = []
+        """A heap of postponed results that the body has asked for by now."""
+        self._held: list[tuple[int, str]] = []
+        """A heap of the floating results that are due."""
         self._places: dict[int, str] = {}
         self._alike: dict[tuple[str, str, str, float | None], deque[str]] = {}
         self._waits: dict[tuple[str, str], dict[str, StepRow]] = {}
@@ -155,7 +158,7 @@ class History:
         if row.ended:
             self._waiting[name] = request
         if self._postponed.pop(name, None) is not None:
-            heapq.heappush(self._late, (row.number, name))
+            heapq.heappush(self._held if name in self._floating else self._late, (row.number, name))
 
     def adopt(self, requests: Iterable[Request]) -> list[Request]:
         """Match waits whose place has changed with the code, or whose rows have no place.
@@ -191,7 +194,7 @@ class History:
 
     def take(self) -> tuple[Request, StepRow] | None:
         """Return the next recorded result, or None if there is none or rows are `missing`."""
-        while not self._has_late():
+        while not (overdue := self._overdue()):
             if not self._ahead:
                 return None
             name = self._ahead[0]
@@ -208,18 +211,20 @@ class History:
             if name in self.unasked:
                 self._postponed[name] = row
             elif floats:
-                heapq.heappush(self._late, (row.number, name))
+                heapq.heappush(self._held, (row.number, name))
             else:
                 return self._waiting.pop(name), row
-        name = heapq.heappop(self._late)[1]
+        name = heapq.heappop(overdue)[1]
         return self._waiting.pop(name), self.rows[name]
 
-    def _has_late(self) -> bool:
-        if not self._late:
-            return False
+    def _overdue(self) -> list[tuple[int, str]]:
+        """Return the heap whose first result comes next. It is empty if there is none."""
+        if not self._held or (self._late and self._late[0] < self._held[0]):
+            return self._late
         while self._redoing and self._redoing[0][2].done():
             heapq.heappop(self._redoing)
-        return not self._redoing or self._redoing[0][0] > self._late[0][0]
+        is_free = not self._redoing or self._redoing[0][0] > self._held[0][0]
+        return self._held if is_free else self._late
 
     def postpone(self) -> None:
         """Go on without the missing rows."""

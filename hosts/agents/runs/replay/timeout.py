@@ -79,7 +79,8 @@ class ReplayTimeout:
             return short_s
         if not new and not history.expects_results:  # nothing else could go on
             return short_s + IO_WITHIN_S if self._is_bounded else math.inf
-        may_differ = self.has_expired or all(map(history.precedes_retry, rows))
+        is_old = all(history.precedes_retry(row) and not row.io_ms for row in rows)
+        may_differ = self.has_expired or is_old
         if may_differ and not is_final and blocked is Blocked.UNKNOWN and not sleeps:
             return 0.0
         places = {row.place for row in rows}

@@ -14,7 +14,7 @@ from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay.arguments import checksum
 from quorate.hosts.agents.runs.rows import STEPS, step_key
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.agents.runs.scripted import EFFECTS, KEYS, do, play, real_io, step
+from tests.hosts.agents.runs.scripted import EFFECTS, KEYS, do, play, real_io, step, take_back
 
 # --- patched --------------------------------------------------------------------------------------
 
@@ -387,5 +387,36 @@ def test_a_run_that_is_being_undone_refuses_messages_until_it_is_retried():
         await stage.run.retry()
         await stage.run.send("item", 2)
         assert await stage.run == 2
+
+    play(scenario)
+
+
+# --- replay after a retry -------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("replayed_io_s", [3, 20])
+def test_a_retried_run_replays_steps_that_follow_an_event(replayed_io_s):
+    """In 20 s the replay stops waiting for the first step, and must still hand over the others."""
+    io_s = [3, 3, replayed_io_s]
+
+    async def body(_):
+        ready = asyncio.Event()
+        asyncio.get_running_loop().call_later(io_s.pop(0), ready.set)
+        async with asyncio.timeout(3600):
+            await ready.wait()
+        await step("check")
+        await step("reserve", undo=take_back)
+        if len(io_s) == 2:
+            raise ConnectionError("first attempt")
+        return await quorate.receive("go")
+
+    async def scenario(stage):
+        await stage.start(body, wait_s=5)
+        await stage.run.retry()
+        await pause(5)
+        await stage.replay()
+        await stage.run.send("go", "gone")
+        assert await stage.run == "gone"
+        assert EFFECTS == ["check", "reserve", "undo reserve", "reserve"]
 
     play(scenario)
