@@ -102,9 +102,21 @@ def _decisions(history: History) -> Iterator[str]:
             for (_, first), (tick, text) in zip(mine, other.decisions.get(task, ()), strict=False)
             if first != text and (last_tick is None or tick < last_tick)
         ]
-        if differences:
+        if differences and not _is_taken_back(history, one, other):
             yield min(differences)[1]
             return
+
+
+def _is_taken_back(history: History, one: Execution, later: Execution) -> bool:
+    """Whether a timeout ended the first execution, and the later one got a message in its place."""
+    pairs = (
+        (mine, theirs)
+        for task, decisions in one.decisions.items()
+        for mine, theirs in zip(decisions, later.decisions.get(task, ()), strict=False)
+    )
+    (tick, first), (_, second) = min(pair for pair in pairs if pair[0][1] != pair[1][1])
+    is_last = one.outcome in ("returned", "raised") and history.log[tick - 1][0] == one.ended_at
+    return is_last and first.endswith("timed out") and " = " in second
 
 
 def _messages(history: History) -> Iterator[str]:

@@ -213,12 +213,17 @@ class BodyScope:
 
     @property
     def is_running(self) -> bool:
-        return self._body.sequencer.scheduler.current is not None
+        """Whether a task of the body makes the call, or the execution was stopped from outside.
+
+        A stopped body may swallow its cancellation, and must not make ordinary calls then.
+        """
+        sequencer = self._body.sequencer
+        is_stopped = sequencer.outcome.done() and not sequencer.outcome.result().is_of_body
+        return is_stopped or sequencer.scheduler.current is not None
 
     def _next(self, label: str) -> tuple[str, str]:
         strand = self._body.sequencer.scheduler.current
-        assert strand is not None
-        place = f"{strand.id} {label}"
+        place = f"{strand and strand.id} {label}"
         return place, f"{label}#{digest(f'{place} {self._counts[place]}'):015x}"
 
     def _link(self, name: str) -> Link | None:
@@ -304,6 +309,7 @@ class BodyScope:
             return await self._step(name, lambda step: step.call(name, child))
         except asyncio.CancelledError:
             if self.children is not None and not self._body.sequencer.outcome.done():
+                self._body.sequencer.final_timeout = None  # the timeout has had an effect
                 self.children.cancel(name)
             raise
 
@@ -320,6 +326,7 @@ class BodyScope:
     def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
         self._body.sequencer.final_timeout = None  # the body has acted on it, as with a step
         if self.children is not None and not self._body.sequencer.outcome.done():
+            self._body.sequencer.final_timeout = None  # the timeout has had an effect
             self.children.tell(name, Link(name, content, self._run.retries), send)
 
 

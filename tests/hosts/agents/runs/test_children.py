@@ -692,3 +692,46 @@ def test_an_injected_bug_is_found(monkeypatch, target, bug, scenario):
     monkeypatch.setattr(f"quorate.hosts.agents.{target}", bug)
     with pytest.raises((AssertionError, ConnectionError, TimeoutError)):
         run_scenario(scenario())
+
+
+def test_a_body_that_swallows_the_loss_of_its_host_starts_no_other_run():
+    async def body(agent, worker):
+        with suppress(asyncio.CancelledError):
+            await quorate.sleep(5)
+        return await asyncio.create_task(awaited(agent, worker, "x"))
+
+    async def scenario():
+        async with family(body) as (_, host, run):
+            await replay(host)
+            assert await run == "x"
+            assert EVENTS == ["begin x", "x"]
+
+    run_scenario(scenario())
+
+
+def test_a_timeout_that_has_sent_a_message_is_not_taken_back():
+    async def body(agent, worker):
+        try:
+            await quorate.receive("paid", timeout=1)
+        except TimeoutError:
+            worker.options(delivery="exactly_once").tell.hear("refund")
+        else:
+            await quorate.step("ship", note, "ship")
+
+    async def scenario():
+        async with family(body) as (_, host, run):
+            await run
+            await pause(1)
+            outcomes = set()
+            for number in range(30):
+                EVENTS.clear()
+                run = await host.runs.start(host.agents.get(Parent, "parent").play())
+                await pause(0.97 + 0.003 * number)
+                with suppress(quorate.Refused):
+                    await run.send("paid", True)
+                await run
+                await pause(1)
+                outcomes.add(tuple(EVENTS))
+            assert outcomes == {("ship",), ("refund",)}
+
+    run_scenario(scenario())
