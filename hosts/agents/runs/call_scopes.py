@@ -324,7 +324,6 @@ class BodyScope:
         return await self._step(name, lambda step: step.put(name, content, change, put))
 
     def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
-        self._body.sequencer.final_timeout = None  # the body has acted on it, as with a step
         if self.children is not None and not self._body.sequencer.outcome.done():
             self._body.sequencer.final_timeout = None  # the timeout has had an effect
             self.children.tell(name, Link(name, content, self._run.retries), send)

@@ -93,8 +93,7 @@ class Children:
         self._group = self._world.group
         self._machine = self._group.machine
         self.own_loop = self._group.own_loop
-        self._services = activation.host.services
-        self._runs = self._services.runs
+        self._runs = activation.host.services.runs
         self.pending: dict[str, asyncio.Task[None]] = {}
         """The last unfinished operation on each link."""
 
@@ -105,7 +104,7 @@ class Children:
 
     def is_own(self, calls: Calls) -> bool:
         """Return whether a proxy belongs to this host. Any other may lead to another cluster."""
-        return calls.method_of == self._services.method_of
+        return calls.method_of == self.activation.host.services.method_of
 
     def link(self, name: str) -> Link | None:
         """Return the stored link with this name."""

@@ -76,6 +76,32 @@ def test_a_timeout_that_was_announced_by_a_tell_is_not_taken_back(sent_after_s):
     run_scenario(scenario())
 
 
+def test_a_timeout_that_has_cancelled_a_child_is_not_taken_back():
+    waits = asyncio.Event()
+
+    async def body(agent, worker):
+        child = asyncio.ensure_future(worker.work("x", 5))
+        await quorate.step("begin", note, "begin")
+        waits.set()
+        try:
+            await quorate.receive("go", timeout=1)
+        except quorate.Timeout:
+            child.cancel()
+            await asyncio.wait([child])
+            return "expired"
+        return await child
+
+    async def scenario():
+        async with family(body) as (_, _, run):
+            await waits.wait()
+            await pause(1)
+            with suppress(quorate.Refused):
+                await run.send("go")
+            assert await run in ("expired", "x")
+
+    run_scenario(scenario())
+
+
 def test_a_replay_warns_about_a_finished_child_with_other_arguments():
     labels = ["old"]
 
