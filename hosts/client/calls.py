@@ -145,7 +145,8 @@ class RemoteCalls:
         options = options or {}
         call = target, method, args, kwargs, options
         if is_repeated(options):
-            return self._repeats.ask(*call)
+            options = self.run_calls.ask_options((self, target, method, options), args, kwargs)
+            return self._repeats.ask(target, method, args, kwargs, options)
         timeout_s = options.get("timeout", self._link.timeout_s)
         # the agent's host may extend the timeout
         lasts = "timeout" not in options or GUARANTEED in options

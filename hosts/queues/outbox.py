@@ -19,7 +19,7 @@ from quorate.core.errors import NoQuorum, QuorateError, UsageError
 from quorate.core.group.once import Change
 from quorate.core.machine.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
-from quorate.hosts.agents.runs.call_scopes import content_of, current_scope
+from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
 from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.queues import checks
@@ -70,6 +70,15 @@ async def put_in_run(
         return ""
     content = content_of(f"queue {queue!r}", [how.key, asked_id], *values)
     return await scope.put(scope.name("put", content), content, change, put)
+
+
+class RunJob(Job[T]):
+    """A job that a run has put once. A body that awaits it records the result."""
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        if not isinstance(scope := current_scope(), BodyScope):
+            return super().__await__()
+        return scope.job_result(self.id, lambda: self).__await__()
 
 
 class JobOutbox(LeaderTask):

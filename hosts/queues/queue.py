@@ -29,7 +29,7 @@ from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.model.stored import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Home, Job
-from quorate.hosts.queues.outbox import JobOutbox, committing_turn, put_in_run
+from quorate.hosts.queues.outbox import JobOutbox, RunJob, committing_turn, put_in_run
 from quorate.hosts.queues.reports import How, Shown, chunks, put_outcome
 from quorate.hosts.queues.retries import with_retries
 from quorate.hosts.queues.working import WORKERS_MAX, Limits, Stage, Worker
@@ -181,7 +181,7 @@ class Queue(Generic[T]):
             return (await self._put_with(turn, [data], how, change))[0]
         put = partial(self._put, data, how)
         if delivery and (id_ := await put_in_run(self.name, [data], how, change, put)):
-            return Job(self._home, {"id": id_, "data": data, "key": key})
+            return RunJob(self._home, {"id": id_, "data": data, "key": key})
         return await put(change)
 
     async def _put(self, data: bytes, how: How, change: Change) -> Job[T]:
@@ -260,7 +260,7 @@ class Queue(Generic[T]):
         put = partial(self._put_many, data, how)
         if delivery and (id_ := await put_in_run(self.name, data, how, change, put)):
             return [
-                Job(self._home, {"id": f"{id_}:{at}", "data": one, "key": key})
+                RunJob(self._home, {"id": f"{id_}:{at}", "data": one, "key": key})
                 for at, one in enumerate(data)
             ]
         return await put(change)

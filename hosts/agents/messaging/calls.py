@@ -131,6 +131,7 @@ class Calls:
         if method in self._checked:
             method = self._methods.check(target, method, args, kwargs, options)
         if options is not None and is_repeated(options):
+            options = self.run_calls.ask_options((self, target, method, options), args, kwargs)
             return self._repeats.ask(target, method, args, kwargs, options)
         future = self._own_loop.create_future()
         if self.asks >= self.asks_max:

@@ -107,7 +107,7 @@ class Tells(_Names):
     def _method(self, method: str) -> Any:
         tell, name, options = self._calls.tell, self._name, self._asked(method)
         to = self._calls, name, method, options
-        is_in_run, _, tell_once, _ = self._calls.run_calls
+        is_in_run, _, tell_once, *_ = self._calls.run_calls
 
         def send(*args: Any, **kwargs: Any) -> None:
             if is_in_run() and tell_once(to, args, kwargs, durable=self._is_durable(method)):
@@ -122,7 +122,7 @@ class Asks(_Names):
 
     def _method(self, method: str) -> Any:
         ask, name, options = self._calls.ask, self._name, self._asked(method)
-        is_in_run, _, _, check_unrecorded = self._calls.run_calls
+        is_in_run, _, _, check_unrecorded, _ = self._calls.run_calls
 
         def send(*args: Any, **kwargs: Any) -> Pending:
             if is_in_run() and self._is_durable(method):
@@ -144,7 +144,7 @@ class AgentProxy(_Names):
     def _method(self, method: str) -> Any:
         calls, name, options = self._calls, self._name, self._asked(method)
         to, ask = (calls, name, method, options), calls.ask
-        is_in_run, child_call, _, _ = calls.run_calls
+        is_in_run, child_call, *_ = calls.run_calls
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
             if is_in_run() and (known is None or known.durable is not None):

@@ -13,3 +13,4 @@ class RunCalls(NamedTuple):
     child_call: Callable[..., Any]
     tell_once: Callable[..., bool]
     check_unrecorded: Callable[[Any, str], None]
+    ask_options: Callable[..., dict[str, Any]]

@@ -184,10 +184,14 @@ class StepScope:
                 "body, or in a step that is not a method of the agent"
             )
 
+    def request_id(self, name: str) -> str:
+        """Return the request ID that a call has in every attempt."""
+        return f"{self.children.journal.run.at_ms:011x}{digest(f'{self._request_id} {name}'):015x}"
+
     async def put(self, name: str, content: str, change: Change, put: Put) -> str:
-        """Put jobs unless an earlier attempt has done so, and return the request ID."""
+        """Put jobs or a message unless an earlier attempt has done so. Returns the request ID."""
         journal, identity = self.children.journal, digest(f"{self._request_id} {name}")
-        id_ = change.get("request_id") or f"{journal.run.at_ms:011x}{identity:015x}"
+        id_ = change.get("request_id") or self.request_id(name)
         if (stored := self.children.link(name)) is None or stored.identity != identity:
             await put({**change, "request_id": id_})
             link = self._link(content)._replace(identity=identity)
@@ -322,6 +326,16 @@ class BodyScope:
 
     async def put(self, name: str, content: str, change: Change, put: Put) -> str:
         return await self._step(name, lambda step: step.put(name, content, change, put))
+
+    async def job_result(self, id_: str, wait: Callable[[], Awaitable[Any]]) -> Any:
+        """Record the result of a job, which its queue keeps only for a while."""
+        name = self.name(_result_label(f"job {digest(id_):015x}"), "")
+        return await self._step(name, lambda _: wait())
+
+    def cancel_awaited(self, step: str) -> None:
+        """Cancel the children that a step was awaiting when it timed out or was cancelled."""
+        if self.children is not None and not self._body.sequencer.outcome.done():
+            self.children.cancel_awaited(step)
 
     def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
         if self.children is not None and not self._body.sequencer.outcome.done():

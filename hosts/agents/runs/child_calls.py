@@ -45,14 +45,32 @@ def _scope_of(to: To, label: str, *, must_record: bool) -> StepScope | BodyScope
     return scope if scope is not None and scope.records(label) else None
 
 
-def check_unrecorded(to: To, how: str) -> None:
+def check_unrecorded(
+    to: To, how: str, instead: str = "call the method on a proxy from self.agents"
+) -> None:
     """Refuse a call that each replay of a body would repeat. Raises `UsageError`."""
     scope, (_, agent, method, options) = current_scope(), to
     if isinstance(scope, BodyScope) and "request_id" not in (options or {}) and scope.records(how):
         raise UsageError(
             f"agent {agent!r}, {method}: each replay of a durable method would repeat {how}: "
-            "call the method on a proxy from self.agents, or pass a request_id"
+            f"{instead}, or pass a request_id"
         )
+
+
+def ask_options(to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+    """Return the options of an ask. In a step, an `exactly_once` one has one ID in all attempts.
+
+    Raises:
+        UsageError: It is in a body, whose replays can come after the agent has forgotten the ID.
+    """
+    agent, method, options = *to[1:3], to[3] or {}
+    if options.get("delivery") != "exactly_once" or "request_id" in options:
+        return options
+    check_unrecorded(to, 'an ask with delivery="exactly_once"', "make the call in a step")
+    if not isinstance(scope := current_scope(), StepScope):
+        return options
+    content = content_of(f"{method!r} of agent {agent!r}", [], encode_call(args, kwargs, method))
+    return {**options, "request_id": scope.request_id(scope.name("ask", content))}
 
 
 def _parts(to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[bytes, Known]:
@@ -193,7 +211,7 @@ class ChildCall(Invocation):
         return (*to[:3], options), args, ChildArguments(kwargs, start)
 
 
-RUN_CALLS: Final = RunCalls(is_in_run, ChildCall, tell_once, check_unrecorded)
+RUN_CALLS: Final = RunCalls(is_in_run, ChildCall, tell_once, check_unrecorded, ask_options)
 
 
 def _probed_id(started: RunStarted) -> str:

@@ -312,15 +312,27 @@ class Children:
 
     # --- cancelling -------------------------------------------------------------------------------
 
-    def cancel(self, name: str) -> None:
+    def cancel(self, name: str, is_meant: Callable[[Link], bool] = bool) -> None:
         """Cancel a child, if it was started, is attached and has not ended."""
 
         async def attempt() -> bool:
             link = self.link(name)
-            command = None if link is None else links.cancellation(self._machine, link)
+            command = links.cancellation(self._machine, link) if link and is_meant(link) else None
             return command is None or await self._propose(*command)
 
         self._enqueue(name, attempt)
+
+    def cancel_awaited(self, step: str) -> None:
+        """Cancel the children that a step awaits, including those that are still being started."""
+        generation = self.journal.run.generation
+
+        def is_meant(link: Link) -> bool:
+            return link.awaited and link.step == step and link.generation == generation
+
+        children = links.open_children(self._machine, self.journal.id)
+        for name in [*self.pending, *(name for name in children if is_meant(children[name]))]:
+            if name != MESSAGES:
+                self.cancel(name, is_meant)
 
     async def cancel_all(self) -> None:
         """Cancel the unfinished children, and wait until they are undone. Raises `Fenced`."""

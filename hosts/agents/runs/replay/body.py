@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from zlib import crc32
 
 from quorate.core import codec, typed
-from quorate.core.errors import LimitExceeded, Unavailable, UsageError
+from quorate.core.errors import LimitExceeded, Timeout, Unavailable, UsageError
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.scopes import call_signature
@@ -215,7 +215,12 @@ class Body:
         request.reader = answer_reader(call.fn)
         if call.undo is not None:
             self.undos[name] = call
-        return await self._result(request)
+        try:
+            return await self._result(request)
+        except (asyncio.CancelledError, Timeout):
+            if not call.is_internal:
+                self.calls.cancel_awaited(name)
+            raise
 
     async def receive(self, name: str, kind: Any, timeout_s: float | None) -> Any:
         """See `quorate.receive`."""

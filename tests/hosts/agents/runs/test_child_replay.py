@@ -1,5 +1,6 @@
 """A replay neither repeats a run's calls nor mistakes one of them for another."""
 
+import asyncio
 import uuid
 
 import pytest
@@ -8,9 +9,11 @@ import quorate
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.test_children import (
     EVENTS,
+    FAILING,
     HERE,
     Worker,
     family,
+    note,
     replay,
     run_scenario,
 )
@@ -76,5 +79,107 @@ def test_other_arguments_only_give_a_warning(call):
             await run
             assert "other arguments" in (await run.timeline())["warning"]
             assert len(await effects(host)) == 3
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("by_name", [False, True])
+def test_an_exactly_once_ask_is_refused_in_a_body_and_handled_once_in_a_step(by_name):
+    async def body(agent, worker):
+        await worker.hear("plain")
+        worker = (agent.agents.get("worker") if by_name else worker).options(
+            delivery="exactly_once"
+        )
+
+        async def charge():
+            answers = [await worker.hear("charge"), await worker.ask.hear("charge")]
+            await note("end")
+            return answers
+
+        with pytest.raises(quorate.UsageError, match="in a step"):
+            await worker.hear("refused")
+        await worker.options(request_id="given").hear("named")
+        FAILING["end"] = 2
+        return await quorate.step("charge", charge, retry=3)
+
+    async def scenario():
+        async with family(body) as (_, _, run):
+            assert await run == ["charge", "charge"]
+            assert EVENTS == ["plain", "named", "charge", "charge", "end"]
+
+    run_scenario(scenario())
+
+
+class Collector(quorate.Agent):
+    @quorate.durable
+    async def collect(self):
+        return [await quorate.receive("item") for _ in range(3)]
+
+
+def test_a_body_sends_to_a_run_once():
+    async def body(agent, worker):
+        await quorate.receive("go")
+        started = HERE["runs"].get("collect")
+        for item in ("same", "same", "last"):
+            await started.send("item", item)
+            await quorate.sleep(2)
+        return await started
+
+    async def scenario():
+        async with family(body) as (_, host, run):
+            host.agents.register(Collector)
+            collector = host.agents.get(Collector, "collector")
+            await host.runs.start(collector.collect(), request_id="collect")
+            await run.send("go")
+            await replay(host, 4)
+            assert await run == ["same", "same", "last"]
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_the_result_of_a_job_outlasts_its_queue(fails):
+    async def body(agent, worker):
+        queue = agent.agents.queue("work", ttl=5, retry=1)
+        jobs = [await queue.put("a", delivery="exactly_once")]
+        jobs += await queue.put_many(["b"], delivery="exactly_once")
+        results = await asyncio.gather(*jobs, return_exceptions=True)
+        await quorate.receive("go")
+        return [type(one).__name__ if isinstance(one, Exception) else one for one in results]
+
+    async def scenario():
+        async with family(body) as (_, host, run):
+            FAILING["a"] = int(fails)
+            working = asyncio.create_task(host.queue("work").work(note))
+            await pause(3)
+            await host.queue("work").purge(status="")
+            await replay(host)
+            await run.send("go")
+            assert await run == ["JobFailed" if fails else "a", "b"]
+            working.cancel()
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("by_body", [False, True])
+@pytest.mark.parametrize("detached", [False, True])
+def test_a_step_that_is_given_up_cancels_the_child_that_it_awaits(by_body, detached):
+    async def body(agent, worker):
+        async def wait(label):
+            return await worker.options(detached=detached).work(label, 10)
+
+        async def give_up():
+            step = quorate.step("slow", wait, "slow", timeout=None if by_body else 2)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(step, 2 if by_body else None)
+
+        await asyncio.gather(give_up(), quorate.step("other", wait, "other"))
+
+    async def scenario():
+        async with family(body) as (_, _, run):
+            await run
+            await pause(2)
+            assert ("slow" in EVENTS, "undo begin slow" in EVENTS) == (detached, not detached)
+            assert "other" in EVENTS
 
     run_scenario(scenario())
