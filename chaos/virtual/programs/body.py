@@ -220,7 +220,8 @@ class Interpreter(Recorder):
                 number += 1
         self._ask_for(LATE, LATE)
         with suppress(TimeoutError):  # not an observation: a late message takes this timeout back
-            self._execution.received[LATE].append(await quorate.receive(LATE, timeout=DRAIN_S))
+            number = await quorate.receive(LATE, type=int, timeout=DRAIN_S)
+            self._execution.received[LATE].append(number)
 
     async def _real_io(self, node: RealIo) -> None:
         if node.kind == "state":

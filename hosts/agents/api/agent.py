@@ -357,6 +357,7 @@ class Agent(AgentHooks):
             retry: Retry | int | None = None,
             on_cancel: str | None = None,
             after: int | None = None,
+            detached: bool | None = None,
         ) -> Self:
             """On a proxy: return a proxy with different call options. See `AgentProxy.options`.
 
@@ -369,6 +370,7 @@ class Agent(AgentHooks):
                 retry: The number of attempts, or a `Retry`.
                 on_cancel: Whether to `"stop"` or `"finish"` the turn of a cancelled call.
                 after: The number of items already read, to resume a stream.
+                detached: If True, a child run is neither cancelled nor retried with its parent.
 
             Returns:
                 A new proxy for the same agent.

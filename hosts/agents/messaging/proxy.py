@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Generator
 from typing import TYPE_CHECKING, Any
 
-from quorate.core.errors import RunStarted
+from quorate.core.errors import RunStarted, UsageError
 from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.known import KnownClass
@@ -171,6 +171,8 @@ class AgentProxy(_Names):
         if known is not None and known.signature is not None:  # for `quorate.step(name, method)`
             vars(call)[ANSWER] = vars(either)[ANSWER] = known.signature.answer
         known = known or calls.method_of(name, method)
+        if self._detached and known is not None and known.durable is None:
+            raise UsageError(f"detached=True is for durable methods, and {method!r} is not one")
         if known is not None and manner_of(known.function).gives_agent:
             return another
         return call if known is not None and known.answers_once else either

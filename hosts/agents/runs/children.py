@@ -179,12 +179,12 @@ class Children:
         """
         return shield(self._enqueue(name, partial(self._try_start, name, link, start)))
 
-    def is_resumable(self, link: Link) -> bool:
-        """Return whether the parent was retried since it started a child that is not done."""
+    def is_resumable(self, link: Link, unless: tuple[str, ...] = ("done",)) -> bool:
+        """Return whether the parent was retried since it started a child with another status."""
         if link.detached or link.retries == self.journal.run.retries:
             return False
         record = self._machine.kv_get(link.child, RUNS)
-        return record is not None and read_run(record.value).status != "done"
+        return record is not None and read_run(record.value).status not in unless
 
     def resume(self, name: str, link: Link, start: ChildStart) -> None:
         """Retry a child if it has failed, although the step that started it is not repeated."""
@@ -196,9 +196,19 @@ class Children:
         journal = self.journal
         for name, link in list(links.links_of(self._machine, journal.id)):
             is_of_step = name != link.step and not link.awaited and link.step in journal.steps
-            if (is_of_step or link.generation < journal.run.generation) and self.is_resumable(link):
+            is_earlier = link.generation < journal.run.generation
+            # The body may have handled the failure, which another step has passed on to it.
+            unless = ("done",) if is_earlier else ("done", "failed")
+            if (is_of_step or is_earlier) and self.is_resumable(link, unless):
                 self.resume(name, link, ChildStart())
         await self.wait_kept()
+
+    async def resume_awaited(self, id_: str) -> None:
+        """Retry a failed run that a step awaits, if it is a child from before `retry()`."""
+        for name, link in list(links.links_of(self._machine, self.journal.id)):
+            if link.child == id_ and self.is_resumable(link):
+                self.resume(name, link, ChildStart())
+                await self.wait_kept()
 
     async def _try_start(self, name: str, link: Link, start: ChildStart) -> bool:
         parent, stored = self.journal.id, self.link(name)

@@ -17,6 +17,7 @@ from tests.hosts.agents.runs.test_children import (
     note,
     replay,
     run_scenario,
+    started_in_step,
 )
 
 
@@ -141,5 +142,38 @@ def test_a_scheduled_run_from_before_links_continues(monkeypatch):
             await run.send("go", 1)
             assert await run == 1
             assert run.describe()["children"] == []
+
+    run_scenario(scenario())
+
+
+def test_a_retry_does_not_repeat_a_child_whose_error_was_handled_after_a_step():
+    async def body(agent, worker):
+        try:
+            await started_in_step(agent, worker, "charge")
+        except ConnectionError:
+            await quorate.step("fallback", note, "invoice")
+        await quorate.step("later", note, "later")
+
+    async def scenario():
+        FAILING.update(charge=1, later=1)
+        async with family(body) as (_, _, run):
+            assert await ended(run) == "failed"
+            await run.retry()
+            await run
+            await pause(3)
+            assert EVENTS == ["begin charge", "invoice", "later"]
+
+    run_scenario(scenario())
+
+
+def test_an_ordinary_call_cannot_be_detached():
+    async def body(agent, worker):
+        return await worker.options(detached=True).hear("x")
+
+    async def scenario():
+        async with family(body) as (_, _, run):
+            with pytest.raises(quorate.UsageError, match="is for durable methods"):
+                await run
+            assert EVENTS == []
 
     run_scenario(scenario())
