@@ -186,13 +186,17 @@ class StepScope:
 
     def request_id(self, name: str) -> str:
         """Return the request ID that a call has in every attempt."""
-        return f"{self.children.journal.run.at_ms:011x}{digest(f'{self._request_id} {name}'):015x}"
+        identity = digest(f"{self._request_id} {name}")
+        if (stored := self.children.link(name)) is not None and stored.step == name:
+            identity = stored.identity  # a body's call keeps it when `retry()` repeats its step
+        return f"{self.children.journal.run.at_ms:011x}{identity:015x}"
 
     async def put(self, name: str, content: str, change: Change, put: Put) -> str:
         """Put jobs or a message unless an earlier attempt has done so. Returns the request ID."""
         journal, identity = self.children.journal, digest(f"{self._request_id} {name}")
         id_ = change.get("request_id") or self.request_id(name)
-        if (stored := self.children.link(name)) is None or stored.identity != identity:
+        stored = self.children.link(name)
+        if stored is None or (stored.identity != identity and stored.step != name):
             await put({**change, "request_id": id_})
             link = self._link(content)._replace(identity=identity)
             await journal.keep_step(LINK + name, link.row())
@@ -251,9 +255,12 @@ class BodyScope:
     def name(self, label: str, content: str, asked_id: str = "") -> str:
         place, name = self._next(label)
         self._counts[place] += 1
+        if self._run.retries and (earlier := self._sent_before_retry.get(content)):
+            return earlier.pop()
         # After `retry()`, a call that has finished does not stand for one with other content.
         while (link := self._link(name)) is not None and link.retries < self._run.retries:
-            if link.content == content or (link.child and not self._body.is_recorded(name)):
+            is_unfinished_child = link.child and not self._body.is_recorded(name)
+            if is_unfinished_child or (link.content == content and not self._was_sent(name, link)):
                 break
             name += "+"
         if link is None or (link.content != content and link.retries == self._run.retries):
@@ -275,9 +282,26 @@ class BodyScope:
             self._body.sequencer.end(Outcome(mismatch=f"{why}. {hint}"))
 
     @cached_property
+    def _recorded_links(self) -> dict[str, Link]:
+        names = sorted(name.removeprefix(LINK) for name in self._rows if name.startswith(LINK))
+        return {name: link for name in names if (link := self._link(name)) and link.step == name}
+
+    @cached_property
     def _recorded_contents(self) -> set[str]:
-        names = (name.removeprefix(LINK) for name in self._rows if name.startswith(LINK))
-        return {link.content for name in names if (link := self._link(name)) and link.step == name}
+        return {link.content for link in self._recorded_links.values()}
+
+    def _was_sent(self, name: str, link: Link) -> bool:
+        """Return whether this is a job or a message that is finished. A tell has no step."""
+        return not link.child and (name.startswith("tell#") or self._body.is_recorded(name))
+
+    @cached_property
+    def _sent_before_retry(self) -> dict[str, list[str]]:
+        """The names of such links that no call has matched yet, by content, at any position."""
+        names: dict[str, list[str]] = {}
+        for name, link in self._recorded_links.items():
+            if link.retries < self._run.retries and self._was_sent(name, link):
+                names.setdefault(link.content, []).append(name)
+        return names
 
     def child_id(self, name: str, child: Child) -> str:
         """Return the ID that `start` will give a child."""

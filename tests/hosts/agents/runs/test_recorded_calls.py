@@ -177,3 +177,35 @@ def test_an_ordinary_call_cannot_be_detached():
             assert EVENTS == []
 
     run_scenario(scenario())
+
+
+@pytest.mark.parametrize("kind", ["tell", "job"])
+def test_a_retry_sends_nothing_again_that_has_moved(kind):
+    async def body(agent, worker):
+        async def send(text):
+            if kind == "job":
+                await agent.agents.queue("q").put(text, delivery="exactly_once")
+            else:
+                worker.options(delivery="exactly_once").tell.hear(text)
+
+        try:
+            await quorate.step("x", note, "x")
+        except ConnectionError:
+            await send("bye")
+            raise
+        for text in ("ok", "bye", "bye"):
+            await send(text)
+        await quorate.sleep(10)
+
+    async def scenario():
+        FAILING.update(x=1)
+        async with family(body) as (_, host, run):
+            consumer = asyncio.create_task(host.queue("q").work(note))
+            assert await ended(run) == "failed"
+            await run.retry()
+            await replay(host)
+            await run
+            consumer.cancel()
+            assert sorted(EVENTS) == ["bye", "bye", "ok", "x"]
+
+    run_scenario(scenario())
