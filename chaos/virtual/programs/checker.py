@@ -193,6 +193,8 @@ def _cancellation(history: History, faults: Sequence[Fault]) -> Iterator[str]:
 
 
 def _timers(history: History, faults: Sequence[Fault]) -> Iterator[str]:
+    nodes = walk(history.program.body)
+    has_slow_io = any(isinstance(node, RealIo) and node.kind == "gate" for node in nodes)
     for (era, _, label), wait in history.waits.items():
         if wait.ended_at is None:
             continue
@@ -206,7 +208,9 @@ def _timers(history: History, faults: Sequence[Fault]) -> Iterator[str]:
             if again <= wait.ended_at and _disturbed(faults, begun, exposed_until):
                 begun = again
         # After `retry()`, a recorded result waits for the undone steps that preceded it.
-        if not era and _calm_s(faults, begun + wait.seconds, wait.ended_at) > LATE_S:
+        # A replay repeats real I/O before it gets back to the wait.
+        due = max(begun + wait.seconds, wait.begun_at[-1] if has_slow_io else 0)
+        if not era and _calm_s(faults, due, wait.ended_at) > LATE_S:
             yield f"{took}: too late"
     for attempts in _by_step(history).values():
         for one, following in pairwise(attempts):

@@ -221,13 +221,14 @@ class BodyScope:
 
     @property
     def is_running(self) -> bool:
-        """Whether a task of the body makes the call, or the execution was stopped from outside.
+        """Whether a task of the body makes the call, or the execution has ended with no answer.
 
-        A stopped body may swallow its cancellation, and must not make ordinary calls then.
+        Its tasks may swallow their cancellation then, and must not make ordinary calls.
         """
         sequencer = self._body.sequencer
-        is_stopped = sequencer.outcome.done() and not sequencer.outcome.result().is_of_body
-        return is_stopped or sequencer.scheduler.current is not None
+        if sequencer.outcome.done():
+            return sequencer.outcome.result().answer is None
+        return sequencer.scheduler.current is not None
 
     def _next(self, label: str) -> tuple[str, str]:
         strand = self._body.sequencer.scheduler.current

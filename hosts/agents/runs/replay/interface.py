@@ -20,11 +20,6 @@ class Outcome(NamedTuple):
     arguments: bytes | None = None
     """The arguments of `continue_as_new`."""
 
-    @property
-    def is_of_body(self) -> bool:
-        """Whether the body itself returned, raised or continued as new."""
-        return (self.answer, self.error, self.arguments) != (None, None, None)
-
 
 class Executor(Protocol):
     """Does the work that has no row yet."""

@@ -209,3 +209,35 @@ def test_a_retry_sends_nothing_again_that_has_moved(kind):
             assert sorted(EVENTS) == ["bye", "bye", "ok", "x"]
 
     run_scenario(scenario())
+
+
+def test_a_task_that_outlives_a_failed_body_starts_no_run():
+    async def body(agent, worker):
+        async def sibling():
+            with suppress(asyncio.CancelledError):
+                await quorate.sleep(5)
+            await asyncio.gather(asyncio.wait_for(worker.work("x"), 10))
+
+        await asyncio.gather(sibling(), quorate.step("fail", note, "fail"))
+
+    async def scenario():
+        FAILING.update(fail=1)
+        async with family(body) as (_, _, run):
+            assert await ended(run) == "failed"
+            await pause(10)
+            assert EVENTS == []
+
+    run_scenario(scenario())
+
+
+def test_a_call_that_a_body_leaves_behind_as_it_returns_still_runs():
+    async def body(agent, worker):
+        HERE["task"] = asyncio.ensure_future(worker.work("x"))
+
+    async def scenario():
+        async with family(body) as (_, _, run):
+            await run
+            await pause(3)
+            assert EVENTS == ["begin x", "x"]
+
+    run_scenario(scenario())
