@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import combinations, pairwise
@@ -35,6 +36,7 @@ PROMISES = {
     "ends": "every run ends",
     "hosts": "no host stops itself or leaves an exception unhandled",
 }
+OWN_ENDS = ("returned", "raised")
 EARLY_S = 0.003
 """Deadlines are stored in whole milliseconds."""
 LATE_S = 4.0
@@ -115,7 +117,9 @@ def _is_taken_back(history: History, one: Execution, later: Execution) -> bool:
         for mine, theirs in zip(decisions, later.decisions.get(task, ()), strict=False)
     )
     (tick, first), (_, second) = min(pair for pair in pairs if pair[0][1] != pair[1][1])
-    is_last = one.outcome in ("returned", "raised") and history.log[tick - 1][0] == one.ended_at
+    is_last = one.outcome in OWN_ENDS and history.log[tick - 1][0] == one.ended_at
+    if first.startswith("returned"):  # the timeout of the last message is not an observation
+        return bool(history.sent[LATE]) and second == "raised CancelledError"
     return is_last and first.endswith("timed out") and " = " in second
 
 
@@ -182,7 +186,7 @@ def _cancellation(history: History, faults: Sequence[Fault]) -> Iterator[str]:
         return
     status = history.endings[0].status
     executions = [one for one in history.executions if one.era == 0]
-    ends = [one for one in executions if one.outcome in ("returned", "raised")]
+    ends = [one for one in executions if one.outcome in OWN_ENDS]
     if history.cancelled_at is None or not ends:
         return
     # A body that ends before its host hears of the cancellation keeps its own outcome.
@@ -207,9 +211,12 @@ def _timers(history: History, faults: Sequence[Fault]) -> Iterator[str]:
             exposed_until = begun + COMMIT_S if wait.durable else again
             if again <= wait.ended_at and _disturbed(faults, begun, exposed_until):
                 begun = again
+        due = begun + wait.seconds
+        for fault in () if wait.durable else faults:  # a pause delays a step's later attempts
+            due += (fault.end - fault.start) * (begun <= fault.start <= due)
+        if has_slow_io:  # a replay repeats it before it gets back to the wait
+            due = max(due, wait.begun_at[-1])
         # After `retry()`, a recorded result waits for the undone steps that preceded it.
-        # A replay repeats real I/O before it gets back to the wait.
-        due = max(begun + wait.seconds, wait.begun_at[-1] if has_slow_io else 0)
         if not era and _calm_s(faults, due, wait.ended_at) > LATE_S:
             yield f"{took}: too late"
     for attempts in _by_step(history).values():
@@ -259,7 +266,11 @@ def _repeats(history: History) -> Iterator[str]:
             if one.returned and _same_stay(one, later):
                 yield f"{later.token} began after {one.token} had returned on the same host"
         for one in attempts:
-            if sum(_same_stay(one, other) for other in attempts) > one.step.tries:
+            # The end of a body interrupts its steps, and a late message may take that end back.
+            ends = (end.ended_at for end in history.executions if end.outcome in OWN_ENDS)
+            until = min((at for at in ends if at >= one.at), default=math.inf)
+            following = (other for other in attempts if one.at <= other.at <= until)
+            if sum(_same_stay(one, other) for other in following) > one.step.tries:
                 yield f"{one.step.label} had more than {one.step.tries} attempts on one host"
 
 
