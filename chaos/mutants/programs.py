@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import NO_SUBJECT, Mutant
 from quorate.core import codec
-from quorate.hosts.agents.runs import children, links, undoing
+from quorate.hosts.agents.runs import child_links, children, undoing
 from quorate.hosts.agents.runs.call_scopes import BodyScope
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay.body import Body
@@ -108,14 +108,14 @@ def child_at_each_replay(*_: Any) -> bool:
     return False
 
 
-@_replaces(links, "is_open", "child-outlives-parent", "children")
+@_replaces(child_links, "is_open", "child-outlives-parent", "children")
 def child_outlives_parent(*_: Any) -> bool:
     """A run that fails or is cancelled leaves its children running."""
     return False
 
 
-@_replaces(links, "is_open", "detached-child-cancelled", "children")
-def detached_child_cancelled(is_open: Bug, machine: Any, link: links.Link) -> bool:
+@_replaces(child_links, "is_open", "detached-child-cancelled", "children")
+def detached_child_cancelled(is_open: Bug, machine: Any, link: child_links.Link) -> bool:
     """A detached child is cancelled like any other."""
     return is_open(machine, link._replace(detached=False))
 

@@ -42,10 +42,10 @@ from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.runs.admitting import Admissions
-from quorate.hosts.agents.runs.child_calls import RUN_CALLS
 from quorate.hosts.agents.runs.collecting import RunCollector
 from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.orphans import OrphanedRuns
+from quorate.hosts.agents.runs.proxy_interceptor import RUN_CALLS
 from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.agents.runs.runs_here import RunsHere
 from quorate.hosts.agents.runs.schedules import Schedules

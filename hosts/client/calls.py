@@ -29,7 +29,7 @@ from quorate.hosts.agents.messaging.guaranteed import SENT
 from quorate.hosts.agents.messaging.known import KNOWN, Known, StartedRuns, taken_out
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.repeats import Repeats, Requested, is_repeated
-from quorate.hosts.agents.runs.child_calls import RUN_CALLS
+from quorate.hosts.agents.runs.proxy_interceptor import RUN_CALLS
 from quorate.hosts.client import frames
 from quorate.hosts.client.exchange import Exchange
 from quorate.hosts.client.link import log

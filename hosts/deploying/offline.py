@@ -15,7 +15,7 @@ from quorate.consistency.store.views import View
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.agents.runs.child_calls import RUN_CALLS
+from quorate.hosts.agents.runs.proxy_interceptor import RUN_CALLS
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.keys import Keys, scope_of
 from quorate.hosts.agents.state.logs import AgentKeys

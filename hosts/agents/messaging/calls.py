@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.agents.messaging.run_calls import RunCalls
+    from quorate.hosts.agents.messaging.interceptor import RunCalls
     from quorate.hosts.model.classes import Classes
     from quorate.hosts.model.environment import AgentWorld
 

@@ -16,8 +16,8 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from quorate.core.errors import UsageError
+from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Children, ChildStart, WaitingStep
-from quorate.hosts.agents.runs.links import Link, link_of
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.strands import digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow

@@ -17,10 +17,10 @@ from quorate.core import tracing
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.machine import commands, results
 from quorate.core.shielding import shield
-from quorate.hosts.agents.runs import links
+from quorate.hosts.agents.runs import child_links
+from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.runs.collecting import is_being_deleted
 from quorate.hosts.agents.runs.following import answer_of, find_run
-from quorate.hosts.agents.runs.links import Link
 from quorate.hosts.agents.runs.retrying import retry_writes, steps_of
 from quorate.hosts.agents.runs.rows import (
     FOREVER_MS,
@@ -100,7 +100,7 @@ class Children:
     @property
     def is_supported(self) -> bool:
         """Whether all hosts of the cluster know links."""
-        return self._group.versions.may_use(links.LINKS_VERSION)
+        return self._group.versions.may_use(child_links.LINKS_VERSION)
 
     def is_own(self, calls: Calls) -> bool:
         """Return whether a proxy belongs to this host. Any other may lead to another cluster."""
@@ -108,7 +108,7 @@ class Children:
 
     def link(self, name: str) -> Link | None:
         """Return the stored link with this name."""
-        return links.link_of(self.journal.look(LINK + name))
+        return child_links.link_of(self.journal.look(LINK + name))
 
     # --- operations that outlast their caller -----------------------------------------------------
 
@@ -194,7 +194,7 @@ class Children:
     async def resume_started(self) -> None:
         """Resume the children that no replay reaches: of finished steps and earlier generations."""
         journal = self.journal
-        for name, link in list(links.links_of(self._machine, journal.id)):
+        for name, link in list(child_links.links_of(self._machine, journal.id)):
             is_of_step = name != link.step and not link.awaited and link.step in journal.steps
             is_earlier = link.generation < journal.run.generation
             # The body may have handled the failure, which another step has passed on to it.
@@ -205,7 +205,7 @@ class Children:
 
     async def resume_awaited(self, id_: str) -> None:
         """Retry a failed run that a step awaits, if it is a child from before `retry()`."""
-        for name, link in list(links.links_of(self._machine, self.journal.id)):
+        for name, link in list(child_links.links_of(self._machine, self.journal.id)):
             if link.child == id_ and self.is_resumable(link):
                 self.resume(name, link, ChildStart())
                 await self.wait_kept()
@@ -327,7 +327,9 @@ class Children:
 
         async def attempt() -> bool:
             link = self.link(name)
-            command = links.cancellation(self._machine, link) if link and is_meant(link) else None
+            command = (
+                child_links.cancellation(self._machine, link) if link and is_meant(link) else None
+            )
             return command is None or await self._propose(*command)
 
         self._enqueue(name, attempt)
@@ -339,14 +341,14 @@ class Children:
         def is_meant(link: Link) -> bool:
             return link.awaited and link.step == step and link.generation == generation
 
-        children = links.open_children(self._machine, self.journal.id)
+        children = child_links.open_children(self._machine, self.journal.id)
         for name in [*self.pending, *(name for name in children if is_meant(children[name]))]:
             if name != MESSAGES:
                 self.cancel(name, is_meant)
 
     async def cancel_all(self) -> None:
         """Cancel the unfinished children, and wait until they are undone. Raises `Fenced`."""
-        children = links.open_children(self._machine, self.journal.id)
+        children = child_links.open_children(self._machine, self.journal.id)
         for name in children:
             self.cancel(name)
         await self.wait_kept()

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.machine import commands
-from quorate.hosts.agents.runs.links import LINKS_VERSION, open_children
+from quorate.hosts.agents.runs.child_links import LINKS_VERSION, open_children
 from quorate.hosts.agents.runs.pieces import speaker_prefix
 from quorate.hosts.agents.runs.rows import (
     CONTINUE,

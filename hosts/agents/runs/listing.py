@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 from quorate.core.errors import LimitExceeded, NotFound, UsageError
 from quorate.core.fitting import check_text
 from quorate.core.pages import Budget, Page
+from quorate.hosts.agents.runs.child_links import described_children
 from quorate.hosts.agents.runs.index import (
     END_MS,
     SLICE_RUNS,
@@ -24,7 +25,6 @@ from quorate.hosts.agents.runs.index import (
     id_of,
     position_of,
 )
-from quorate.hosts.agents.runs.links import described_children
 from quorate.hosts.agents.runs.rows import RUNS, STATUSES, RunRow, read_run, status_of
 from quorate.hosts.agents.runs.run import Run
 

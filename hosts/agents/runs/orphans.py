@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 from quorate.core.errors import AgentNotFound
 from quorate.core.machine import commands
 from quorate.core.machine.effects import OPEN_RUNS
+from quorate.hosts.agents.runs.child_links import cancellation, open_children
 from quorate.hosts.agents.runs.collecting import RunCleanup, closing
-from quorate.hosts.agents.runs.links import cancellation, open_children
 from quorate.hosts.agents.runs.rows import OVER, RUNS, agent_and_id, read_run, stamped
 from quorate.hosts.model.envelope import error_parts
 

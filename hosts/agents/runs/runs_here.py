@@ -22,10 +22,10 @@ from quorate.core.machine.watches import changed_keys
 from quorate.core.tracing import capture
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.runs import keys
+from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.children import ChildArguments
 from quorate.hosts.agents.runs.collecting import closing
 from quorate.hosts.agents.runs.journal import Journal
-from quorate.hosts.agents.runs.links import LINKS_VERSION
 from quorate.hosts.agents.runs.rows import (
     MAIL,
     OVER,

@@ -21,7 +21,7 @@ from quorate.core.errors import NotCommitted, NotFound, Timeout, UsageError
 from quorate.core.machine import commands, results
 from quorate.hosts.agents.runs import keys
 from quorate.hosts.agents.runs import schedule_times as times
-from quorate.hosts.agents.runs.links import LINKS_VERSION
+from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, opening, read_run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow
 from quorate.hosts.model.leader_task import LeaderTask

@@ -16,8 +16,8 @@ from quorate.core import codec
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.effects import OPEN_RUNS
 from quorate.core.machine.large_values import is_reference
+from quorate.hosts.agents.runs.child_links import link_of
 from quorate.hosts.agents.runs.following import find_run
-from quorate.hosts.agents.runs.links import link_of
 from quorate.hosts.agents.runs.rows import (
     FAILED,
     FOREVER_MS,

@@ -11,7 +11,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_virtual
 from quorate.hosts.agents.messaging.known import MethodsHere
-from quorate.hosts.agents.runs import links
+from quorate.hosts.agents.runs import child_links
 from tests.hosts.agents.runs.hosts import pause
 
 EVENTS = []
@@ -569,7 +569,7 @@ def test_a_run_from_before_links_continues_and_its_later_calls_are_children(monk
         return first, second
 
     async def scenario():
-        monkeypatch.setattr(links, "LINKS_VERSION", 99)
+        monkeypatch.setattr(child_links, "LINKS_VERSION", 99)
         monkeypatch.setattr("quorate.hosts.agents.runs.runs_here.LINKS_VERSION", 99)
         async with family(body) as (_, host, run):
             await pause(5)
@@ -685,7 +685,7 @@ async def nothing(*_):
         ("runs.children.Children.cancel_all", nothing, lambda: cancels_first(started)),
         ("runs.children._attempt_of", lambda _: 0, lambda: retries(awaited)),
         ("runs.collecting.open_key", lambda *_: "", lambda: unloads(awaited)),
-        ("runs.child_calls._tell_once", lambda *_: False, sends_once),
+        ("runs.proxy_interceptor._tell_once", lambda *_: False, sends_once),
     ],
 )
 def test_an_injected_bug_is_found(monkeypatch, target, bug, scenario):

@@ -10,9 +10,9 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.errors import RunStarted, UsageError
+from quorate.hosts.agents.messaging.interceptor import RunCalls
 from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
-from quorate.hosts.agents.messaging.run_calls import RunCalls
 from quorate.hosts.agents.runs.call_scopes import (
     BodyScope,
     Child,

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 
 class RunCalls(NamedTuple):
-    """The functions of `runs/child_calls.py`, which documents them."""
+    """The functions of `runs/proxy_interceptor.py`, which documents them."""
 
     is_in_run: Callable[[], bool]
     child_call: Callable[..., Any]
