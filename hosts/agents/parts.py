@@ -41,11 +41,11 @@ from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
+from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.agents.runs.admitting import Admissions
 from quorate.hosts.agents.runs.collecting import RunCollector
 from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.orphans import OrphanedRuns
-from quorate.hosts.agents.runs.proxy_interceptor import RUN_CALLS
 from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.agents.runs.runs_here import RunsHere
 from quorate.hosts.agents.runs.schedules import Schedules
@@ -158,6 +158,7 @@ class Parts:
             self.classes,
             dead_letters=self.dead_letters,
             stand_in=lambda record: self.minority.stand_in(record),
+            interceptor=proxy_interceptor,
         )
         self.inbox: Incoming = Incoming(
             world,
@@ -199,7 +200,7 @@ class Parts:
         self.schedules = Schedules(world)
         self.run_index = RunIndex(world.group)
         self.runs = Runs(world, self.runs_here, self.schedules, self.directory, self.run_index)
-        self.calls.runs, self.calls.run_calls = self.runs, RUN_CALLS
+        self.calls.runs = self.runs
         self.jobs = Jobs(world.group)
         self.jobs_maintenance = Maintenance(world, self.jobs)
         self.job_outbox = JobOutbox(world, self.jobs)

@@ -29,7 +29,7 @@ from quorate.hosts.agents.messaging.guaranteed import SENT
 from quorate.hosts.agents.messaging.known import KNOWN, Known, StartedRuns, taken_out
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.repeats import Repeats, Requested, is_repeated
-from quorate.hosts.agents.runs.proxy_interceptor import RUN_CALLS
+from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.client import frames
 from quorate.hosts.client.exchange import Exchange
 from quorate.hosts.client.link import log
@@ -115,8 +115,8 @@ class RemoteCalls:
     def __init__(self, way: RemoteTransport, runs: StartedRuns) -> None:
         link = self._link = way.link
         self._now = way.clock.monotonic
-        self.runs, self.run_calls = runs, RUN_CALLS
-        self._repeats = Repeats(link.loop, link.rng, link.timeout_s, self.ask)
+        self.runs, self.interceptor = runs, proxy_interceptor
+        self._repeats = Repeats(link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor)
         self.named = self._repeats.named
         self._lines: dict[str, deque[_Held]] = {}
         """The unacknowledged tells for each agent, in order."""
@@ -145,7 +145,6 @@ class RemoteCalls:
         options = options or {}
         call = target, method, args, kwargs, options
         if is_repeated(options):
-            options = self.run_calls.ask_options((self, target, method, options), args, kwargs)
             return self._repeats.ask(target, method, args, kwargs, options)
         timeout_s = options.get("timeout", self._link.timeout_s)
         # the agent's host may extend the timeout

@@ -15,7 +15,7 @@ from quorate.consistency.store.views import View
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.agents.runs.proxy_interceptor import RUN_CALLS
+from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.keys import Keys, scope_of
 from quorate.hosts.agents.state.logs import AgentKeys
@@ -140,9 +140,8 @@ class OfflineActivation:
             return None if found is None else found.methods.get(method)
 
         # A tell has no result, so the replay takes the same path without it.
-        calls = _Absent(
-            self._refuse, "calls an agent", method_of=method_of, tell=_ignore, run_calls=RUN_CALLS
-        )
+        present = {"method_of": method_of, "tell": _ignore, "interceptor": proxy_interceptor}
+        calls = _Absent(self._refuse, "calls an agent", **present)
         agents = _Agents(classes, calls, self._refuse)
         services = _Absent(self._refuse, "uses its host", agents=agents, method_of=method_of)
         self.host = SimpleNamespace(services=services)

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.agents.messaging.interceptor import RunCalls
+    from quorate.hosts.agents.messaging.interceptor import Interceptor
     from quorate.hosts.model.classes import Classes
     from quorate.hosts.model.environment import AgentWorld
 
@@ -68,6 +68,7 @@ class Calls:
         *,
         dead_letters: DeadLetters,
         stand_in: Callable[[AgentRecord], str | None],
+        interceptor: Interceptor,
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
         self._world = world
@@ -102,13 +103,13 @@ class Calls:
         )
         self._pending, self._holds = self.finder.pending, self.finder.holds
         self._routes = self.finder.routes
-        self._repeats = Repeats(world.loop, world.group.rng, self._timeout_s, self.ask)
+        self._repeats = Repeats(world.loop, world.group.rng, self._timeout_s, self.ask, interceptor)
         self.named = self._repeats.named
         giving_up = self.giving_up = GivingUp(world, self._here, self._pending, outbox, directory)
         self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
         self.tell_host_of = giving_up.tell_host_of
         self.guaranteed = Guaranteed(world, directory, self.ask, dead_letters)
-        self.run_calls: RunCalls
+        self.interceptor = interceptor
         self.runs: StartedRuns
         self.dispatch, self.forget = self.finder.dispatch, self.finder.forget
 
@@ -131,7 +132,6 @@ class Calls:
         if method in self._checked:
             method = self._methods.check(target, method, args, kwargs, options)
         if options is not None and is_repeated(options):
-            options = self.run_calls.ask_options((self, target, method, options), args, kwargs)
             return self._repeats.ask(target, method, args, kwargs, options)
         future = self._own_loop.create_future()
         if self.asks >= self.asks_max:

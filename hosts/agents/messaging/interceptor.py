@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, Protocol
 
 
-class RunCalls(NamedTuple):
-    """The functions of `runs/proxy_interceptor.py`, which documents them."""
+class Interceptor(Protocol):
+    """The module `runs/proxy_interceptor.py`, which belongs to a higher layer."""
 
     is_in_run: Callable[[], bool]
-    child_call: Callable[..., Any]
+    ChildCall: Callable[..., Any]
     tell_once: Callable[..., bool]
-    check_unrecorded: Callable[[Any, str], None]
+    check_unrecorded: Callable[..., None]
     ask_options: Callable[..., dict[str, Any]]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import warnings
-from collections.abc import AsyncIterator, Coroutine, Generator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import RunStarted, UsageError
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 To = tuple["Calls", str, str, "dict[str, Any] | None"]
 """(this host's `Calls`, agent name, method, options)"""
+StartChild = Callable[[str, float, str, int], Awaitable[bool]]
+"""Takes a run's ID, delay, key and key limit. Returns False if the run is not a child."""
 
 
 class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
@@ -45,11 +47,11 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
             raise RuntimeError(f"cannot reuse this call of {self._to[2]!r}: it was sent already")
         return args
 
-    def taken(self) -> tuple[To, tuple[Any, ...], dict[str, Any]]:
+    def taken(self) -> tuple[To, tuple[Any, ...], dict[str, Any], StartChild | None]:
         """Consume the call and return its parts, so that the caller can send it differently."""
         calls, name, method, options = self._to
         to = calls, name, calls.common_name(name, method, options), options
-        return to, self._begin(), self._kwargs
+        return to, self._begin(), self._kwargs, None
 
     # --- single result ----------------------------------------------------------------------------
 
@@ -80,6 +82,7 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     def throw(self, *error: Any) -> Any:
         """See `Coroutine.throw`."""
+        self._args = None  # a task that is cancelled before it starts has not forgotten the call
         return self._steps().throw(*error)
 
     def close(self) -> None:

@@ -107,7 +107,7 @@ class Tells(_Names):
     def _method(self, method: str) -> Any:
         tell, name, options = self._calls.tell, self._name, self._asked(method)
         to = self._calls, name, method, options
-        is_in_run, _, tell_once, *_ = self._calls.run_calls
+        is_in_run, tell_once = self._calls.interceptor.is_in_run, self._calls.interceptor.tell_once
 
         def send(*args: Any, **kwargs: Any) -> None:
             if is_in_run() and tell_once(to, args, kwargs, durable=self._is_durable(method)):
@@ -122,11 +122,11 @@ class Asks(_Names):
 
     def _method(self, method: str) -> Any:
         ask, name, options = self._calls.ask, self._name, self._asked(method)
-        is_in_run, _, _, check_unrecorded, _ = self._calls.run_calls
+        interceptor = self._calls.interceptor
 
         def send(*args: Any, **kwargs: Any) -> Pending:
-            if is_in_run() and self._is_durable(method):
-                check_unrecorded((self._calls, name, method, options), "proxy.ask")
+            if interceptor.is_in_run() and self._is_durable(method):
+                interceptor.check_unrecorded(name, method, options, "proxy.ask")
             return Pending(ask(name, method, args, kwargs, options))
 
         return send
@@ -143,12 +143,11 @@ class AgentProxy(_Names):
 
     def _method(self, method: str) -> Any:
         calls, name, options = self._calls, self._name, self._asked(method)
-        to, ask = (calls, name, method, options), calls.ask
-        is_in_run, child_call, *_ = calls.run_calls
+        to, ask, interceptor = (calls, name, method, options), calls.ask, calls.interceptor
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
-            if is_in_run() and (known is None or known.durable is not None):
-                return child_call(to, args, kwargs, known, detached=self._detached)
+            if interceptor.is_in_run() and (known is None or known.durable is not None):
+                return interceptor.ChildCall(to, args, kwargs, known, detached=self._detached)
             return Invocation(to, args, kwargs)
 
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`

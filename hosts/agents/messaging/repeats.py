@@ -18,6 +18,7 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 
 if TYPE_CHECKING:
+    from quorate.hosts.agents.messaging.interceptor import Interceptor
     from quorate.hosts.model.message import Sender
 
 KEPT_AFTER_S: Final = 60.0
@@ -133,12 +134,17 @@ class Repeats:
     """The retried calls of one host or client. `ask` sends one attempt."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, rng: Random, timeout_s: float, ask: Ask
+        self,
+        loop: asyncio.AbstractEventLoop,
+        rng: Random,
+        timeout_s: float,
+        ask: Ask,
+        interceptor: Interceptor,
     ) -> None:
         self._loop = loop
         self._rng = rng
         self._timeout_s = timeout_s
-        self._ask = ask
+        self._ask, self._interceptor = ask, interceptor
         self._calls: set[Repeated] = set()
 
     def ask(
@@ -151,7 +157,7 @@ class Repeats:
     ) -> Repeated:
         """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""
         timeout_s: float = options.get("timeout") or self._timeout_s
-        sent = self.named(options)
+        sent = self.named(self._interceptor.ask_options(target, method, args, kwargs, options))
         call = Repeated(target, method, sent.get("request_id", ""), self._loop.create_future())
         with suppress(Overloaded):  # the next attempt may find room
             call.sent = self._ask(target, method, args, kwargs, sent)

@@ -184,22 +184,23 @@ class StepScope:
                 "body, or in a step that is not a method of the agent"
             )
 
-    def request_id(self, name: str) -> str:
+    def request_id(self, name: str, identity: int = 0) -> str:
         """Return the request ID that a call has in every attempt."""
-        identity = digest(f"{self._request_id} {name}")
-        if (stored := self.children.link(name)) is not None and stored.step == name:
-            identity = stored.identity  # a body's call keeps it when `retry()` repeats its step
-        return f"{self.children.journal.run.at_ms:011x}{identity:015x}"
+        return f"{self.children.journal.run.at_ms:011x}{identity or self._identity(name):015x}"
+
+    def _identity(self, name: str) -> int:
+        return digest(f"{self._request_id} {name}")
 
     async def put(self, name: str, content: str, change: Change, put: Put) -> str:
         """Put jobs or a message unless an earlier attempt has done so. Returns the request ID."""
-        journal, identity = self.children.journal, digest(f"{self._request_id} {name}")
-        id_ = change.get("request_id") or self.request_id(name)
         stored = self.children.link(name)
-        if stored is None or (stored.identity != identity and stored.step != name):
+        # A body's call keeps its identity when `retry()` repeats its step.
+        identity = stored.identity if stored and stored.step == name else self._identity(name)
+        id_ = change.get("request_id") or self.request_id(name, identity)
+        if stored is None or stored.identity != identity:
             await put({**change, "request_id": id_})
             link = self._link(content)._replace(identity=identity)
-            await journal.keep_step(LINK + name, link.row())
+            await self.children.journal.keep_step(LINK + name, link.row())
         return id_
 
     def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
@@ -260,8 +261,7 @@ class BodyScope:
             return earlier.pop()
         # After `retry()`, a call that has finished does not stand for one with other content.
         while (link := self._link(name)) is not None and link.retries < self._run.retries:
-            is_unfinished_child = link.child and not self._body.is_recorded(name)
-            if is_unfinished_child or (link.content == content and not self._was_sent(name, link)):
+            if link.child and (link.content == content or not self._body.is_recorded(name)):
                 break
             name += "+"
         if link is None or (link.content != content and link.retries == self._run.retries):
@@ -291,16 +291,12 @@ class BodyScope:
     def _recorded_contents(self) -> set[str]:
         return {link.content for link in self._recorded_links.values()}
 
-    def _was_sent(self, name: str, link: Link) -> bool:
-        """Return whether this is a job or a message that is finished. A tell has no step."""
-        return not link.child and (name.startswith("tell#") or self._body.is_recorded(name))
-
     @cached_property
     def _sent_before_retry(self) -> dict[str, list[str]]:
-        """The names of such links that no call has matched yet, by content, at any position."""
+        """The names of the earlier jobs and messages that no call has matched yet, by content."""
         names: dict[str, list[str]] = {}
         for name, link in self._recorded_links.items():
-            if link.retries < self._run.retries and self._was_sent(name, link):
+            if link.retries < self._run.retries and not link.child:
                 names.setdefault(link.content, []).append(name)
         return names
 

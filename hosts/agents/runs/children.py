@@ -69,21 +69,6 @@ class ChildStart(NamedTuple):
     key_limit_runs: int = 0
 
 
-class ChildArguments(dict[str, Any]):
-    """The keyword arguments that `runs.start` takes from a call inside a run.
-
-    Args:
-        kwargs: The arguments.
-        start: Takes the ID, delay, key and key limit. Returns False if the run is not a child.
-    """
-
-    def __init__(
-        self, kwargs: dict[str, Any], start: Callable[[str, float, str, int], Awaitable[bool]]
-    ) -> None:
-        super().__init__(kwargs)
-        self.start = start
-
-
 class Children:
     """The children of one execution of a run."""
 

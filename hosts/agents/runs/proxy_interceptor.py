@@ -10,8 +10,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.errors import RunStarted, UsageError
-from quorate.hosts.agents.messaging.interceptor import RunCalls
-from quorate.hosts.agents.messaging.invocation import Invocation, To
+from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
 from quorate.hosts.agents.runs.call_scopes import (
     BodyScope,
@@ -21,8 +20,9 @@ from quorate.hosts.agents.runs.call_scopes import (
     current_scope,
     current_step,
 )
-from quorate.hosts.agents.runs.children import ChildArguments, ChildStart
-from quorate.hosts.agents.runs.steps import current_run, is_in_run
+from quorate.hosts.agents.runs.children import ChildStart
+from quorate.hosts.agents.runs.steps import current_run
+from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
 from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.names import check_durable
@@ -32,6 +32,7 @@ from quorate.hosts.model.turn import current_turn
 if TYPE_CHECKING:
     from quorate.hosts.model.classes import Method
 
+_USE_PROXY: Final = "call the method on a proxy from self.agents"
 _numbers: Final = count()
 
 
@@ -40,16 +41,16 @@ def _scope_of(to: To, label: str, *, must_record: bool) -> StepScope | BodyScope
     scope = current_scope()
     if scope is not None and scope.children is not None and not scope.children.is_own(to[0]):
         if must_record:
-            check_unrecorded(to, "a call through a client or another host")
+            check_unrecorded(*to[1:], "a call through a client or another host")
         return None
     return scope if scope is not None and scope.records(label) else None
 
 
 def check_unrecorded(
-    to: To, how: str, instead: str = "call the method on a proxy from self.agents"
+    agent: str, method: str, options: dict[str, Any] | None, how: str, instead: str = _USE_PROXY
 ) -> None:
     """Refuse a call that each replay of a body would repeat. Raises `UsageError`."""
-    scope, (_, agent, method, options) = current_scope(), to
+    scope = current_scope()
     if isinstance(scope, BodyScope) and "request_id" not in (options or {}) and scope.records(how):
         raise UsageError(
             f"agent {agent!r}, {method}: each replay of a durable method would repeat {how}: "
@@ -57,16 +58,18 @@ def check_unrecorded(
         )
 
 
-def ask_options(to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+def ask_options(
+    agent: str, method: str, args: tuple[Any, ...], kwargs: dict[str, Any], options: dict[str, Any]
+) -> dict[str, Any]:
     """Return the options of an ask. In a step, an `exactly_once` one has one ID in all attempts.
 
     Raises:
         UsageError: It is in a body, whose replays can come after the agent has forgotten the ID.
     """
-    agent, method, options = *to[1:3], to[3] or {}
     if options.get("delivery") != "exactly_once" or "request_id" in options:
         return options
-    check_unrecorded(to, 'an ask with delivery="exactly_once"', "make the call in a step")
+    how = 'an ask with delivery="exactly_once"'
+    check_unrecorded(agent, method, options, how, "make the call in a step")
     if not isinstance(scope := current_scope(), StepScope):
         return options
     content = content_of(f"{method!r} of agent {agent!r}", [], encode_call(args, kwargs, method))
@@ -187,12 +190,12 @@ class ChildCall(Invocation):
         self._started = RunStarted(f"the call started run {id_!r}, which continues", run=id_)
         return await super().__anext__()
 
-    def taken(self) -> tuple[To, tuple[Any, ...], dict[str, Any]]:
-        """See `Invocation.taken`. `RunsHere.begin` hands the start back to the call's scope."""
+    def taken(self) -> tuple[To, tuple[Any, ...], dict[str, Any], StartChild | None]:
+        """See `Invocation.taken`. `Runs.start` hands the start back to the call's scope."""
         scope = _scope_of(self._to, self._to[2], must_record=False)
-        to, args, kwargs = super().taken()
+        to, args, kwargs, _ = super().taken()
         if scope is None:
-            return to, args, kwargs
+            return to, args, kwargs, None
         child, label, options, name = self._child(args), self._to[2], dict(to[3] or {}), ""
         if isinstance(scope, BodyScope):
             name = scope.name(label, child.content)
@@ -208,10 +211,7 @@ class ChildCall(Invocation):
             await scope.start(name or scope.name(label, child.content, id_), whole)
             return True
 
-        return (*to[:3], options), args, ChildArguments(kwargs, start)
-
-
-RUN_CALLS: Final = RunCalls(is_in_run, ChildCall, tell_once, check_unrecorded, ask_options)
+        return (*to[:3], options), args, kwargs, start
 
 
 def _probed_id(started: RunStarted) -> str:

@@ -17,7 +17,7 @@ from quorate.core.group.rows import check_number
 from quorate.core.machine import commands, results
 from quorate.core.pages import LocalPages, Page, Pages, paged
 from quorate.core.retry import OutcomeTracker, Retry
-from quorate.hosts.agents.messaging.invocation import Invocation
+from quorate.hosts.agents.messaging.invocation import Invocation, StartChild
 from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
 from quorate.hosts.agents.runs import collecting
 from quorate.hosts.agents.runs.keys import check_key
@@ -57,6 +57,7 @@ class _Call(NamedTuple):
     kwargs: dict[str, Any]
     options: dict[str, Any]
     known: Known
+    start_child: StartChild | None
 
 
 def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bool = True) -> _Call:
@@ -77,10 +78,11 @@ def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bo
             f"{what} takes the call of a method that is marked @quorate.durable, as in "
             f"host.runs.start(writer.report('tea')), not {call!r:.60}"
         )
-    (_, name, method, options), args, kwargs = call.taken() if starts else Invocation.taken(call)
+    to, args, kwargs, start_child = call.taken() if starts else Invocation.taken(call)
+    _, name, method, options = to
     check_durable(name, method)
     options, known = taken_out({KNOWN: Known(None, None), **(options or {})}, args, kwargs)
-    return _Call(name, method, args, kwargs, options, known)
+    return _Call(name, method, args, kwargs, options, known, start_child)
 
 
 def _check_limit(limit: object) -> None:
@@ -176,7 +178,8 @@ class Runs:
         async def attempt(left_s: float) -> None:
             left_s = await self._prepare(taken, left_s, is_timed=bool(delay_s))
             left_s = await self._prepare_key(left_s) if key else left_s
-            await self._here.begin(*taken[:4], id_, delay_s, left_s, key, limit)
+            if not (taken.start_child and await taken.start_child(id_, delay_s, key, limit)):
+                await self._here.begin(*taken[:4], id_, delay_s, left_s, key, limit)
 
         await group.once.again(attempt, timeout=timeout, request_id=id_, retry=retry)
         return self.known(id_, {KNOWN: taken.known})

@@ -23,7 +23,6 @@ from quorate.core.tracing import capture
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.runs import keys
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
-from quorate.hosts.agents.runs.children import ChildArguments
 from quorate.hosts.agents.runs.collecting import closing
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.rows import (
@@ -119,12 +118,9 @@ class RunsHere(Deliveries):
         the ID belongs to a different run. For a child, `parent` is `RunRow.parent`, the comparisons
         that guard its start, and the write of its link.
         """
-        is_in_run = isinstance(kwargs, ChildArguments)
-        if is_in_run and await kwargs.start(id_, delay_s, key, key_limit_runs):
-            return id_
         group = self._group
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
-        body = encode_call(args, dict(kwargs), method)
+        body = encode_call(args, kwargs, method)
         if is_large := len(body) > VALUE_BYTES_MAX:
             began = group.clock.monotonic()
             body = await group.large.upload(body, timeout)
