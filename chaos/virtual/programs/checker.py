@@ -119,7 +119,8 @@ def _is_taken_back(history: History, one: Execution, later: Execution) -> bool:
     (tick, first), (_, second) = min(pair for pair in pairs if pair[0][1] != pair[1][1])
     is_last = one.outcome in OWN_ENDS and history.log[tick - 1][0] == one.ended_at
     if first.startswith("returned"):  # the timeout of the last message is not an observation
-        return bool(history.sent[LATE]) and second == "raised CancelledError"
+        missed_it = bool(history.sent[LATE]) and not one.received[LATE]
+        return missed_it and second == "raised CancelledError"
     return is_last and first.endswith("timed out") and " = " in second
 
 

@@ -20,7 +20,8 @@ def checksum(args: tuple[Any, ...]) -> int:
     It covers the first plain values, also inside lists, dicts, dataclasses and models. Its cost
     does not depend on the size of the arguments, and it runs no user code.
     """
-    values, parts = list(args), list[object]()
+    values = list(args)
+    parts: list[object] = []
     for value in values:  # the list grows while containers are opened
         kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
         if kind is str or kind is bytes:

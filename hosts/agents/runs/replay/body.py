@@ -297,6 +297,10 @@ class Body:
         """Whether the body has received the cancellation of its run."""
         return self.sequencer.cancelled
 
+    def recorded_timeout(self, seconds: float) -> float:
+        """See `Sequencer.recorded_timeout`."""
+        return self.sequencer.recorded_timeout(seconds)
+
     def patched(self, name: str, caller: CodeType) -> bool:
         """See `quorate.patched`."""
         return self._patches.answer(check_name(name), caller, self.sequencer.marks)

@@ -6,7 +6,11 @@ from functools import lru_cache
 from types import FrameType
 from typing import Final
 
-_LOOPS: Final = ("asyncio.", "quorate.chaos.virtual.loop")
+_LOOPS: Final = (
+    "asyncio.",
+    "quorate.chaos.virtual.loop",
+    "quorate.hosts.agents.runs.replay.wait_for",
+)
 _INTERNAL: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.")
 _WITH_OWN_EVENTS: Final = ("pydantic_ai.agent", "pydantic_ai._", "pydantic_graph.")
 """Modules whose tasks wait only for events and queues that belong to one call. The limiters

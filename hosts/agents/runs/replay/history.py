@@ -141,6 +141,16 @@ class History:
             return alike[0]
         return name if row.code == self._code else ""  # or `adopt` decides, after the others
 
+    def had_time_left(self, place: int, before: str) -> bool | None:
+        """Return whether this timeout was set before its deadline, or None if that is not known."""
+        row = self.unasked.get(self._places.get(place, ""))
+        if row is not None and row.code == self._code:
+            return row.seconds != 0
+        expired = self._alike.get(("timer", "", before, 0.0), ())
+        if not self._ahead or any(name in self.unasked for name in expired):
+            return None
+        return True  # the run went on, and a deadline that had passed would have left a row
+
     def _was_clean_up(self, name: str, request: Request) -> bool:
         """Whether a `finally` block did the step for a failure that `retry()` has overcome."""
         row = self.unasked[name]

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from contextvars import Context, copy_context
 from typing import Any
 
+from quorate.hosts.agents.runs.replay import wait_for
+
 Callback = Callable[..., object]
 
 
@@ -36,7 +38,7 @@ class Ready:
 
 
 class LoopHooks:
-    """Methods and a task factory that can stand in for those of a loop.
+    """Methods and a task factory that can stand in for those of a loop, along with `wait_for`.
 
     Args:
         loop: The application's loop.
@@ -59,6 +61,7 @@ class LoopHooks:
         self.factory, self.installed = loop.get_task_factory(), True
         attributes.update(self._methods)
         loop.set_task_factory(self._create_task)
+        wait_for.install()
 
     def remove(self) -> None:
         """Restore the loop, but leave what other code has installed there meanwhile."""
@@ -71,6 +74,7 @@ class LoopHooks:
             if attributes.get(name) is method:
                 del attributes[name]
         attributes.update(self._shadowed)
+        wait_for.remove()
 
     def plain(self, name: str) -> Any:
         """Return the method that the loop has without these hooks."""

@@ -28,6 +28,8 @@ from quorate.hosts.agents.runs.steps import last_step
 RESULTS_AT_ONCE: Final = 50
 BUSY_S: Final = 0.01
 """How long the sequencer runs before it yields to the event loop."""
+TIMEOUT_MIN_S: Final = 0.002
+"""Durations are recorded in milliseconds, and zero means that the deadline had passed."""
 
 
 class Sequencer:
@@ -75,6 +77,8 @@ class Sequencer:
         """Those that were asked for since the last result."""
         self._expired: Request | None = None
         """A timeout that must fire before the work that was asked for after it may start."""
+        self._is_overdue = False
+        """The next timer belongs to a `wait_for` that has time left only for the replay's sake."""
         self._cancellation: Request | None = None
         self._stalled_at: float | None = None
         self._stall_timer: asyncio.TimerHandle | None = None
@@ -176,10 +180,21 @@ class Sequencer:
             why = f"a race before {label(request.name)} had a different winner originally"
             self.end(Outcome(mismatch=f"{why}. {RACE_HINT}"))
 
+    def recorded_timeout(self, seconds: float) -> float:
+        """Return a timeout for `wait_for` that is positive if it was in the first execution."""
+        strand, before = self.scheduler.current, last_step.get()
+        if strand is None:
+            return seconds
+        had_time = self._history.had_time_left(strand.next_place(f"timer  {before}"), before)
+        has_time = seconds > 0 if had_time is None else had_time
+        self._is_overdue = has_time and seconds <= 0
+        return max(seconds, TIMEOUT_MIN_S) if has_time else 0.0
+
     def _timer(self, seconds: float, is_sleep: bool, fire: Callable[[], object]) -> Request:
         request = self.request("timer", seconds=max(0.0, seconds))
         request.is_sleep, request.fire = is_sleep, fire
-        request.is_expired = seconds <= 0 and not is_sleep
+        request.is_expired = (seconds <= 0 or self._is_overdue) and not is_sleep
+        self._is_overdue = False
         self.ask(request)
         return request
 
@@ -242,7 +257,7 @@ class Sequencer:
         if cancellation is not None and not self.cancelled:
             starts = [] if cancellation in self._started else [cancellation]
         else:
-            starts = self._startable()
+            starts = self._startable() if self._new else []
         if starts and self.on_first_start is not None:
             self.on_first_start(self.marks)
             self.on_first_start = None

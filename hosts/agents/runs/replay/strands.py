@@ -107,6 +107,12 @@ class Strand(Coroutine[Any, Any, Any]):
         count = self._counts[what] = self._counts.get(what, 0) + 1
         return digest(f"{self.id} {count} {what}")
 
+    def next_place(self, what: str) -> int:
+        """Return what `place` will return next."""
+        place = self.place(what)
+        self._counts[what] -= 1
+        return place
+
     def send(self, value: Any, /) -> Any:
         return self.__next__()
 

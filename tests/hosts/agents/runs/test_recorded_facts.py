@@ -11,6 +11,7 @@ import pytest
 import quorate
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.journal import Journal
+from quorate.hosts.agents.runs.replay import wait_for
 from quorate.hosts.agents.runs.replay.arguments import checksum
 from quorate.hosts.agents.runs.rows import STEPS, step_key
 from tests.hosts.agents.runs.hosts import pause
@@ -110,7 +111,11 @@ async def rescheduled(work, seconds):
         return await work
 
 
-LIMITS = [under_timeout, rescheduled, asyncio.wait_for]
+def by_module_name(work, seconds):
+    return asyncio.wait_for(work, seconds)
+
+
+LIMITS = [under_timeout, rescheduled, by_module_name, asyncio.wait_for]
 
 
 def approval(limit):
@@ -162,6 +167,44 @@ def test_no_step_starts_after_its_deadline(limit, is_recorded):
         assert EFFECTS == ["next"]
 
     play(scenario)
+
+
+@pytest.mark.parametrize("is_shadowed", [True, False], ids=["correct", "injected bug"])
+@pytest.mark.parametrize("times_s", [(0, 5), (-1, 5), (5, 0), (5, -1)])
+def test_wait_for_starts_its_coroutine_only_if_it_did_at_first(times_s, is_shadowed, monkeypatch):
+    outcomes = []
+
+    async def inner():
+        await quorate.receive("go")
+        return await step("inner")
+
+    async def quick():
+        return "started"
+
+    async def body(_):
+        work = inner() if times_s[0] > 0 else quick()
+        try:
+            outcomes.append(await asyncio.wait_for(work, times_s[bool(outcomes)]))
+        except TimeoutError:
+            outcomes.append("timed out")
+        await step("next")
+        await quorate.receive("close")
+
+    async def scenario(stage):
+        await stage.start(body, wait_s=0.1)
+        await stage.run.send("go")
+        await pause(1)
+        await stage.replay()
+        assert (outcomes == outcomes[:1] * 2) == is_shadowed
+        assert asyncio.wait_for is asyncio.tasks.wait_for
+        if is_shadowed:
+            await stage.run.send("close")
+            await stage.run
+            assert ["inner"] * (times_s[0] > 0) + ["next"] == EFFECTS
+
+    if not is_shadowed:
+        monkeypatch.setattr(wait_for, "install", lambda: None)
+    play(scenario, 1)
 
 
 def test_polling_without_time_does_not_starve_a_step():
@@ -353,6 +396,22 @@ def test_a_message_to_an_ending_run_is_received_or_refused(receive, fails):
         assert outcomes == {"refused", "received"}
 
     play(scenario)
+
+
+def test_a_run_that_ends_without_its_message_logs_a_warning(caplog):
+    async def body(_):
+        await quorate.receive("item")
+        await quorate.receive("close")
+
+    async def scenario(stage):
+        await stage.start(body)
+        for name in ("item", "item", "close"):
+            await stage.run.send(name)
+        await stage.run
+        await pause(1)
+
+    play(scenario)
+    assert caplog.text.count("run 'r' is done, but has not received its messages ['item']") == 1
 
 
 def test_steady_messages_do_not_extend_an_overall_timeout():
