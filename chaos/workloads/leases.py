@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, ClassVar
 
 from quorate.chaos.workloads.locks import hold
+from quorate.chaos.workloads.outcomes import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload, part
 from quorate.consistency.check import models
 from quorate.consistency.check.history import History, Operation
@@ -65,9 +66,11 @@ def check_leased(history: History) -> Verdict:
     """Check `look` (result: [key exists, lease valid]), `revoke`, and `gone` (result: key
     absent).
     """
-    found: list[Anomaly] = []
     revoked: dict[object, Operation] = {}
     asked = part(history, lambda op: op.f in ("hold", "look", "revoke", "gone"))
+    # A revocation stops the renewals at once, so even one that fails ends the lease.
+    keys = {op.key for op in asked.operations}
+    found = failed_but_applied(asked, "revoke", lambda op: op.key, keys)
     for op in asked.operations:
         if op.outcome != "ok":
             continue

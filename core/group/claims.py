@@ -22,13 +22,14 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import check_parts, commands, owners, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
+from quorate.core.retry import OutcomeTracker
 from quorate.core.shielding import shield
 
 RELEASE_WAIT_S = 2.0
 """How long the end of a block waits for the release, which then continues in the background."""
 HOLDER_BYTES_MAX = 128
 WHO_WAIT_S = 0.25
-"""How long a rejected client waits to learn who holds the claim."""
+"""How long a rejected client waits to leave the queue, and to learn who holds the claim."""
 
 
 @dataclass(slots=True)
@@ -171,20 +172,8 @@ class Claim:
         self._owner = owners.owner_of(chance, self._slots, self._group.clock.wall(), self._holder)
         self._taking = True
         try:
-            async with asyncio.timeout(self._timeout):
-                await self._take()
-        except TimeoutError as error:
-            self._claims.leave(self.kind, self.name, self._give_up())
-            if isinstance(error, QuorateError):
-                raise
-            others = await self._others()
-            who = f"; it is {in_words(others)}" if others else ""
-            raise Timeout(
-                f"{self.kind} {self.name!r}: not granted within {self._timeout} s{who}"
-            ) from None
-        except BaseException:
-            self._claims.leave(self.kind, self.name, self._give_up())
-            raise
+            with OutcomeTracker() as outcome:
+                await self._take_or_withdraw(outcome)
         finally:
             self._taking = False
         assert self._lease is not None
@@ -193,15 +182,38 @@ class Claim:
         self._claims.held += 1
         self._lease.when_lost(self._on_lost)
 
-    async def _take(self) -> None:
+    async def _take_or_withdraw(self, outcome: OutcomeTracker) -> None:
+        try:
+            async with asyncio.timeout(self._timeout):
+                await self._take(outcome)
+        except BaseException as error:
+            self._claims.leave(self.kind, self.name, release := self._give_up())
+            if release is not None and outcome.may_be_applied and isinstance(error, Exception):
+                # The group can grant the claim until it has applied the release.
+                await asyncio.wait([release], timeout=WHO_WAIT_S)
+                outcome.may_be_applied = not release.done() or self._group.stopped
+            if isinstance(error, QuorateError) or not isinstance(error, TimeoutError):
+                raise
+            others = await self._others()
+            who = f"; it is {in_words(others)}" if others else ""
+            raise Timeout(
+                f"{self.kind} {self.name!r}: not granted within {self._timeout} s{who}"
+            ) from None
+
+    async def _take(self, outcome: OutcomeTracker) -> None:
         leases = self._claims.leases
         if self._ttl is None:
             self._lease = await leases.session()
         else:
             self._lease = await leases.grant(self._ttl)
         while True:
-            _, _, answer = await self._group.propose(self._acquire_command(), 128, None)
+            try:
+                _, _, answer = await self._group.propose(self._acquire_command(), 128, None)
+            except asyncio.CancelledError:  # the timeout; other errors know their outcome
+                outcome.may_be_applied = True
+                raise
             revision, token, place = results.raise_for(answer, f"{self.kind} {self.name!r}")
+            outcome.may_be_applied = place >= 0
             if token or (place >= 0 and self._wait):
                 break
             if place > 0:  # a sharer learns whether there is room only by joining the queue

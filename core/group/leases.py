@@ -15,9 +15,7 @@ from typing import Any, Final, Unpack
 from quorate.core.errors import (
     LeaseExpired,
     NotLeader,
-    OutcomeUnknown,
     QuorateError,
-    Unavailable,
     UsageError,
 )
 from quorate.core.group.freezes import FreezeDetector
@@ -29,7 +27,7 @@ from quorate.core.group.undoing import Undoing
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
-from quorate.core.retry import Retry
+from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.shielding import shield
 
 THING: Final = "lease"
@@ -217,14 +215,11 @@ class Leases:
             _, lease, ttl_ms, _ = results.raise_for(answer, "lease")
             sent_at = self.now()
             if lease not in self._held:
-                try:
-                    lives = await self.keep(lease, max(0.0, until - sent_at))
-                except Unavailable as error:
-                    raise OutcomeUnknown(f"lease {lease} was granted: {error}") from error
-                if not lives:
-                    raise LeaseExpired(
-                        f"lease {lease}, which was granted for this request ID, has ended"
-                    )
+                with OutcomeTracker(may_be_applied=True, converts=True):
+                    if not await self.keep(lease, max(0.0, until - sent_at)):
+                        raise LeaseExpired(
+                            f"lease {lease}, which was granted for this request ID, has ended"
+                        )
             held = self._held.get(lease)
             return self._hold(lease, ttl_ms / 1000, sent_at) if held is None else held[0]
 
@@ -297,7 +292,8 @@ class Leases:
             if results.failure_code(answer) != "lease_expired":
                 results.raise_for(answer, f"lease {lease.id}")
 
-        await self._group.once.again(attempt, **change)
+        with OutcomeTracker(may_be_applied=True):  # the lease expires without renewals
+            await self._group.once.again(attempt, **change)
 
     def drop(self, lease: Lease) -> asyncio.Task[None]:
         """Revoke a lease in the background, and return the task that does so."""

@@ -69,7 +69,8 @@ class Lock(Claim):
             The fencing token.
 
         Raises:
-            Timeout: The lock was not granted within its `timeout`. The caller has left the queue.
+            Timeout: The lock was not granted within its `timeout`. The caller has left the queue,
+                or, if the outcome is `unknown`, leaves it as soon as the cluster answers.
             Held: The lock has `wait=False`, and another caller holds it.
             LeaseExpired: The lease ended while the caller was waiting.
             Unavailable: The cluster did not answer in time.

@@ -9,7 +9,6 @@ from quorate.core.machine import ops
 from quorate.core.machine.commands import Command, Policy
 
 Mode = Literal["move", "take"]
-Orphan = Literal["stop", "continue", "adopt"]
 Write = Sequence[Any]
 """[namespace, key, encoded value or None, stamp], written like `put_stamped`."""
 Mark = Sequence[Any]

@@ -268,16 +268,6 @@ class Mesh:
         self._count_unsent()
         return False
 
-    def send_encoded(self, peer: str, message: bytes, lane: Lane = Lane.NORMAL) -> bool:
-        """Like `send`, for a dict already encoded by `codec.dumps`. Anything else closes the
-        link.
-        """
-        link = self._links.get(peer)
-        if link is not None and link.send(message, lane):
-            return True
-        self._count_unsent()
-        return False
-
     def flush(self) -> None:
         """Write the queued messages now, instead of in the next event loop iteration."""
         if self._shared is not None:

@@ -22,9 +22,10 @@ def evaluate(record: Record, witness: Witness) -> list[str]:
         where_it_is_bound,
         fresh_checkpoints,
         reminders_once,
+        failed_moves,
+        ends_have_reasons,
     ):
         found += look(record, witness)
-    found += ends_have_reasons(record, witness)
     return found
 
 
@@ -196,8 +197,21 @@ def reminders_once(record: Record, witness: Witness) -> Iterator[str]:
             yield f"the reminder that call {call.id} set in {call.name} did not fire"
 
 
+def failed_moves(record: Record, witness: Witness) -> Iterator[str]:
+    """Check that no agent moves if all calls that could have moved it said `not_applied`."""
+    moves = [call for call in record.calls.values() if call.kind == "move"]
+    for at, name, host in witness.moves:
+        calls = [c for c in moves if (c.name, c.plan["to"]) == (name, host) and c.called <= at]
+        calls = [call for call in calls if call.outcome != "ok" or at <= call.returned]
+        if calls and all(call.outcome == "no" for call in calls):
+            yield f"{name} moved to {host} at {at:.4f}, but the move failed: {calls[-1].reason}"
+
+
 def ends_have_reasons(record: Record, witness: Witness) -> Iterator[str]:
-    """Check that an agent ends only when it is stopped, is replaced, or fails to start."""
+    """Check that an agent ends only when it is stopped, is replaced, or fails to start.
+
+    A call that said `not_applied` is no reason.
+    """
     for row in witness.lives.values():
         if row.ended is not None and not _reason(record, row):
             yield (
@@ -207,13 +221,12 @@ def ends_have_reasons(record: Record, witness: Witness) -> Iterator[str]:
 
 
 def _reason(record: Record, row: LifeRow) -> bool:
-    assert row.ended is not None
     if row.reason.startswith(STOP_REASON):
         call = record.calls.get(int(row.reason.rpartition(" ")[2]))
-        return call is not None and call.name == row.name and call.called <= row.ended
+        return call is not None and call.name == row.name and _may_have_ended(call, row)
     starts = [c for c in record.calls.values() if c.kind == "start" and c.name == row.name]
     if row.reason == "replaced":
-        return any(_in_time(call, row) and call.plan["policy"] == "replace" for call in starts)
+        return any(_may_have_ended(c, row) and c.plan["policy"] == "replace" for c in starts)
     # If the commit of on_start times out, the start fails although the commit may have happened.
     in_doubt = "the deadline passed" in row.reason and not any(
         call.kind == "ask" and call.outcome == "ok" and call.value[0] == row.life
@@ -222,5 +235,5 @@ def _reason(record: Record, row: LifeRow) -> bool:
     return row.reason.startswith("on_start failed") and (not row.begun or in_doubt)
 
 
-def _in_time(call: AgentCall, row: LifeRow) -> bool:
-    return row.ended is not None and call.called <= row.ended
+def _may_have_ended(call: AgentCall, row: LifeRow) -> bool:
+    return row.ended is not None and call.called <= row.ended and call.outcome != "no"

@@ -32,10 +32,6 @@ class AgentCall:
     reason: str = ""
     value: Any = None
 
-    @property
-    def is_message(self) -> bool:
-        return self.kind in ("ask", "tell")
-
 
 @dataclass(slots=True, eq=False)
 class TurnRow:

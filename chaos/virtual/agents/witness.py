@@ -50,6 +50,8 @@ class Witness:
         """The list of strong writes of each incarnation."""
         self.postponed: set[int] = set()
         """The calls whose reminders were set by a wall clock that was far ahead."""
+        self.moves: list[tuple[float, str, str]] = []
+        """(when, name, new host) for each agent that a live host has handed over."""
         self._epochs: dict[str, int] = {}
         self.ended_leases: dict[int, float] = {}
         self.leases: dict[tuple[str, int], int] = {}
@@ -100,6 +102,8 @@ class Witness:
         if why in ("started", "moved"):
             row.places.append((now, record.host, record.epoch))
             self.leases[name, record.epoch] = record.lease
+        if known and known.begun and known.lease not in (0, record.lease, *self.ended_leases):
+            self.moves.append((now, name, record.host))
         self.present[name] = record
 
     # --- commits ----------------------------------------------------------------------------------

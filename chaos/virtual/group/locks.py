@@ -5,6 +5,7 @@ Invariants:
 - A lock has at most one holder that considers it valid.
 - Each token is higher than all earlier tokens of the lock.
 - A holder that loses its lock is cancelled before another acquires it.
+- A caller whose error says `not_applied` does not hold the lock.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import QuorateError
+from quorate.core.group import holders
 from quorate.core.group.locks import Lock
 
 if TYPE_CHECKING:
@@ -62,8 +64,9 @@ class Lockers:
             if not machine.running:
                 continue
             name = rng.choice(NAMES)
+            lock, holding = host.lock(name, ttl=rng.choice(TTLS_S), timeout=3.0), None
             try:
-                async with host.lock(name, ttl=rng.choice(TTLS_S), timeout=3.0) as lock:
+                async with lock:
                     holding = Holding(machine, machine.lives, lock, lock.token)
                     self._enter(name, holding)
                     try:
@@ -72,8 +75,15 @@ class Lockers:
                         self._inside[name] = [
                             one for one in self._inside[name] if one is not holding
                         ]
-            except QuorateError:
-                continue
+            except QuorateError as error:
+                if holding is None and error.outcome == "not_applied" and self._is_granted(lock):
+                    self._world.find(f"{machine.id} holds lock {name}, but its call said: {error}")
+
+    def _is_granted(self, lock: Any) -> bool:
+        """Return whether the newest state of the group names this caller as the holder."""
+        hosts: list[Any] = [machine.host for machine in self._world.running()]
+        newest = max((host.machine for host in hosts), key=lambda one: one.revision, default=None)
+        return newest is not None and lock._owner in holders.holding(newest.lock(lock.name))
 
     def _enter(self, name: str, holding: Holding) -> None:
         if holding.lock.lost:

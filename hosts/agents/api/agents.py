@@ -394,7 +394,9 @@ class Agents:
                     self._hosts.look()
                     await self._directory.wait(name, min(until, self._now() + 0.05))
             if record.status != "placed":
-                await self._started(record, until)
+                # A failed start does not bring back the agent that it replaced.
+                with OutcomeTracker(may_be_applied=on_conflict == "replace"):
+                    await self._started(record, until)
 
         left_s = max(0.0, until - self._now())
         await once.again(attempt, timeout=left_s, request_id=request, retry=retry)

@@ -245,6 +245,7 @@ class MigrationSource:
             raise Refused(f"agent {name!r} is already moving to {self._moving[name]!r}")
         self.on_step(name, "asked")
         self._moving[name] = to
+        is_binding = False
         try:
             if how != "cold_start" and activation is not None:
                 token = await activation.state.token()
@@ -262,10 +263,11 @@ class MigrationSource:
             self.on_step(name, "prepared")
             if activation is not None:
                 activation.give_away()
+            is_binding = True
             bound = await self._bind(record, row, until)
         except BaseException as error:
             await self._stay(record, activation, to)
-            if isinstance(error, OutcomeUnknown):
+            if isinstance(error, OutcomeUnknown) and not is_binding:
                 raise NotCommitted(f"agent {name!r} was not moved: {error}") from error
             raise
         self.on_step(name, "bound")
@@ -319,7 +321,7 @@ class MigrationSource:
         """Resolve a binding whose outcome is unknown, by rebinding the agent to this host.
 
         Either the rebinding is refused because the move happened, or it fences out the delayed
-        move.
+        move. Raises `error` if the outcome stays unknown.
         """
         while self._lease.lease == record.lease and not self._stopped:
             outcome = None
@@ -337,7 +339,7 @@ class MigrationSource:
                 now = self._directory.look(record.name)
                 if now is not None and now.host == row.id:
                     return now
-                raise NotCommitted(f"agent {record.name!r} is now bound to another host") from error
+                break  # it may have been on the target meanwhile
             except QuorateError as failure:
                 outcome = failure
                 await asyncio.sleep(AGAIN_S)

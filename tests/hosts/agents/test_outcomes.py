@@ -11,13 +11,14 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group.bindings import Bindings
 from quorate.core.group.rows import Rows
 from quorate.core.lasting import LastingErrors
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.queues.retries import with_retries
 from tests.hosts.agents.conftest import World, until
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST, run_scenario
 
 
@@ -39,6 +40,11 @@ class SlowStarter(quorate.Agent):
 
     async def ping(self) -> None:
         pass
+
+
+class Broken(quorate.Agent):
+    async def on_start(self) -> None:
+        raise ValueError("no database")
 
 
 def failing(*errors: Exception) -> Callable[..., Awaitable[None]]:
@@ -180,6 +186,64 @@ def test_a_barrier_times_out_while_the_arrival_is_in_flight(monkeypatch) -> None
 
     monkeypatch.setattr(Rows, "write", unanswered)
     test_a_barrier_times_out_around_the_arrival("after", "unknown")
+
+
+@pytest.mark.parametrize(("policy", "outcome"), [("fail", "not_applied"), ("replace", "unknown")])
+def test_a_failed_start_may_have_replaced_an_agent(policy: Any, outcome: str) -> None:
+    async def scenario() -> None:
+        async with one_on_b(Checkout, Broken) as (cluster, _):
+            name = "one" if policy == "replace" else "two"
+            await cluster.hosts["a"].agents.start(Broken, name, on_conflict=policy)
+
+    error = error_of(scenario())
+    assert (type(error), error.outcome) == (quorate.StartFailed, outcome)
+
+
+@pytest.mark.parametrize("caller", ["a", "b"])
+def test_a_move_loses_its_answer_and_the_agent_then_stops(caller: str, monkeypatch) -> None:
+    bind = Bindings.bind
+
+    async def unanswered(bindings: Bindings, name: str, *args: Any, **options: Any) -> None:
+        await bind(bindings, name, *args, **options)
+        await bindings.stop(name)
+        raise quorate.OutcomeUnknown("the answer was lost")
+
+    async def scenario() -> None:
+        async with one_on_b(Checkout) as (cluster, _):
+            monkeypatch.setattr(Bindings, "bind", unanswered)
+            await cluster.hosts[caller].agents.move("one", "c")
+
+    assert error_of(scenario()).outcome == "unknown"
+
+
+@pytest.mark.parametrize(("is_cut_off", "outcome"), [(False, "not_applied"), (True, "unknown")])
+@pytest.mark.parametrize("ttl", [None, 20])
+def test_a_lock_times_out_in_the_queue(ttl: float | None, is_cut_off: bool, outcome: str) -> None:
+    async def scenario() -> None:
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            await cluster.hosts["b"].lock("doc").acquire()
+            waiting = asyncio.ensure_future(
+                cluster.hosts["a"].lock("doc", ttl=ttl, timeout=1).acquire()
+            )
+            await pause(0.9)
+            for name in "bc" if is_cut_off else "":
+                await cluster.kill(name)
+            await waiting
+
+    error = error_of(scenario())
+    assert (type(error), error.outcome) == (quorate.Timeout, outcome)
+
+
+def test_a_failed_revocation_still_ends_the_lease() -> None:
+    async def scenario() -> None:
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            lease = await cluster.hosts["a"].leases.grant(30)
+            for name in "bc":
+                await cluster.kill(name)
+            await pause(5)
+            await lease.revoke(timeout=1)
+
+    assert error_of(scenario()).outcome == "unknown"
 
 
 def test_injected_bug_a_started_run_or_an_arrival_is_forgotten(monkeypatch) -> None:
