@@ -11,14 +11,16 @@ outlives the schedule's row, and also holds back a run that is retried.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Coroutine
 from datetime import UTC, datetime
-from itertools import count
+from itertools import chain, count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, NotFound, Timeout, UsageError
 from quorate.core.machine import commands, results
+from quorate.core.machine.effects import OPEN_RUNS
 from quorate.hosts.agents.runs import keys
 from quorate.hosts.agents.runs import schedule_times as times
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
@@ -263,10 +265,14 @@ class Schedules(LeaderTask):
 
     def _has_open_run(self, name: str, row: ScheduleRow) -> bool:
         machine = self._group.machine
-        # The last run has no key if it started before the upgrade, or with `overlap=True`.
-        last = machine.kv_get(row.last, RUNS) if row.last else None
-        is_open = last is not None and read_run(last.value).status not in OVER
-        return is_open or keys.has_runs(machine, KEY_PREFIX + name)
+        # A run has no key if it started before the upgrade, or with `overlap=True`.
+        listed = machine.kv_rows(f"{row.agent}*{name}@", OPEN_RUNS)
+        for id_ in chain([row.last], (record.key.partition("*")[2] for record in listed)):
+            is_scheduled = re.fullmatch(r"@[\d-]+T[\d:]+Z(-\d+)?", id_[len(name) :])  # no child
+            run = machine.kv_get(id_, RUNS) if is_scheduled else None
+            if run is not None and read_run(run.value).status not in OVER:
+                return True
+        return keys.has_runs(machine, KEY_PREFIX + name)
 
     def _run_id(self, name: str, row: ScheduleRow, following: ScheduleRow, now: times.Now) -> str:
         """Return the ID for the run that is due, or "" if this time has had its run."""

@@ -101,7 +101,8 @@ def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, m
             (failed,) = await runs.list(status="failed")
             if how == "forget":
                 await runs.forget(name)
-                await runs.schedule(name, clerk.export(), every=2, overlap=False)
+                other = cluster.hosts["a"].agents.get(Clerk, "two")
+                await runs.schedule(name, other.export(), every=2, overlap=False)
             else:
                 await failed.retry()
             await pause(20)
@@ -109,6 +110,27 @@ def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, m
 
     run_scenario(scenario())
     assert (Exports.most > 1) is is_injected
+
+
+@pytest.mark.parametrize("forgets", [False, True])
+def test_a_switch_to_no_overlap_waits_for_all_open_runs(forgets):
+    async def scenario():
+        async with one_on_b(Clerk) as (cluster, clerk):
+            runs = cluster.hosts["a"].runs
+            await runs.start(clerk.work(100), request_id="tick@by-hand")
+            await runs.schedule("tick", clerk.work(12), every=2)
+            await pause(3)
+            await runs.schedule("tick", clerk.work(), every=2)  # the last run is not the open one
+            await pause(2)
+            if forgets:
+                await runs.forget("tick")
+            await runs.schedule("tick", clerk.work(), every=2, overlap=False)
+            await pause(8)
+            assert [run.status for run in await runs.list("tick@2*")].count("done") == 1
+            await pause(5)
+            assert len(await runs.list("tick@2*")) > 2
+
+    run_scenario(scenario())
 
 
 def test_a_paused_schedule_skips_its_times_and_shows_them():
