@@ -12,7 +12,7 @@ from typing import Protocol, Self
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
-from quorate.core.errors import AgentLost, UsageError
+from quorate.core.errors import UsageError
 from quorate.core.group.scope import CancelScope
 from quorate.core.misuse import needs_async_with
 
@@ -90,21 +90,6 @@ class Session:
                 raise error
         finally:
             await self.close()
-
-    @property
-    def has_block(self) -> bool:
-        """Whether the session's `async with` block is running."""
-        return self._scope is not None
-
-    def lose_agent(self, name: str, why: str) -> None:
-        """Cancel the session's block with `AgentLost`, unless the session is closed.
-
-        Args:
-            name: The name of the linked agent.
-            why: The reason, for the error message.
-        """
-        if self._scope is not None and not self._closed:
-            self._scope.trip(lambda: AgentLost(f"agent {name!r} is lost: {why}"))
 
     @property
     def closed(self) -> bool:
@@ -215,3 +200,8 @@ class Session:
 
     def __repr__(self) -> str:
         return f"<Session of {len(self._vector)} actors, strong index {self._strong}>"
+
+
+def scope_of(session: Session) -> CancelScope | None:
+    """Return the scope of the session's `async with` block, while that block runs."""
+    return session._scope  # pyright: ignore[reportPrivateUsage]

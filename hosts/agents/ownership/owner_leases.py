@@ -24,7 +24,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker
 from quorate.core.shielding import shield
 from quorate.hosts.agents.ownership import reasons
-from quorate.hosts.agents.ownership.owner_links import run_link
+from quorate.hosts.agents.ownership.owner_links import lose_agent, run_link
 
 Owner = Session | asyncio.Task[Any]
 
@@ -92,7 +92,9 @@ class OwnerLeases:
             lease = await self.lease_of(session, until)
         if name not in (links := self._held[session].links):
             # An owner that is cut off cannot hear of the death that its expired lease causes.
-            lease.when_lost(lambda why: session.lose_agent(name, f"its owner's lease ended: {why}"))
+            lease.when_lost(
+                lambda why: lose_agent(session, name, f"its owner's lease ended: {why}")
+            )
             links[name] = self._spawn(run_link(agents, name, session, lease_owner(lease.id), page))
 
     def _text(self, owner: Owner) -> str:

@@ -7,14 +7,20 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.consistency.store.session import Session
-from quorate.core.errors import Compacted, QuorateError, UsageError
+from quorate.consistency.store.session import Session, scope_of
+from quorate.core.errors import AgentLost, Compacted, QuorateError, UsageError
 
 
 def check_link(link: bool, owner: object) -> None:
     """Raise `UsageError` if a link is requested and the owner has no block that it could end."""
-    if link and not (isinstance(owner, Session) and owner.has_block):
+    if link and not (isinstance(owner, Session) and scope_of(owner)):
         raise UsageError("link=True needs owner=session, inside the `with` block of that session")
+
+
+def lose_agent(session: Session, name: str, why: str) -> None:
+    """Cancel the session's block with `AgentLost`, unless the session is closed."""
+    if (scope := scope_of(session)) is not None and not session.closed:
+        scope.trip(lambda: AgentLost(f"agent {name!r} is lost: {why}"))
 
 
 async def run_link(agents: Any, name: str, session: Session, owner: str, page: Any) -> None:
@@ -36,4 +42,4 @@ async def run_link(agents: Any, name: str, session: Session, owner: str, page: A
     except QuorateError as error:
         why = f"it cannot be watched: {error}"
     finally:
-        session.lose_agent(name, why)
+        lose_agent(session, name, why)

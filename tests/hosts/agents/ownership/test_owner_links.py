@@ -10,9 +10,9 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.store.session import Session
 from quorate.core.group.leases import Lease
 from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.agents.ownership import owner_links
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -145,7 +145,7 @@ def test_a_link_survives_the_loss_of_history(monkeypatch) -> None:
 
 
 def test_injected_bug_a_death_is_ignored(monkeypatch) -> None:
-    monkeypatch.setattr(Session, "lose_agent", lambda self, name, why: None)
+    monkeypatch.setattr(owner_links, "lose_agent", lambda session, name, why: None)
     with pytest.raises(pytest.fail.Exception, match="DID NOT RAISE"):
         test_a_death_ends_the_block_and_the_other_agents()
 
