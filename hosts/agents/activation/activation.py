@@ -284,6 +284,8 @@ class Activation:
         if has_priority and not isinstance(self.queue, RankedMailbox):
             self.queue = RankedMailbox(self.queue)  # until the mailbox is next empty
         self.queue.append(message)
+        if self._still is not None:
+            _wake_up(self._still)
         wake = self._wake
         if wake is not None and not wake.done():
             wake.set_result(None)
@@ -400,7 +402,7 @@ class Activation:
             pump.exception()  # already reported to the caller
         if self._pump is not pump or self.status in OVER:
             return
-        self._look_still()
+        _wake_up(self._still)
         if self._stop_reason is not None:
             self.host.on_stops_itself(self, self._stop_reason)
         else:
@@ -598,7 +600,7 @@ class Activation:
             message.timing.add(at - message.came_at, ok)
         self._end(message, ok, value)
         if self._still is not None:
-            self._look_still()
+            _wake_up(self._still)
 
     def _break_off(self, turn: Turn, message: Message, error: BaseException) -> None:
         """Clean up a turn whose task is ending."""
@@ -764,7 +766,7 @@ class Activation:
             if at > pace.until and pace.asked:
                 pace.closed = True
             if self._still is not None:
-                self._look_still()
+                _wake_up(self._still)
 
     def _end(self, message: Message, ok: bool, value: object) -> None:
         if self.degraded:
@@ -848,24 +850,22 @@ class Activation:
     # --- pausing and shutdown ---------------------------------------------------------------------
 
     async def quiesce(self, timeout_s: float) -> bool:
-        """Stop starting turns until `resume`. Returns whether the running turns ended in time."""
+        """Stop starting turns until `resume`, and return whether no turn runs.
+
+        While turns run, first wait until one ends, a message arrives or `timeout_s` has passed.
+        """
         self.paused = True
         if self.turn is None and not self.shared_turns:
             return True
         loop = self.host.world.loop
-        if self._still is None or self._still.done():  # an earlier wait timed out
-            self._still = loop.create_future()
+        self._still = loop.create_future()
         timer = loop.call_later(timeout_s, _wake_up, self._still)
         try:
             await self._still
         finally:
             timer.cancel()
-        return self.turn is None and not self.shared_turns
-
-    def _look_still(self) -> None:
-        if self.turn is None and not self.shared_turns:
-            _wake_up(self._still)
             self._still = None
+        return self.turn is None and not self.shared_turns
 
     def give_away(self) -> None:
         """Make `holds` false regardless of the lease, because a new binding has been proposed.

@@ -8,6 +8,7 @@ handled while the move waits.
 from __future__ import annotations
 
 import asyncio
+import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -24,7 +25,8 @@ STREAMS_SHARE: Final = 0.8
 """The fraction of a move's timeout for which the agent's streams and shared turns may continue."""
 PAUSE_S: Final = 10.0
 """The longest time for which a move delays a message while it waits for shared turns."""
-CHECK_S: Final = 0.05
+PAUSE_MIN_S: Final = 0.05
+"""Quick shared turns get this long to finish, however urgent the waiting messages are."""
 CHECKPOINT_BYTES_MAX: Final = 8 * 1024 * 1024
 
 
@@ -73,7 +75,7 @@ async def stand_still(
             activation.end_streams("the agent is moving to another host")
         else:
             until = now()
-    if not await activation.quiesce(max(0.0, until - now())):
+    if not await _quiesce(activation, until, min_s=until - now()):
         what = "it has an open stream" if activation.streams() else "a turn ran too long"
         raise Timeout(f"agent {activation.name!r}: {what}, and it was not moved")
     if activation.status is Status.ACTIVE:
@@ -82,21 +84,28 @@ async def stand_still(
         raise Fenced(f"agent {activation.name!r} is {activation.status.value}")
 
 
-async def _quiesce(activation: Activation, until: float) -> bool:
-    """Pause until no turn runs. Give up at `until`, or when shared turns delay others too much."""
+async def _quiesce(activation: Activation, until: float, min_s: float = PAUSE_MIN_S) -> bool:
+    """Pause until no turn runs, and return True.
+
+    Give up at `until`, or after `min_s` if shared turns delay other messages too much.
+    """
     now = activation.host.now
-    while not await activation.quiesce(min(CHECK_S, max(0.0, until - now()))):
-        if now() >= until or (activation.turn is None and _has_urgent_message(activation)):
+    earliest, left_s = now() + min_s, min(min_s, until - now())
+    while not await activation.quiesce(max(0.0, left_s)):
+        if (left_s := min(until, max(earliest, _urgent_at(activation))) - now()) <= 0:
             return False
     return True
 
 
-def _has_urgent_message(activation: Activation) -> bool:
-    """Return whether the mailbox is half full, or a message has used half of its time."""
-    now, queue = activation.host.now(), activation.queue
-    return 2 * len(queue) >= activation.queue_max or any(
-        now - one.came_at > min(PAUSE_S, (deadline_of(one) - one.came_at) / 2) for one in queue
-    )
+def _urgent_at(activation: Activation) -> float:
+    """Return when shared turns have delayed a message for half its time, or half filled the
+    mailbox.
+    """
+    queue = activation.queue
+    if activation.turn is not None or not queue:
+        return math.inf
+    times = (one.came_at + min(PAUSE_S, (deadline_of(one) - one.came_at) / 2) for one in queue)
+    return -math.inf if 2 * len(queue) >= activation.queue_max else min(times)
 
 
 async def checkpoint_of(activation: Activation | None, how: str) -> list[Any]:
