@@ -21,6 +21,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.requests import Reply, answer
+from quorate.core.group.task_set import TaskSet
 from quorate.core.old_releases import OLD_RELEASE, Unsupported
 from quorate.core.pages import Budget
 from quorate.core.retry import OutcomeTracker
@@ -90,7 +91,7 @@ class Asking:
         self._drain = drain
         self._is_moving = is_moving
         self._look_at_hosts = look_at_hosts
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet(world.group.own_loop, "agent request")
         self._awaited = {world.host_id}
         """Hosts whose first connection was waited for. If one is not connected now, it is down."""
         requests = self._group.requests
@@ -101,9 +102,7 @@ class Asking:
         requests.handle(SETTINGS, self._on_settings)
 
     def _answer(self, work: Awaitable[Any], reply: Reply) -> None:
-        task = self._world.loop.create_task(answer(work, reply))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(answer(work, reply))
 
     async def _ask(self, host: str, method: str, args: list[Any], until: float) -> Any:
         if not (left_s := self._left_s(until)):
@@ -342,8 +341,7 @@ class Asking:
         self._answer(work(), reply)
 
     def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
 
 async def _value_of(state: Any, key: str) -> Any:

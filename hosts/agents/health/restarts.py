@@ -11,7 +11,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.core.attempts import retry_after_s
 from quorate.core.errors import (
@@ -27,6 +27,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.bindings import Bindings
+from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.health import restart_policy
 from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.retries import said
@@ -87,7 +88,7 @@ class Restarts:
         self._repairs: dict[Life, Work] = {}
         self.reasons: dict[Life, tuple[float, str]] = {}
         """The Unix time and the reason of each agent's last failure on this host."""
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet(world.group.own_loop, "restart")
         self._stopped = False
         self._counts = dict.fromkeys(("restarts", "given_up"), 0)
         self.last: deque[tuple[float, str, str]] = deque(maxlen=RESTARTS_KEPT)
@@ -167,10 +168,7 @@ class Restarts:
         name, epoch = activation.name, activation.epoch
         self._record_failure(activation, why)
         self.last.append((self._group.clock.wall(), name, why))
-        work = self._start_again(name, epoch, wait_s, fresh=fresh)
-        task = self._world.loop.create_task(work, name=f"restart {name}")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(self._start_again(name, epoch, wait_s, fresh=fresh))
 
     async def _start_again(self, name: str, epoch: int, wait_s: float, *, fresh: bool) -> None:
         try:
@@ -250,9 +248,7 @@ class Restarts:
                 if self._waiting.get(name, (0,))[0] == epoch:
                     del self._waiting[name]
 
-        task = self._world.loop.create_task(tell())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(tell())
 
     async def retry(self, name: str, *, timeout: float | None = None) -> None:
         """Reset a failed agent. Raises `AgentNotFound`, `Refused` if it has no host,
@@ -285,8 +281,7 @@ class Restarts:
     def stop(self) -> None:
         """Cancel all pending restarts. Safe to call twice."""
         self._stopped = True
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -32,6 +32,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.requests import Reply, answer
+from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.migration.quiesce import (
     STREAMS_SHARE,
@@ -114,7 +115,7 @@ class MigrationSource:
         self._carry = carry
         self._moving: dict[str, str] = {}
         """Name -> target host, for agents that are paused for a move."""
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet(world.group.own_loop, "move")
         self.on_step: Callable[[str, str], None] = _nothing
         self._counts = dict.fromkeys(("moved", "stayed"), 0)
         self._stopped = False
@@ -190,15 +191,10 @@ class MigrationSource:
         return task.result()
 
     def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        task = self._world.loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._on_done)
+        task = self._tasks.spawn(work)
+        # Retrieve the error, because the caller may have stopped waiting.
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())
         return task
-
-    def _on_done(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.discard(task)
-        if not task.cancelled():
-            task.exception()  # the caller may have stopped waiting
 
     def _on_move(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, to, strategy, left_ms, *ends_streams = args
@@ -395,8 +391,7 @@ class MigrationSource:
 
     def stop(self) -> None:
         self._stopped = True
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._tasks, return_exceptions=True)

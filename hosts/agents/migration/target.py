@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.requests import Reply, answer
+from quorate.core.group.task_set import TaskSet
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
@@ -45,7 +46,7 @@ class MigrationTarget:
         self._classes = classes
         self._activations = activations
         self._wait_covered = cover
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet(world.group.own_loop, "move")
         self.received = 0
         requests = world.group.requests
         requests.handle(PREPARE, self._on_prepare)
@@ -53,9 +54,7 @@ class MigrationTarget:
         requests.handle(FORGET, self._on_forget)
 
     def _answer(self, work: Awaitable[Any], reply: Reply) -> None:
-        task = self._world.loop.create_task(answer(work, reply))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(answer(work, reply))
 
     def _on_cover(self, peer: str, args: list[Any], reply: Reply) -> None:
         (token,) = args
@@ -95,8 +94,7 @@ class MigrationTarget:
         reply(True)
 
     def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._tasks, return_exceptions=True)

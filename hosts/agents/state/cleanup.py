@@ -14,6 +14,7 @@ from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.core.group.requests import Reply
+from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, life_of
@@ -39,7 +40,7 @@ class Cleanup:
         self._world = world
         self._waiting: dict[str, None] = {}
         self._runner: asyncio.Task[None] | None = None
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet(world.group.own_loop, "agent state cleanup")
         self._stopped = False
         self.idle = asyncio.Event()
         """Set while nothing is to be cleaned."""
@@ -129,9 +130,7 @@ class Cleanup:
     # --- requests from hosts that do not own the keys ---------------------------------------------
 
     def _on_clean(self, peer: str, args: list[Any], reply: Reply) -> None:
-        task = self._world.loop.create_task(self._answer(args, reply))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(self._answer(args, reply))
 
     async def _answer(self, args: list[Any], reply: Reply) -> None:
         try:

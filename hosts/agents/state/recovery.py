@@ -20,6 +20,7 @@ from quorate.consistency.replica.states import RegisterEntry
 from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, QuorateError
 from quorate.core.group.requests import Reply
+from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.state.keys import STORE, TURN
 from quorate.hosts.agents.state.marks import TurnMark, turn_mark
 from quorate.hosts.agents.state.position import Found, entry_at, find_last, find_own
@@ -56,7 +57,7 @@ class Recovery:
         self._reports: OrderedDict[tuple[str, int, int], RecoveryReport] = OrderedDict()
         """By (scope, the new epoch, the epoch of the reported turns)."""
         self._synced_at: dict[str, float] = {}
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet(world.group.own_loop, "agent state recovery")
         self._counts = dict.fromkeys(("recovered", "incomplete", "late", "joined_keys"), 0)
         world.group.requests.handle(GATHER, self._on_gather)
         shared.when_opened(self._listen)
@@ -179,9 +180,7 @@ class Recovery:
             raise NotCommitted(f"host {owner!r} sent a malformed reply to {GATHER}") from error
 
     def _on_gather(self, peer: str, args: list[Any], reply: Reply) -> None:
-        task = self._world.loop.create_task(self._answer_gather(args, reply))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(self._answer_gather(args, reply))
 
     async def _answer_gather(self, args: list[Any], reply: Reply) -> None:
         try:
@@ -265,8 +264,7 @@ class Recovery:
 
     def stop(self) -> None:
         self._having.stop()
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
         await self._having.wait_stopped()
