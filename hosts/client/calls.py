@@ -26,7 +26,7 @@ from quorate.hosts.agents.messaging.acknowledging import (
 )
 from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
 from quorate.hosts.agents.messaging.guaranteed import SENT
-from quorate.hosts.agents.messaging.known import KNOWN, Known, StartedRuns, taken_out
+from quorate.hosts.agents.messaging.known import KNOWN, Args, Known, Named, StartedRuns, taken_out
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.repeats import Repeats, Requested, is_repeated
 from quorate.hosts.agents.runs import proxy_interceptor
@@ -40,8 +40,6 @@ from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.signatures import Signature
 
-Args = tuple[Any, ...]
-Named = dict[str, Any]
 Call = tuple[str, str, Args, Named, "Named | None"]
 """(agent, method, args, kwargs, options)"""
 

@@ -115,6 +115,10 @@ class _State(AgentState):
         return _Absent(self._refuse, what, read=read)
 
 
+def _given_name(agent: str, method: str, options: object) -> str:
+    return method
+
+
 class OfflineActivation:
     """Takes the place of an agent's activation. `needed`: what a replay wanted from a cluster."""
 
@@ -141,7 +145,7 @@ class OfflineActivation:
 
         # A tell has no result, so the replay takes the same path without it.
         present = {"method_of": method_of, "tell": _ignore, "interceptor": proxy_interceptor}
-        calls = _Absent(self._refuse, "calls an agent", **present)
+        calls = _Absent(self._refuse, "calls an agent", common_name=_given_name, **present)
         agents = _Agents(classes, calls, self._refuse)
         services = _Absent(self._refuse, "uses its host", agents=agents, method_of=method_of)
         self.host = SimpleNamespace(services=services)

@@ -30,7 +30,7 @@ from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.giving_up import GivingUp, end_asks, nobody_heard
 from quorate.hosts.agents.messaging.guaranteed import Guaranteed
-from quorate.hosts.agents.messaging.known import KNOWN, MethodsHere, StartedRuns, taken_out
+from quorate.hosts.agents.messaging.known import KNOWN, MethodsHere, taken_out
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.reader import StreamAsk
 from quorate.hosts.agents.messaging.repeats import Repeats, Requested, is_repeated
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.agents.messaging.interceptor import Interceptor
+    from quorate.hosts.agents.messaging.known import Interceptor, StartedRuns
     from quorate.hosts.model.classes import Classes
     from quorate.hosts.model.environment import AgentWorld
 

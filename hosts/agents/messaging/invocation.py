@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.retry import OutcomeTracker
+from quorate.hosts.agents.messaging.known import Args, Named
 from quorate.hosts.agents.messaging.reader import Stream
 from quorate.hosts.model.generators import STREAM
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.calls import Calls
 
-To = tuple["Calls", str, str, "dict[str, Any] | None"]
+To = tuple["Calls", str, str, Named | None]
 """(this host's `Calls`, agent name, method, options)"""
 StartChild = Callable[[str, float, str, int], Awaitable[bool]]
 """Takes a run's ID, delay, key and key limit. Returns False if the run is not a child."""
@@ -31,9 +32,9 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     __slots__ = ("__weakref__", "_args", "_kwargs", "_pieces", "_running", "_started", "_to")
 
-    def __init__(self, to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    def __init__(self, to: To, args: Args, kwargs: Named) -> None:
         self._to = to
-        self._args: tuple[Any, ...] | None = args
+        self._args: Args | None = args
         """None once it was sent, or closed."""
         self._kwargs = kwargs
         self._running: Generator[Any, Any, Any] | Stream | None = None
@@ -41,13 +42,13 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         self._pieces: Any = None
         """The iterator over the items of the started run, once reading has begun."""
 
-    def _begin(self) -> tuple[Any, ...]:
+    def _begin(self) -> Args:
         args, self._args = self._args, None
         if args is None:
             raise RuntimeError(f"cannot reuse this call of {self._to[2]!r}: it was sent already")
         return args
 
-    def taken(self) -> tuple[To, tuple[Any, ...], dict[str, Any], StartChild | None]:
+    def taken(self) -> tuple[To, Args, Named, StartChild | None]:
         """Consume the call and return its parts, so that the caller can send it differently."""
         calls, name, method, options = self._to
         to = calls, name, calls.common_name(name, method, options), options
@@ -56,19 +57,22 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
     # --- single result ----------------------------------------------------------------------------
 
     def __await__(self) -> Generator[Any, Any, Any]:
-        calls, name, method, options = self._to
         if self._started is None:
-            message = calls.ask(name, method, self._begin(), self._kwargs, options)
-            future = message.future
-            assert future is not None
             try:
-                return (yield from future)
+                return (yield from self._ask(self._begin()).__await__())
             except RunStarted as started:
                 self._started = started.with_traceback(None)
-            except asyncio.CancelledError:
-                yield from message.give_up().__await__()
-                raise
-        return (yield from calls.runs.answer_of(self._started, options).__await__())
+        return (yield from self._to[0].runs.answer_of(self._started, self._to[3]).__await__())
+
+    async def _ask(self, args: Args) -> Any:
+        calls, name, method, options = self._to
+        message = calls.ask(name, method, args, self._kwargs, options)
+        assert message.future is not None
+        try:
+            return await message.future
+        except asyncio.CancelledError:
+            await message.give_up()
+            raise
 
     def _steps(self) -> Generator[Any, Any, Any]:
         if self._running is None:

@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 
 KNOWN: Final = "known"
 """The key of this information in the options."""
+Args = tuple[Any, ...]
+Named = dict[str, Any]
+"""The keyword arguments or the options of a call."""
 Starts = Callable[[float], Awaitable[object]]
 """Starts a missing agent, with a monotonic deadline."""
 
@@ -63,6 +66,16 @@ class StartedRuns(Protocol):
 
     def known(self, id_: str, options: dict[str, Any] | None) -> Any: ...
     async def answer_of(self, started: RunStarted, options: dict[str, Any] | None) -> Any: ...
+
+
+class Interceptor(Protocol):
+    """Hands the calls of a body or a step to their run: see `runs/proxy_interceptor.py`."""
+
+    is_in_run: Callable[[], bool]
+    ChildCall: Callable[..., Any]
+    tell_once: Callable[..., bool]
+    check_unrecorded: Callable[..., None]
+    ask_options: Callable[..., dict[str, Any]]
 
 
 class MethodsHere:

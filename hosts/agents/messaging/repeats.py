@@ -18,7 +18,7 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.messaging.interceptor import Interceptor
+    from quorate.hosts.agents.messaging.known import Args, Interceptor, Named
     from quorate.hosts.model.message import Sender
 
 KEPT_AFTER_S: Final = 60.0
@@ -147,14 +147,7 @@ class Repeats:
         self._ask, self._interceptor = ask, interceptor
         self._calls: set[Repeated] = set()
 
-    def ask(
-        self,
-        target: str,
-        method: str,
-        args: tuple[Any, ...],
-        kwargs: dict[str, Any],
-        options: dict[str, Any],
-    ) -> Repeated:
+    def ask(self, target: str, method: str, args: Args, kwargs: Named, options: Named) -> Repeated:
         """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""
         timeout_s: float = options.get("timeout") or self._timeout_s
         sent = self.named(self._interceptor.ask_options(target, method, args, kwargs, options))

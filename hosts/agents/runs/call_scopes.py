@@ -11,14 +11,14 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextvars import ContextVar
-from functools import cached_property
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
-from quorate.hosts.agents.runs.children import Children, ChildStart, WaitingStep
+from quorate.hosts.agents.runs.children import Child, Children, WaitingStep
 from quorate.hosts.agents.runs.replay.interface import Outcome
+from quorate.hosts.agents.runs.replay.scheduler import ROUNDS_AT_ONCE
 from quorate.hosts.agents.runs.replay.strands import digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.agents.runs.steps import StepCall, current_run
@@ -59,26 +59,6 @@ current_step: ContextVar[tuple[Children, Job, Voice, Turn | None] | None] = Cont
     "quorate_step", default=None
 )
 """Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
-
-
-class Child(NamedTuple):
-    """A call of a durable method."""
-
-    agent: str
-    start: ChildStart
-    asked_id: str = ""
-    """The `request_id` that the program gave."""
-    id: str = ""
-    """The child's ID, unless it is derived from the call."""
-    detached: bool = False
-    delay_s: float = 0.0
-    timeout_s: float | None = None
-
-    @property
-    def content(self) -> str:
-        return content_of(
-            f"agent {self.agent!r}", [self.start.method, self.asked_id], self.start.body
-        )
 
 
 def content_of(recipient: str, options: list[object], *values: bytes) -> str:
@@ -159,7 +139,7 @@ class StepScope:
             delay_s=child.delay_s,
             generation=self.children.journal.run.generation,
         )
-        await self.children.start(name, link, child.start)
+        await self.children.start(name, link, child)
         id_ = (self.children.link(name) or link).child
         self.started[id_] = name, child
         return id_
@@ -180,7 +160,7 @@ class StepScope:
         if current_turn.get() is not None and child.agent == self.children.activation.name:
             raise UsageError(
                 f"step {self._job.name!r} is a method of agent {child.agent!r}, so it holds the "
-                f"turn that the child run {child.start.method!r} needs: await the child in the "
+                f"turn that the child run {child.method!r} needs: await the child in the "
                 "body, or in a step that is not a method of the agent"
             )
 
@@ -219,6 +199,16 @@ class BodyScope:
         self.started: dict[str, tuple[str, Child]] = {}
         self._displaced: set[str] = set()
         """The contents of the links at whose positions this execution made other calls."""
+        self._recorded_contents, self._recorded_methods = set[str](), set[str]()
+        self._sent_before_retry: dict[str, list[str]] = {}
+        """The names of the earlier jobs and messages that no call has matched yet, by content."""
+        for name in sorted(name.removeprefix(LINK) for name in rows if name.startswith(LINK)):
+            if (link := self._link(name)) is not None and link.step == name:
+                self._recorded_contents.add(link.content)
+                if link.child:
+                    self._recorded_methods.add(name.partition("#")[0])
+                elif link.retries < run.retries:
+                    self._sent_before_retry.setdefault(link.content, []).append(name)
 
     @property
     def is_running(self) -> bool:
@@ -227,9 +217,13 @@ class BodyScope:
         Its tasks may swallow their cancellation then, and must not make ordinary calls.
         """
         sequencer = self._body.sequencer
-        if sequencer.outcome.done():
-            return sequencer.outcome.result().answer is None
-        return sequencer.scheduler.current is not None
+        return self.is_stopped if sequencer.outcome.done() else bool(sequencer.scheduler.current)
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the execution has ended with no answer."""
+        outcome = self._body.sequencer.outcome
+        return outcome.done() and outcome.result().answer is None
 
     def _next(self, label: str) -> tuple[str, str]:
         strand = self._body.sequencer.scheduler.current
@@ -257,7 +251,7 @@ class BodyScope:
     def name(self, label: str, content: str, asked_id: str = "") -> str:
         place, name = self._next(label)
         self._counts[place] += 1
-        if self._run.retries and (earlier := self._sent_before_retry.get(content)):
+        if earlier := self._sent_before_retry.get(content):
             return earlier.pop()
         # After `retry()`, a call that has finished does not stand for one with other content.
         while (link := self._link(name)) is not None and link.retries < self._run.retries:
@@ -270,35 +264,30 @@ class BodyScope:
 
     def _check_changed(self, name: str, content: str, link: Link | None) -> None:
         """Suspend the run if a call without a matching link would be mistaken for another one."""
-        recipient, why = _recipient(content), ""
-        if link is not None and _recipient(link.content) != recipient:
-            why = f"it has called {_recipient(link.content)} at this point, not {recipient}"
+        recipient = _recipient(content)
+        if link is not None and (recorded := _recipient(link.content)) != recipient:
+            self._suspend(f"it has called {recorded} at this point, not {recipient}")
         elif content in (self._displaced if link is None else self._recorded_contents):
-            why = f"it has made the call {name!r} to {recipient} at another position"
+            self._suspend(f"it has made the call {name!r} to {recipient} at another position")
         elif link is not None:
             self._displaced.add(link.content)
             self._body.warn_of_arguments(name)
-        if why:
-            hint = "Use quorate.patched() to add, remove or reorder calls"
-            self._body.sequencer.end(Outcome(mismatch=f"{why}. {hint}"))
 
-    @cached_property
-    def _recorded_links(self) -> dict[str, Link]:
-        names = sorted(name.removeprefix(LINK) for name in self._rows if name.startswith(LINK))
-        return {name: link for name in names if (link := self._link(name)) and link.step == name}
+    async def _check_method(self, name: str) -> None:
+        """Suspend the run if a new child takes the place of one that has no result yet."""
+        history = self._body.history
+        # A call that timed out before its child started has no link either, but later results.
+        if LINK + name in self._rows or history.expects_results or history.not_reached():
+            return
+        for method in self._recorded_methods:
+            if (link := self._link(self._next(method)[1])) and link.retries == self._run.retries:
+                for _ in range(ROUNDS_AT_ONCE):  # another task may cancel the call before it starts
+                    await asyncio.sleep(0)
+                self._suspend(f"it has called {method!r} at this point, not {name!r}")
 
-    @cached_property
-    def _recorded_contents(self) -> set[str]:
-        return {link.content for link in self._recorded_links.values()}
-
-    @cached_property
-    def _sent_before_retry(self) -> dict[str, list[str]]:
-        """The names of the earlier jobs and messages that no call has matched yet, by content."""
-        names: dict[str, list[str]] = {}
-        for name, link in self._recorded_links.items():
-            if link.retries < self._run.retries and not link.child:
-                names.setdefault(link.content, []).append(name)
-        return names
+    def _suspend(self, why: str) -> None:
+        hint = "Use quorate.patched() to add, remove or reorder calls"
+        self._body.sequencer.end(Outcome(mismatch=f"{why}. {hint}"))
 
     def child_id(self, name: str, child: Child) -> str:
         """Return the ID that `start` will give a child."""
@@ -319,6 +308,7 @@ class BodyScope:
         return await self._body.step(name, StepCall(call, is_internal=True))
 
     async def start(self, name: str, child: Child) -> str:
+        await self._check_method(name)
         id_ = await self._step(name, lambda step: step.start(name, child))
         self.started[id_] = name, child
         link, results = self._link(name), f"{_result_label(id_)}#"
@@ -326,10 +316,11 @@ class BodyScope:
             return id_
         # A recorded result means that the body has dealt with the child's end.
         if not any(row.startswith(results) for row in self._body.history.rows):
-            self.children.resume(name, link, child.start)
+            self.children.resume(name, link, child)
         return id_
 
     async def call(self, name: str, child: Child) -> Any:
+        await self._check_method(name)
         try:
             return await self._step(name, lambda step: step.call(name, child))
         except asyncio.CancelledError:

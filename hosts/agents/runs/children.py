@@ -7,10 +7,11 @@ it. A failed child is retried only if its link is from an earlier attempt of the
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import Context
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core import tracing
@@ -40,6 +41,7 @@ from quorate.hosts.model.stored import VALUE_BYTES_MAX
 from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
+    from quorate.core.machine.commands import Command
     from quorate.core.machine.records import KvRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.calls import Calls
@@ -58,13 +60,23 @@ class WaitingStep(Protocol):
     waits_until_ms: Callable[[], int | None] | None
 
 
-class ChildStart(NamedTuple):
-    """What a child run is started with."""
+class Child(NamedTuple):
+    """A call of a durable method. An empty one stands for the call that has started a child."""
 
+    agent: str = ""
     method: str = ""
     body: bytes = b""
     """Its arguments. If empty, a retried child keeps the ones that it has."""
+    content: str = ""
+    """See `Link.content`."""
     starts: Starts | None = None
+    asked_id: str = ""
+    """The `request_id` that the program gave."""
+    id: str = ""
+    """The child's ID, unless it is derived from the call."""
+    detached: bool = False
+    timeout_s: float | None = None
+    delay_s: float = 0.0
     key: str = ""
     key_limit_runs: int = 0
 
@@ -94,6 +106,16 @@ class Children:
     def link(self, name: str) -> Link | None:
         """Return the stored link with this name."""
         return child_links.link_of(self.journal.look(LINK + name))
+
+    @cached_property
+    def _names(self) -> dict[tuple[str, str], set[str]]:
+        """The names of the links by their child and by the step that awaits them."""
+        names: dict[tuple[str, str], set[str]] = defaultdict(set)
+        for name, link in child_links.links_of(self._machine, self.journal.id):
+            names["child", link.child].add(name)
+            if link.awaited and link.generation == self.journal.run.generation:
+                names["step", link.step].add(name)
+        return names
 
     # --- operations that outlast their caller -----------------------------------------------------
 
@@ -130,9 +152,9 @@ class Children:
                 except Unavailable as error:
                     failed(error)
                     await asyncio.sleep(AGAIN_S)
-        raise Fenced(f"agent {self.activation.name!r} left this host")
+        raise Fenced(f"agent {self.activation.name!r} left this host", outcome="unknown")
 
-    async def _propose(self, command: commands.Command, size_bytes: int) -> bool:
+    async def _propose(self, command: Command, size_bytes: int) -> bool:
         _, _, answer = await self._group.propose(command, size_bytes, CALL_S)
         return bool(results.raise_for(answer, f"a child of run {self.journal.id!r}")[1])
 
@@ -155,14 +177,16 @@ class Children:
 
     # --- starting and retrying --------------------------------------------------------------------
 
-    def start(self, name: str, link: Link, start: ChildStart) -> Awaitable[None]:
+    def start(self, name: str, link: Link, call: Child) -> Awaitable[None]:
         """Start the child, or retry it if it failed in an earlier attempt, and store its link.
 
         Raises:
             Refused: The child's ID belongs to a run of another agent or method.
             UsageError: The child cannot be started with these options.
         """
-        return shield(self._enqueue(name, partial(self._try_start, name, link, start)))
+        if link.awaited:
+            self._names["step", link.step].add(name)
+        return shield(self._enqueue(name, partial(self._try_start, name, link, call)))
 
     def is_resumable(self, link: Link, unless: tuple[str, ...] = ("done",)) -> bool:
         """Return whether the parent was retried since it started a child with another status."""
@@ -171,10 +195,10 @@ class Children:
         record = self._machine.kv_get(link.child, RUNS)
         return record is not None and read_run(record.value).status not in unless
 
-    def resume(self, name: str, link: Link, start: ChildStart) -> None:
+    def resume(self, name: str, link: Link, call: Child) -> None:
         """Retry a child if it has failed, although the step that started it is not repeated."""
         link = link._replace(retries=self.journal.run.retries)
-        self._enqueue(name, partial(self._try_start, name, link, start))
+        self._enqueue(name, partial(self._try_start, name, link, call))
 
     async def resume_started(self) -> None:
         """Resume the children that no replay reaches: of finished steps and earlier generations."""
@@ -185,28 +209,28 @@ class Children:
             # The body may have handled the failure, which another step has passed on to it.
             unless = ("done",) if is_earlier else ("done", "failed")
             if (is_of_step or is_earlier) and self.is_resumable(link, unless):
-                self.resume(name, link, ChildStart())
+                self.resume(name, link, Child())
         await self.wait_kept()
 
     async def resume_awaited(self, id_: str) -> None:
         """Retry a failed run that a step awaits, if it is a child from before `retry()`."""
-        for name, link in list(child_links.links_of(self._machine, self.journal.id)):
-            if link.child == id_ and self.is_resumable(link):
-                self.resume(name, link, ChildStart())
+        for name in sorted(self._names["child", id_]):
+            if (link := self.link(name)) and self.is_resumable(link):
+                self.resume(name, link, Child())
                 await self.wait_kept()
 
-    async def _try_start(self, name: str, link: Link, start: ChildStart) -> bool:
+    async def _try_start(self, name: str, link: Link, call: Child) -> bool:
         parent, stored = self.journal.id, self.link(name)
         if stored is not None and _attempt_of(stored) == _attempt_of(link):
             return True
         if stored is not None and stored.identity == link.identity and link.awaited:
             link = link._replace(child=stored.child)
-        if start.starts is not None and self._machine.agent(link.agent) is None:
-            await start.starts(self._group.clock.monotonic() + CALL_S)
+        if call.starts is not None and self._machine.agent(link.agent) is None:
+            await call.starts(self._group.clock.monotonic() + CALL_S)
         record = self._machine.kv_get(link.child, RUNS)
         child = None if record is None else read_run(record.value)
-        if child is not None and start.method:
-            self._runs.check_same(link.child, child, link.agent, start.method)
+        if child is not None and call.method:
+            self._runs.check_same(link.child, child, link.agent, call.method)
         if child is not None and not self._is_mine(link.child, child):
             link = link._replace(detached=True)
         row = link._replace(at_ms=self.journal.now_ms()).row()
@@ -216,12 +240,12 @@ class Children:
         same = [commands.compare(parent, "mod", "=", revision, ns=RUNS)]
         if record is None or child is None:
             await self._runs.begin(
-                *(link.agent, start.method, *decode_call(start.body)),
-                *(link.child, link.delay_s, CALL_S, start.key, start.key_limit_runs),
+                *(link.agent, call.method, *decode_call(call.body)),
+                *(link.child, link.delay_s, CALL_S, call.key, call.key_limit_runs),
                 parent=([parent, self.activation.name], same, put),
             )
         elif child.status in ("failed", "cancelled") and not link.detached:
-            await self._retry(record, link, start.body, same, put)
+            await self._retry(record, link, call.body, same, put)
         else:
             await self._propose(commands.txn(same, [put]), 2000)
         return False
@@ -232,12 +256,7 @@ class Children:
         return child.parent[0] == parent if child.parent else id_.startswith(f"{parent}/")
 
     async def _retry(
-        self,
-        record: KvRecord,
-        link: Link,
-        body: bytes,
-        same: list[commands.Command],
-        put: commands.Command,
+        self, record: KvRecord, link: Link, body: bytes, same: list[Command], put: Command
     ) -> None:
         id_, child, now_ms = record.key, read_run(record.value), self.journal.now_ms()
         if is_being_deleted(self._machine, id_):
@@ -276,8 +295,12 @@ class Children:
         until_ms = FOREVER_MS if timeout_s is None else link.at_ms + int(timeout_s * 1000)
         if job is not None:
             job.waits_until_ms = lambda: until_ms if self._will_wake(link.child) else None
-        if not await self._wait_ended(link.child, until_ms):
-            raise RunStarted(f"the child run {link.child!r} has not ended yet", run=link.child)
+        try:
+            async with asyncio.timeout(timeout_s and (until_ms - self.journal.now_ms()) / 1000):
+                await self.wait_ended(link.child)
+        except TimeoutError:
+            text = f"the child run {link.child!r} has not ended yet"
+            raise RunStarted(text, run=link.child) from None
         return answer_of(group, find_run(group, link.child)[1])
 
     def _will_wake(self, id_: str) -> bool:
@@ -287,49 +310,31 @@ class Children:
         parent = [self.journal.id, self.activation.name]
         return child is not None and child.status not in OVER and child.parent == parent
 
-    async def _wait_ended(self, id_: str, until_ms: int = FOREVER_MS) -> bool:
-        group = self._group
+    async def wait_ended(self, id_: str) -> None:
+        """Wait until a child has ended or is deleted."""
         while True:
-            with group.subscriptions.under("kv", id_, RUNS) as changes:
+            with self._group.subscriptions.under("kv", id_, RUNS) as changes:
                 record = self._machine.kv_get(id_, RUNS)
                 if record is None or read_run(record.value).status in OVER:
-                    return True
-                if self.journal.now_ms() >= until_ms:
-                    return False
-                group.check_running()
-                is_timed = until_ms < FOREVER_MS
-                timer = group.timers.call_at(until_ms, changes.wake) if is_timed else None
-                try:
-                    await changes.wait()
-                finally:
-                    if timer is not None:
-                        timer.cancel()
+                    return
+                self._group.check_running()
+                await changes.wait()
 
     # --- cancelling -------------------------------------------------------------------------------
 
-    def cancel(self, name: str, is_meant: Callable[[Link], bool] = bool) -> None:
+    def cancel(self, name: str) -> None:
         """Cancel a child, if it was started, is attached and has not ended."""
 
         async def attempt() -> bool:
-            link = self.link(name)
-            command = (
-                child_links.cancellation(self._machine, link) if link and is_meant(link) else None
-            )
+            command = (link := self.link(name)) and child_links.cancellation(self._machine, link)
             return command is None or await self._propose(*command)
 
         self._enqueue(name, attempt)
 
     def cancel_awaited(self, step: str) -> None:
         """Cancel the children that a step awaits, including those that are still being started."""
-        generation = self.journal.run.generation
-
-        def is_meant(link: Link) -> bool:
-            return link.awaited and link.step == step and link.generation == generation
-
-        children = child_links.open_children(self._machine, self.journal.id)
-        for name in [*self.pending, *(name for name in children if is_meant(children[name]))]:
-            if name != MESSAGES:
-                self.cancel(name, is_meant)
+        for name in sorted(self._names.pop(("step", step), ())):
+            self.cancel(name)
 
     async def cancel_all(self) -> None:
         """Cancel the unfinished children, and wait until they are undone. Raises `Fenced`."""
@@ -338,7 +343,7 @@ class Children:
             self.cancel(name)
         await self.wait_kept()
         for link in children.values():
-            await self._wait_ended(link.child)
+            await self.wait_ended(link.child)
 
     # --- messages ---------------------------------------------------------------------------------
 

@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Generator
+from collections.abc import Generator
 from contextvars import Context, copy_context
 from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.errors import RunStarted, UsageError
+from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To
-from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
+from quorate.hosts.agents.messaging.known import KNOWN, Args, Known, Named, taken_out
 from quorate.hosts.agents.runs.call_scopes import (
     BodyScope,
-    Child,
     StepScope,
     content_of,
     current_scope,
     current_step,
 )
-from quorate.hosts.agents.runs.children import ChildStart
+from quorate.hosts.agents.runs.children import Child
 from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
 from quorate.hosts.model.durable import PROBE, manner_of
@@ -47,7 +46,7 @@ def _scope_of(to: To, label: str, *, must_record: bool) -> StepScope | BodyScope
 
 
 def check_unrecorded(
-    agent: str, method: str, options: dict[str, Any] | None, how: str, instead: str = _USE_PROXY
+    agent: str, method: str, options: Named | None, how: str, instead: str = _USE_PROXY
 ) -> None:
     """Refuse a call that each replay of a body would repeat. Raises `UsageError`."""
     scope = current_scope()
@@ -58,9 +57,7 @@ def check_unrecorded(
         )
 
 
-def ask_options(
-    agent: str, method: str, args: tuple[Any, ...], kwargs: dict[str, Any], options: dict[str, Any]
-) -> dict[str, Any]:
+def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Named) -> Named:
     """Return the options of an ask. In a step, an `exactly_once` one has one ID in all attempts.
 
     Raises:
@@ -76,12 +73,12 @@ def ask_options(
     return {**options, "request_id": scope.request_id(scope.name("ask", content))}
 
 
-def _parts(to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[bytes, Known]:
+def _parts(to: To, args: Args, kwargs: Named) -> tuple[bytes, Known]:
     known = taken_out({KNOWN: Known(None, None), **(to[3] or {})}, args, kwargs)[1]
     return encode_call(args, kwargs, to[2]), known
 
 
-def tell_once(to: To, args: tuple[Any, ...], kwargs: dict[str, Any], *, durable: bool) -> bool:
+def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
     """Send a tell of a run once, if it is `exactly_once` or a body starts a run with it.
 
     Returns:
@@ -95,7 +92,7 @@ def tell_once(to: To, args: tuple[Any, ...], kwargs: dict[str, Any], *, durable:
     return tell() if is_in_body or step is None else step[0].own_loop.call(tell)  # from any thread
 
 
-def _tell_once(to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+def _tell_once(to: To, args: Args, kwargs: Named) -> bool:
     calls, agent, method, options = *to[:3], to[3] or {}
     if (scope := _scope_of(to, "tell", must_record=True)) is None:
         return False
@@ -112,42 +109,44 @@ def _tell_once(to: To, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
 class ChildCall(Invocation):
     """A call inside a run, of a method that is durable or that this host does not know."""
 
-    __slots__ = ("_detached", "_method", "number")
+    __slots__ = ("_body", "_detached", "_method", "number")
 
     def __init__(
-        self,
-        to: To,
-        args: tuple[Any, ...],
-        kwargs: dict[str, Any],
-        method: Method | None,
-        *,
-        detached: bool,
+        self, to: To, args: Args, kwargs: Named, method: Method | None, *, detached: bool
     ) -> None:
         super().__init__(to, args, kwargs)
-        self._method, self._detached = method, detached
+        self._method, self._detached, self._body = method, detached, current_run.get()
         self.number = next(_numbers)
         """Orders the calls that `asyncio.as_completed` takes from a set."""
+
+    def __del__(self) -> None:
+        # A body that was stopped had no chance to await the call.
+        if self._args is None or self._body is None or not self._body.calls.is_stopped:
+            super().__del__()
 
     def _scope(self) -> StepScope | BodyScope | None:
         if self._args is None:  # it was sent already
             return None
         return _scope_of(self._to, self._to[2], must_record=self._method is not None)
 
-    def _child(self, args: tuple[Any, ...], id_: str = "") -> Child:
+    def _child(self, args: Args, id_: str = "") -> Child:
         calls, agent, method, options = *self._to[:3], self._to[3] or {}
         check_durable(agent, method)
+        if "on_cancel" in options:
+            raise UsageError(f"the child run {method!r} takes no on_cancel=: see detached=")
         body, known = _parts(self._to, args, self._kwargs)
-        start = ChildStart(calls.common_name(agent, method, options), body, known.starts)
+        method = calls.common_name(agent, method, options)
         asked_id = str(options.get("request_id", ""))
+        content = content_of(f"agent {agent!r}", [method, asked_id], body)
         id_ = asked_id and check_id(id_ or asked_id)
-        return Child(agent, start, asked_id, id_, self._detached, 0.0, options.get("timeout"))
+        child = Child(agent, method, body, content, known.starts, asked_id, id_)
+        return child._replace(detached=self._detached, timeout_s=options.get("timeout"))
 
     def _probes(self, scope: StepScope | BodyScope) -> bool:
         """Prepare to ask the agent whether the method is durable, or which ID the run gets."""
         calls, agent, method, options = *self._to[:3], self._to[3] or {}
-        is_clear = self._method is not None and not (
-            "request_id" in options and manner_of(self._method.function).own_ids
-        )
+        own_ids = self._method and manner_of(self._method.function).own_ids
+        is_clear = self._method is not None and not (own_ids and "request_id" in options)
         if is_clear or scope.has_child(method, agent):
             return False
         self._to = calls, agent, method, {**options, PROBE: True}
@@ -160,17 +159,13 @@ class ChildCall(Invocation):
     async def _call(self, scope: StepScope | BodyScope) -> Any:
         args, id_ = self._begin(), ""
         if self._probes(scope):
-            calls, agent, method, options = self._to
-            message = calls.ask(agent, method, args, self._kwargs, options)
             try:
-                return await cast("Awaitable[Any]", message.future)
+                return await self._ask(args)
             except RunStarted as started:
                 id_ = _probed_id(started)
-            except asyncio.CancelledError:
-                await message.give_up()
-                raise
         child = self._child(args, id_)
-        value = await scope.call(scope.name(self._to[2], child.content, child.asked_id), child)
+        with OutcomeTracker(may_be_applied=True):  # the child may have started
+            value = await scope.call(scope.name(self._to[2], child.content, child.asked_id), child)
         known = cast("Known | None", (self._to[3] or {}).get(KNOWN))
         return value if known is None or known.signature is None else known.signature.made(value)
 
@@ -190,13 +185,14 @@ class ChildCall(Invocation):
         self._started = RunStarted(f"the call started run {id_!r}, which continues", run=id_)
         return await super().__anext__()
 
-    def taken(self) -> tuple[To, tuple[Any, ...], dict[str, Any], StartChild | None]:
+    def taken(self) -> tuple[To, Args, Named, StartChild | None]:
         """See `Invocation.taken`. `Runs.start` hands the start back to the call's scope."""
         scope = _scope_of(self._to, self._to[2], must_record=False)
         to, args, kwargs, _ = super().taken()
         if scope is None:
             return to, args, kwargs, None
-        child, label, options, name = self._child(args), self._to[2], dict(to[3] or {}), ""
+        child = self._child(args)._replace(timeout_s=None)
+        label, options, name = self._to[2], dict(to[3] or {}), ""
         if isinstance(scope, BodyScope):
             name = scope.name(label, child.content)
             options.setdefault("request_id", scope.child_id(name, child))
@@ -206,8 +202,7 @@ class ChildCall(Invocation):
         async def start(id_: str, delay_s: float, key: str, key_limit_runs: int) -> bool:
             if isinstance(scope, StepScope) and not scope.owns(id_):
                 return False
-            keyed = child.start._replace(key=key, key_limit_runs=key_limit_runs)
-            whole = child._replace(start=keyed, id=id_, delay_s=delay_s, timeout_s=None)
+            whole = child._replace(id=id_, delay_s=delay_s, key=key, key_limit_runs=key_limit_runs)
             await scope.start(name or scope.name(label, child.content, id_), whole)
             return True
 

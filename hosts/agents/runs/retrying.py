@@ -92,6 +92,8 @@ def retry_writes(
 
     groups = [[put(AGAIN, StepRow(last, now_ms, 0, "", codec.encode_value(None)))]]
     groups += [[delete(name)] for name in rows if name.startswith((FAILED, ENDING))]
+    # The undo of a child has no step.
+    groups += [[delete(n)] for n in rows if n.startswith(UNDO) and n.removeprefix(UNDO) not in rows]
     for name in sorted(filter(kind_of, rows), key=lambda name: name == step):
         row, undo, writes = rows[name], rows.get(UNDO + name), list[commands.Command]()
         is_undone = undo is not None and undo.error is None

@@ -11,13 +11,15 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec, typed
-from quorate.core.errors import NotFound
+from quorate.core.errors import NotFound, Refused
 from quorate.core.retry import Retry
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.scopes import function_hints
+from quorate.hosts.agents.runs.child_links import Link, links_of
 from quorate.hosts.agents.runs.doing import Job, StepWork
 from quorate.hosts.agents.runs.references import NAMELESS, resolve
 from quorate.hosts.agents.runs.rows import UNDO, StepRow, kind_of, with_failed_undos
+from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.steps import StepCall
 from quorate.hosts.model.seen import working
 
@@ -44,6 +46,24 @@ def steps_to_undo(journal: Journal, asked: Mapping[str, StepCall]) -> list[str]:
     return [name for _, name in sorted(found, reverse=True)]
 
 
+def _children_to_undo(activation: Activation, work: StepWork) -> dict[str, StepCall]:
+    """Return an undo for each attached child with a failed undo, so that the parent shows it."""
+    group, journal = activation.host.world.group, work.children.journal
+
+    async def undo(link: Link, child: Run[Any]) -> None:
+        if link.retries < journal.run.retries:  # `cancel()` was called on the ended parent
+            await child.cancel()
+            await work.children.wait_ended(child.id)
+        if child.not_undone():
+            raise Refused(child.describe()["error"])
+
+    return {
+        f"child {link.child}": StepCall(undo, (link, child), is_internal=True)
+        for _, link in links_of(group.machine, journal.id)
+        if not link.detached and (child := Run[Any](group, link.child)).not_undone()
+    }
+
+
 async def undo_steps(
     activation: Activation,
     journal: Journal,
@@ -60,10 +80,11 @@ async def undo_steps(
         Fenced: The agent has left this host.
     """
     failed: dict[str, str] = {}
-    for name in steps_to_undo(journal, asked):
+    children = _children_to_undo(activation, work)
+    for name in [*children, *steps_to_undo(journal, asked)]:
         kept = journal.steps.get(UNDO + name)
         if kept is None:
-            call = _call(activation, journal, journal.steps[name], asked.get(name))
+            call = children.get(name) or _call(activation, journal, name, asked.get(name))
             with working(activation, "", journal.run.carried):
                 job = Job(UNDO + name, call, answer_reader(call.fn), partial(_row, journal, name))
                 work.undoing = job
@@ -77,9 +98,8 @@ def _row(journal: Journal, name: str, value: bytes, error: list[Any] | None) -> 
     return journal.plain_row(value, name)._replace(error=error)
 
 
-def _call(
-    activation: Activation, journal: Journal, row: StepRow, asked: StepCall | None
-) -> StepCall:
+def _call(activation: Activation, journal: Journal, name: str, asked: StepCall | None) -> StepCall:
+    row = journal.steps[name]
     if row.error is not None:
         return StepCall(_without_result)
     undo = resolve(activation, row.undo) if asked is None else asked.undo

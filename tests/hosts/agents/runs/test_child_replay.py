@@ -6,6 +6,7 @@ import uuid
 import pytest
 
 import quorate
+from quorate.hosts.queues.job import Job
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.test_children import (
     EVENTS,
@@ -77,7 +78,7 @@ def test_other_arguments_only_give_a_warning(call):
         async with family(body) as (_, host, run):
             await replay(host)
             await run
-            assert "other arguments" in (await run.timeline())["warning"]
+            assert "other arguments" in str((await run.timeline())["warning"])
             assert len(await effects(host)) == 3
 
     run_scenario(scenario())
@@ -183,3 +184,43 @@ def test_a_step_that_is_given_up_cancels_the_child_that_it_awaits(by_body, detac
             assert "other" in EVENTS
 
     run_scenario(scenario())
+
+
+# --- injected bugs --------------------------------------------------------------------------------
+
+
+def nothing(*_):
+    pass
+
+
+async def unrecorded(scope, id_, wait):
+    job = wait()
+    job.__class__ = Job
+    return await job
+
+
+SUSPENDS = test_a_call_at_the_position_of_another_suspends_the_run
+ASKS_ONCE = test_an_exactly_once_ask_is_refused_in_a_body_and_handled_once_in_a_step
+CANCELS = test_a_step_that_is_given_up_cancels_the_child_that_it_awaits
+WARNS = test_other_arguments_only_give_a_warning
+OUTLASTS = test_the_result_of_a_job_outlasts_its_queue
+
+
+@pytest.mark.parametrize(
+    ("target", "bug", "check"),
+    [
+        ("call_scopes._recipient", lambda _: "", lambda: SUSPENDS(job, "elsewhere ship")),
+        ("call_scopes.BodyScope._check_changed", nothing, lambda: SUSPENDS(tell, "ship")),
+        ("call_scopes.BodyScope._suspend", nothing, lambda: SUSPENDS(child, "fraud charge ship")),
+        ("replay.body.Body.warn_of_arguments", nothing, lambda: WARNS(child)),
+        ("proxy_interceptor.check_unrecorded", nothing, lambda: ASKS_ONCE(False)),
+        ("call_scopes.StepScope.request_id", lambda *_: uuid.uuid4().hex, lambda: ASKS_ONCE(False)),
+        ("run.current_scope", nothing, test_a_body_sends_to_a_run_once),
+        ("call_scopes.BodyScope.job_result", unrecorded, lambda: OUTLASTS(False)),
+        ("children.Children.cancel_awaited", nothing, lambda: CANCELS(False, False)),
+    ],
+)
+def test_an_injected_bug_is_found(monkeypatch, target, bug, check):
+    monkeypatch.setattr(f"quorate.hosts.agents.runs.{target}", bug)
+    with pytest.raises((AssertionError, pytest.fail.Exception, quorate.QuorateError)):
+        check()
