@@ -32,7 +32,7 @@ KNOWN = {
     "S16": (2, "flood"),
     "S17": (7, "did not succeed"),
     "L1": (0, "not on the disks"),
-    "F1": (16, ""),
+    "F1": (105, ""),
     "F2": (25, ""),
 }
 SEEDS_MAX = 10
