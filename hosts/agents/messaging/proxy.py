@@ -166,10 +166,10 @@ class AgentProxy(_Names):
             cls = None if self._cls is None else self._cls._replace(starts=None)
             return AgentProxy(calls, await either(*args, **kwargs), None, cls)
 
-        known = None if self._cls is None else self._cls.methods.get(method)
-        if known is not None and known.signature is not None:  # for `quorate.step(name, method)`
+        known = self._declared(method)
+        is_typed = self._cls is not None and method in self._cls.methods
+        if is_typed and known and known.signature:  # for `quorate.step(name, method)`
             vars(call)[ANSWER] = vars(either)[ANSWER] = known.signature.answer
-        known = known or calls.method_of(name, method)
         if self._detached and known is not None and known.durable is None:
             raise UsageError(f"detached=True is for durable methods, and {method!r} is not one")
         if known is not None and manner_of(known.function).gives_agent:
