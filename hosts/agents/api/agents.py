@@ -467,7 +467,9 @@ class Agents:
             if now.status == "placed":
                 return
             if now.status == "failed":
-                raise StartFailed(f"agent {name!r} did not start: it is marked as failed")
+                text = f"agent {name!r} did not start: it is marked as failed"
+                with OutcomeTracker(may_be_applied=True):  # its name stays taken
+                    raise StartFailed(text)
             if failed_starts.is_lost_start(self._group.machine, now):
                 raise failed_starts.host_lost(name)
             if not await self._directory.wait(name, until) and self._now() >= until:

@@ -12,13 +12,12 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextvars import ContextVar
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, WaitingStep
 from quorate.hosts.agents.runs.replay.interface import Outcome
-from quorate.hosts.agents.runs.replay.scheduler import ROUNDS_AT_ONCE
 from quorate.hosts.agents.runs.replay.strands import digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.agents.runs.steps import StepCall, current_run
@@ -59,6 +58,9 @@ current_step: ContextVar[tuple[Children, Job, Voice, Turn | None] | None] = Cont
     "quorate_step", default=None
 )
 """Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
+
+
+_HINT: Final = "Use quorate.patched() to add, remove or reorder calls"
 
 
 def content_of(recipient: str, options: list[object], *values: bytes) -> str:
@@ -273,21 +275,20 @@ class BodyScope:
             self._displaced.add(link.content)
             self._body.warn_of_arguments(name)
 
-    async def _check_method(self, name: str) -> None:
-        """Suspend the run if a new child takes the place of one that has no result yet."""
-        history = self._body.history
-        # A call that timed out before its child started has no link either, but later results.
-        if LINK + name in self._rows or history.expects_results or history.not_reached():
+    def _check_method(self, name: str) -> None:
+        """Forbid a new child to start in the place of a recorded one.
+
+        The run is not suspended yet, because a recorded timeout may still cancel the call.
+        """
+        if LINK + name in self._rows:
             return
-        for method in self._recorded_methods:
+        for method in sorted(self._recorded_methods):
             if (link := self._link(self._next(method)[1])) and link.retries == self._run.retries:
-                for _ in range(ROUNDS_AT_ONCE):  # another task may cancel the call before it starts
-                    await asyncio.sleep(0)
-                self._suspend(f"it has called {method!r} at this point, not {name!r}")
+                why = f"it has called {method!r} at this point, not {name!r}. {_HINT}"
+                self._body.sequencer.forbidden[name] = why
 
     def _suspend(self, why: str) -> None:
-        hint = "Use quorate.patched() to add, remove or reorder calls"
-        self._body.sequencer.end(Outcome(mismatch=f"{why}. {hint}"))
+        self._body.sequencer.end(Outcome(mismatch=f"{why}. {_HINT}"))
 
     def child_id(self, name: str, child: Child) -> str:
         """Return the ID that `start` will give a child."""
@@ -308,7 +309,7 @@ class BodyScope:
         return await self._body.step(name, StepCall(call, is_internal=True))
 
     async def start(self, name: str, child: Child) -> str:
-        await self._check_method(name)
+        self._check_method(name)
         id_ = await self._step(name, lambda step: step.start(name, child))
         self.started[id_] = name, child
         link, results = self._link(name), f"{_result_label(id_)}#"
@@ -320,7 +321,7 @@ class BodyScope:
         return id_
 
     async def call(self, name: str, child: Child) -> Any:
-        await self._check_method(name)
+        self._check_method(name)
         try:
             return await self._step(name, lambda step: step.call(name, child))
         except asyncio.CancelledError:
