@@ -8,9 +8,6 @@ from contextlib import nullcontext, suppress
 import pytest
 
 import quorate
-from quorate.hosts.agents.runs.dry_run import dry_run
-from quorate.hosts.agents.runs.following import find_run
-from quorate.hosts.agents.runs.retrying import steps_of
 from quorate.hosts.deploying.check import RunCheck
 from quorate.hosts.deploying.snapshot import Snapshot
 from tests.hosts.agents.runs.hosts import pause
