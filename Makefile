@@ -30,7 +30,7 @@ QUICK := $(addprefix tests/,core/machine/test_commands.py core/machine/test_lock
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs mermaid screenshot test test-quick test-python test-live test-computed check check-types check-rules soak bench bench-guard native stub reference lock clean
+.PHONY: help setup demo docs mermaid screenshot test test-quick test-python test-live test-computed check check-types check-rules soak bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -118,11 +118,6 @@ bench: $(READY) ## benchmark quorate against similar systems
 bench-guard: $(READY) ## check that strong writes have not become slower
 	$(PY) -m quorate.bench.guard
 
-native: $(READY) ## build quorate-native into .venv (needs Rust), and test it against the Python code
-	$(PY) -m pip install --disable-pip-version-check -q --force-reinstall ./core/native
-	$(PY) -c 'import quorate_native'
-	QUORATE_SOAK=1 $(PY) -m pytest tests/core/machine/test_short_ways.py tests/hosts/host/test_native.py
-
 stub: $(READY) ## regenerate quorate/sync.pyi after changing the host or client API
 	$(PY) -m tests.hosts.sync.stub
 
@@ -135,5 +130,5 @@ lock: ## upgrade the dependencies in requirements.lock
 	sed -i '1i # Every dependency of every extra, exact and hashed, for all supported Pythons. Made by `make lock`.' requirements.lock
 
 clean: ## remove .venv, caches and build output
-	rm -rf $(VENV) .venv-3.* dist build .pytest_cache .ruff_cache .hypothesis runs core/native/target
+	rm -rf $(VENV) .venv-3.* dist build .pytest_cache .ruff_cache .hypothesis runs
 	find $(LAYERS) tests quorate -name __pycache__ -type d -prune -exec rm -rf {} +

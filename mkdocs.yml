@@ -123,7 +123,6 @@ nav:
       - raft.md
       - storage.md
       - formats.md
-      - native.md
       - chaos.md
       - virtual-time.md
       - histories.md

@@ -27,7 +27,6 @@ LIBRARIES = (
     "aiohttp",
     "cryptography",
     "psutil",
-    "quorate-native",
 )
 SYNCS_MAX = 400
 COMMITS_MAX = 400

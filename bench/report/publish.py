@@ -34,15 +34,9 @@ from quorate.bench.report.sections import overload_blocks
 
 ROOT = Path(__file__).resolve().parents[2]
 LINE_CHARACTERS = 100
-INSTALLS = {"default": "Default install", "native": "With the native extension"}
+INSTALLS = {"default": "Default install"}
 README_ROWS = (
     ("Strong `kv.put`", "default", "kv.put", 1024),
-    (
-        "Strong `kv.put` with the optional [native extension](docs/native.md)",
-        "native",
-        "kv.put",
-        1024,
-    ),
     ("Linearizable `kv.get`", "default", "kv.get", 1024),
     ("Eventual store write", "default", "eventual store write", 1024),
     ("Strong store write", "default", "strong store write", 1024),
@@ -108,12 +102,6 @@ def _operations(runs: Runs) -> list[Block]:
     )
     loads = {title: results["headline"] for title, results in _installs(runs).items()}
     blocks = [operations_table(loads), *_source(runs, "default", intro)]
-    if "native" in runs:
-        intro = (
-            "The last column is a second run, with the [native extension](native.md). The other "
-            "systems are unchanged in it, so their figures show the noise between two runs. "
-        )
-        blocks += _source(runs, "native", intro)
     return blocks
 
 
@@ -216,7 +204,6 @@ PARTS = (
 )
 BENCHMARKS = {
     "default": ("headline", "waiting"),
-    "native": ("headline",),
     "failover": ("failover", "agents_failover"),
     "scaling": ("scaling",),
     "tradeoffs": ("tradeoffs",),
@@ -243,10 +230,6 @@ def read_runs(folder: Path) -> Runs:
             raise results_file.WrongResult(
                 f"{path} is not a complete run of {' and '.join(benchmarks)}: measure again"
             )
-        native = bool(run["machine"]["libraries"].get("quorate-native"))
-        if native != (name == "native"):
-            how = "with" if native else "without"
-            raise results_file.WrongResult(f"{path} was measured {how} the native extension")
     return runs
 
 

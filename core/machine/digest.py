@@ -43,11 +43,6 @@ class RollingDigest:
         self.value = blake2b(data, digest_size=DIGEST_BYTES).digest()
         self._kept.append(self.value)
 
-    def take(self, value: bytes) -> None:
-        """Record the next digest, which was computed elsewhere."""
-        self.value = value
-        self._kept.append(value)
-
     def back(self, entries: int) -> bytes | None:
         """The digest that many entries ago, if it is remembered."""
         if not 0 <= entries < len(self._kept):

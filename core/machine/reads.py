@@ -263,7 +263,7 @@ class MachineReads(AgentReads):
 
     @property
     def entry_writes(self) -> int:
-        """About how many rows the last entry wrote or deleted. Native puts are not counted."""
+        """About how many rows the last entry wrote or deleted."""
         return len(self._fx.parts) // 3
 
     @property

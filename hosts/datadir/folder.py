@@ -45,7 +45,6 @@ from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION
 from quorate.hosts.datadir.free_pages import rewrite_at_start
 from quorate.hosts.datadir.private import keep_private
 from quorate.hosts.settings.config import Settings
-from quorate.hosts.settings.native import machine_maker
 
 LOG = "log"
 LOG_FORMAT = 1
@@ -121,7 +120,6 @@ class DataFolder:
                 post=loop.call_soon_threadsafe,
                 call_later=loop.call_later,
                 faults=faults,
-                machine=machine_maker(),
             )
             self.journal.on_add, self._guarded_up_to = self._guard_entry, GUARDED_VERSION - 1
             self.guard_state()

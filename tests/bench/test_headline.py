@@ -104,7 +104,7 @@ def test_new_results_reach_every_page(tmp_path: Path) -> None:
     pages = publish.pages(ROOT, publish.read_runs(tmp_path))
     readme, manual = pages[ROOT / "README.md"], pages[ROOT / "docs/benchmarks.md"]
     assert "| Job, from `put` to its result | 1,000/s | 1.00 ms |" in readme
-    assert f"| {JOBS} | at least 1 times | 0.50 times, missed | 0.50 times, missed |" in manual
+    assert f"| {JOBS} | at least 1 times | 0.50 times, missed |" in manual
     assert "Redis 8.0.0" in manual
     assert "| quorate, as a client of three hosts | 600 | 600 | 0 | 900 |" in manual
     assert "| quorate, as a client of three hosts, 32 threads | 1.50 | 0.75, missed |" in manual
@@ -115,7 +115,7 @@ def test_new_results_reach_every_page(tmp_path: Path) -> None:
     assert "| ask: leader | 12.0 |" in pages[ROOT / "docs/scaling.md"]
     performance = readme.partition("## Performance")[2].partition("\n## ")[0]
     figures = re.findall(r" \d[\d.,]*(?:/s| s\b| ms)", performance)
-    assert len(figures) == 17
+    assert len(figures) == 15
     assert [figure for figure in figures if figure not in manual] == []
 
 
@@ -126,7 +126,6 @@ def test_new_results_reach_every_page(tmp_path: Path) -> None:
         ({"failed": {"waiting": "TimeoutError"}}, "not a complete run"),
         ({"results": {"headline": []}}, "not a complete run of headline and waiting"),
         ({"results": {"headline": [], "waiting": {"missing": "a program"}}}, "not a complete run"),
-        ({"machine": {"libraries": {"quorate-native": "1.0.0"}}}, "with the native extension"),
     ],
 )
 def test_an_unsuitable_run_is_not_published(

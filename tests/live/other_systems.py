@@ -41,7 +41,7 @@ def _become(name, *preloaded):
         import_module(module)
     import_module("asyncio").new_event_loop().close()  # this chooses the loop of Linux for good
     os.process_cpu_count = os.cpu_count
-    sys.modules["uvloop"] = sys.modules["quorate_native"] = None
+    sys.modules["uvloop"] = None
     _remove(os, "fdatasync", "posix_fallocate", "posix_fadvise", "sched_getaffinity", "O_DIRECT")
     _remove(os, "pipe2", "eventfd", "memfd_create", "timerfd_create", "statx", "pidfd_open")
     _remove(time, "CLOCK_BOOTTIME")

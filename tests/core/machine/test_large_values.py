@@ -1,7 +1,6 @@
 """The state machine keeps an upload exactly while a row holds it, and for a grace period."""
 
 from collections import Counter
-from functools import partial
 from random import Random
 
 import pytest
@@ -10,16 +9,14 @@ from quorate.core.errors import UsageError
 from quorate.core.machine import commands as c
 from quorate.core.machine import kv, limits, results, stamped
 from quorate.core.machine.large_values import LargeValues, reference_to, references_in
-from quorate.core.machine.machine import Machine
-from quorate.core.machine.native_puts import NativeMachine
 from quorate.core.machine.store import KV, LARGE
 from tests.core.machine.harness import World, replay
 
 LEASE = 7
 
 
-def started(machine_class=Machine):
-    world = World(machine_class)
+def started():
+    world = World()
     world.run(c.tick(1, 1, 1000, 0, c.LARGE_VERSION), c.lease_grant(1000, LEASE))
     return world
 
@@ -90,8 +87,8 @@ def test_bad_commands_are_rejected(command):
     assert started().do(command) == results.MALFORMED
 
 
-def random_history(seed, machine_class=Machine):
-    rng, world, references = Random(seed), started(machine_class), []
+def random_history(seed):
+    rng, world, references = Random(seed), started(), []
 
     def key():
         return rng.choice("abcdef")
@@ -134,12 +131,6 @@ def random_history(seed, machine_class=Machine):
 @pytest.mark.parametrize("seed", range(8))
 def test_every_kind_of_write_holds_and_releases(seed):
     random_history(seed)
-
-
-def test_the_native_path_holds_and_releases():
-    work_out = pytest.importorskip("quorate_native").work_out
-    for seed in range(8):
-        random_history(seed, partial(NativeMachine, work_out=work_out))
 
 
 REPLACE = LargeValues.replace

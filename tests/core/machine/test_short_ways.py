@@ -1,11 +1,9 @@
-"""Batched puts, in Python and natively, are equivalent to single puts.
+"""Batched puts are equivalent to single puts.
 
 Bytes, digests, results, events and errors are compared over random histories with damaged batches.
-The native cases are skipped unless `make native` has built the extension.
 """
 
 import os
-from functools import partial
 from random import Random
 
 import pytest
@@ -17,7 +15,6 @@ from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.effects import TOLD
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.machine import Machine
-from quorate.core.machine.native_puts import NativeMachine
 from quorate.core.machine.stamped import Stamped
 from tests.core.machine.harness import World
 from tests.core.machine.workload import random_command
@@ -42,13 +39,11 @@ class OneByOne(Machine):
         return False
 
 
-@pytest.fixture(params=["python", "native"])
-def short(request, monkeypatch):
+@pytest.fixture
+def short(monkeypatch):
     for module in (machine, sessions):  # so that windows fill
         monkeypatch.setattr(module, "SESSION_RESULTS_MAX", 150)
-    if request.param == "python":
-        return Machine
-    return partial(NativeMachine, work_out=pytest.importorskip("quorate_native").work_out)
+    return Machine
 
 
 def stamped(rng, key, value, ns):
@@ -111,8 +106,6 @@ def compare(make, seeds):
 
 def test_random_histories_come_to_the_same(short, monkeypatch):
     taken, put_many = [], DictStore.put_many
-    if short is not Machine:
-        monkeypatch.setattr(Machine, "_put_together", OneByOne._put_together)
     monkeypatch.setattr(DictStore, "put_many", lambda *args: taken.append(put_many(*args)))
     compare(short, SEEDS)
     assert len(taken) > 10 * SEEDS
