@@ -101,8 +101,7 @@ def _operations(runs: Runs) -> list[Block]:
         f"{plan['seconds']:g} s. "
     )
     loads = {title: results["headline"] for title, results in _installs(runs).items()}
-    blocks = [operations_table(loads), *_source(runs, "default", intro)]
-    return blocks
+    return [operations_table(loads), *_source(runs, "default", intro)]
 
 
 def _costs(runs: Runs) -> list[Block]:
