@@ -17,6 +17,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TextIO
 
@@ -40,12 +41,9 @@ ELAPSED_CLOCK: Final[int] = _clock_id
 """The ID of the clock that `elapsed_s` reads, or -1 on Windows."""
 _NANOSECONDS: Final = 1_000_000_000
 
-
-def _read_clock() -> float:
-    return time.clock_gettime(ELAPSED_CLOCK)
-
-
-elapsed_s: Final[Callable[[], float]] = time.monotonic if sys.platform == "win32" else _read_clock
+elapsed_s: Final[Callable[[], float]] = (
+    time.monotonic if sys.platform == "win32" else partial(time.clock_gettime, ELAPSED_CLOCK)
+)
 """Returns monotonic time in seconds, including time during which the machine was suspended."""
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from quorate.core import codec
 from quorate.core.errors import LimitExceeded
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.requests import lane_of
@@ -47,9 +48,9 @@ class RaftNet:
 
     def __init__(self, mesh: Links) -> None:
         self._mesh = mesh
-
-    def flush(self) -> None:
-        self._mesh.flush()
+        self.cork, self.uncork = mesh.cork, mesh.uncork
+        self._last: tuple[object, bytes] = None, b""
+        """The last message and its encoding. The leader sends one message to many followers."""
 
     def has_backlog(self, peer: str) -> bool:
         """Return whether entries and commands for `peer` would wait behind other data."""
@@ -57,8 +58,10 @@ class RaftNet:
 
     def send(self, peer: str, message: dict[str, Any], *, bulk: bool = False) -> bool:
         lane = Lane.BULK if bulk else Lane.URGENT if message["type"] in SMALL else Lane.NORMAL
+        if message is not self._last[0]:
+            self._last = message, codec.dumps(message)
         try:
-            queued = self._mesh.send(peer, message, lane)
+            queued = self._mesh.send_encoded(peer, self._last[1], lane)
         except LimitExceeded:
             return False
         if message["type"] == "append" and self.has_backlog(peer):

@@ -75,7 +75,7 @@ class Seat(Hooks):
         )
         self.group = Group(
             host_id=name,
-            owner=self.state,
+            machine=self.state.machine,
             send=lambda peer, message: self.send(peer, message),
             clock=clock,
             scheduler=scheduler,
@@ -111,8 +111,10 @@ class Seat(Hooks):
 
     # --- network ----------------------------------------------------------------------------------
 
-    def flush(self) -> None:
+    def cork(self) -> None:
         """Do nothing, because this network has no buffers."""
+
+    uncork = cork
 
     def send(self, peer: str, message: dict[str, Any], *, bulk: bool = False) -> bool:
         data = frame(Kind.MESSAGE, codec.dumps(message))

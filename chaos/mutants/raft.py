@@ -21,9 +21,10 @@ from quorate.core.raft import maintenance
 from quorate.core.raft.driver import OnReadPoint, RaftDriver
 from quorate.core.raft.engine import HardenedRaft
 from quorate.core.raft.engine_base import LEADER
+from quorate.core.raft.entries import WireEntry
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
-from quorate.core.raft.outbox import Message
+from quorate.core.raft.messages import Message
 from quorate.core.raft.progress import Mode, Progress, committed_by
 from quorate.core.raft.state import Snapshot
 from quorate.core.raft.transfer import SnapshotReceiver, SnapshotSender
@@ -57,7 +58,7 @@ class SnapshotMessageCommits(RaftDriver):
 class TruncatesWithoutConflict(HardenedRaft):
     """S2: everything after the previous entry is deleted, whether it conflicts or not."""
 
-    def _merge(self, previous: int, entries: list[tuple[bytes, int, int]]) -> int:
+    def _merge(self, previous: int, entries: list[WireEntry]) -> int:
         journal = self.journal
         if journal.base_index <= previous < journal.last_index:
             keep = max(previous, self.commit_index)
@@ -233,7 +234,7 @@ class ForgetsTheVote(HardenedRaft):
     def _on_vote(self, peer: str, message: Message) -> None:
         again = message["term"] == self.term and self.role != LEADER
         if again and self._is_up_to_date(message):
-            self._send(peer, {"type": "vote_reply", "term": self.term, "ok": True})
+            self.outbox.post(peer, {"type": "vote_reply", "term": self.term, "ok": True})
             return
         super()._on_vote(peer, message)
 
@@ -259,10 +260,10 @@ class LateJournal(Journal):
             done(None)
         return False
 
-    def _flushed(self, error: Exception | None, done: Callable[[Exception | None], None]) -> None:
+    def _flushed(self, done: Callable[[Exception | None], None], error: Exception | None) -> None:
         flight: Any = self._flight
         flight.seq, flight.last = max(flight.seq, self.durable_seq), self.durable_last
-        super()._flushed(error, done)
+        super()._flushed(done, error)
 
 
 def emptied(path: Path) -> None:

@@ -166,13 +166,18 @@ class VirtualLinks:
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def flush(self) -> None:
+    def cork(self) -> None:
         """Do nothing, because messages are not buffered here."""
 
+    uncork = cork
+
     def send(self, peer: str, message: dict[str, Any], lane: Lane = Lane.NORMAL) -> bool:
+        return self.send_encoded(peer, codec.dumps(message), lane)
+
+    def send_encoded(self, peer: str, message: bytes, lane: Lane = Lane.NORMAL) -> bool:
         if peer in self._up and self._is_open:
             link = self._network.links[self.host_id, peer]
-            if link.up and link.send(codec.dumps(message), lane):
+            if link.up and link.send(message, lane):
                 return True
         self._unsent += 1
         return False

@@ -146,7 +146,7 @@ class Link:
             return
         weather = self._network.weather
         window_bytes = weather.socket_bytes_max or SOCKET_BYTES_MAX
-        while self.lanes and connection.in_flight_bytes < window_bytes:
+        while self.lanes.has_frames and connection.in_flight_bytes < window_bytes:
             bytes_max = window_bytes - connection.in_flight_bytes
             if weather.segment_bytes:
                 bytes_max = min(bytes_max, weather.segment_bytes)
@@ -393,7 +393,7 @@ class Network:
         for link in self.links.values():
             connection = link.connection
             is_busy = not connection or connection.in_flight_bytes or connection.pacer.is_blocked
-            if is_busy or not link.lanes:
+            if is_busy or not link.lanes.has_frames:
                 link.idle_since = None
             elif link.idle_since is None:
                 link.idle_since = now

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeVar, TypeVarTuple, cast
+from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import (
@@ -63,13 +63,6 @@ class GroupDriver(Protocol):
     def confirm_leadership(self, done: Callable[[bool], None]) -> None: ...
 
 
-class MachineOwner(Protocol):
-    """The holder of the current state machine, which a snapshot can replace."""
-
-    @property
-    def machine(self) -> Machine: ...
-
-
 class Group:
     """One host's access to the Raft group."""
 
@@ -80,7 +73,7 @@ class Group:
         self,
         *,
         host_id: str,
-        owner: MachineOwner,
+        machine: Machine,
         send: Send,
         clock: Clock,
         scheduler: Scheduler,
@@ -101,6 +94,7 @@ class Group:
         self.timeout_s = timeout_s
         self.is_removed = is_removed
         self.leader: str | None = None
+        self.leads = False
         self.term = 0
         self.broken: QuorateError | None = None
         self.stopped = False
@@ -112,11 +106,11 @@ class Group:
         self.folders_lost = 0
         """How many data folders have left the group since this host started."""
         self._folders: set[str] = set()
-        self._owner = owner
+        self.machine = machine
         self._driver: GroupDriver | None = None
         self._storage_full = storage_full
         self._voters = voters
-        self.time = ClusterTime(clock, lambda: owner.machine.time)
+        self.time = ClusterTime(clock, lambda: machine.time)
         self.timers = ClusterTimers(self.time, scheduler)
         self.suspects = Suspects()
         self.lasting = LastingErrors(clock.monotonic, lambda: self.leader is not None)
@@ -175,17 +169,9 @@ class Group:
         self._driver = driver
 
     @property
-    def machine(self) -> Machine:
-        return self._owner.machine
-
-    @property
     def applied_index(self) -> int:
         """The last log index that local reads can see."""
         return self.machine.applied_index
-
-    @property
-    def leads(self) -> bool:
-        return self.leader == self.host_id
 
     # --- calls -----------------------------------------------------------------------------------
 
@@ -207,7 +193,7 @@ class Group:
         except Overloaded as refusal:
             return await fail_soon(self.own_loop.create_future(), refusal)
         try:
-            return await cast("asyncio.Future[Applied]", pending.waiter)
+            return await pending.waiter  # pyright: ignore[reportGeneralTypeIssues, reportUnknownVariableType]
         except asyncio.CancelledError:
             self.submitter.abandon(pending)
             raise
@@ -364,7 +350,7 @@ class Group:
                 self.subscriptions.on_events(machine.entry_events, machine.revision)
 
     def on_leader(self, leader: str | None, term: int) -> None:
-        self.leader, self.term = leader, term
+        self.leader, self.term, self.leads = leader, term, leader == self.host_id
         self.submitter.on_leader_change(leader)
         self.reads.on_leader_change(leader)
 

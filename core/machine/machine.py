@@ -108,7 +108,7 @@ class Machine(MachineReads):
     def _build(self, meta: dict[str, Any]) -> None:
         """Create the components, which all share one `Effects`."""
         store = self._store
-        fx = self._fx = Effects(store, meta.get("revision", 0))
+        fx = self._fx = self.effects = Effects(store, meta.get("revision", 0))
         hung = self._attachments = Attachments(fx)
         self._kv = KvSpace(fx, hung, meta.get("keys", 0))
         self._kv.large.count = meta.get("large_values", 0)

@@ -19,6 +19,7 @@ from quorate.core.machine.commands import (
     TIME_VERSION,
 )
 from quorate.core.machine.digest import RollingDigest
+from quorate.core.machine.effects import Effects
 from quorate.core.machine.events import EventLog
 from quorate.core.machine.job_reads import JobReads
 from quorate.core.machine.kv import KvSpace
@@ -61,6 +62,8 @@ class MachineReads(AgentReads):
     applied_index: int
     """The last entry applied."""
     applied_term: int
+    effects: Effects
+    """What the last applied entry did. A snapshot replaces this object."""
     jobs: JobReads
     """The queries of jobs and queues. A snapshot replaces this object."""
     tombstones: Tombstones

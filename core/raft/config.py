@@ -23,9 +23,9 @@ class RaftConfig:
     link_down_grace_s: float = 0.05
     """After losing its link to the leader, a follower waits 1 to 3 times this before a pre-vote."""
     commit_notice_s: float = 0.002
-    """If no caller waits on a follower, it learns of a commit with the next entries, or this
-    late.
-    """
+    """If nothing waits on a follower, it learns of a commit with the next entries, or this late."""
+    learner_batch_s: float = 0.02
+    """A learner on which nothing waits gets new entries and commits at most this often."""
     probe_retry_s: float = 0.3
     """An unanswered probe or snapshot chunk is sent again after this long."""
 

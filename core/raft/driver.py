@@ -1,9 +1,9 @@
 """Runs one Raft member: it connects the engine to the journal, the network and the state.
 
-`_turn` defines the order: decide, persist, send, apply. All changes from one event loop iteration
-share one flush. The flush runs on another thread, so heartbeats and elections continue while the
-disk is slow. Time, timers, network, storage and state are passed in, so the same code runs in the
-simulator.
+`_take_turn` defines the order: decide, persist, send, apply. All changes from one event loop
+iteration share one flush. The flush runs on another thread, so heartbeats and elections continue
+while the disk is slow. Time, timers, network, storage and state are passed in, so the same code
+runs in the simulator.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.errors import StorageFull
 from quorate.core.histogram import Histogram
 from quorate.core.raft.config import RaftConfig
-from quorate.core.raft.engine import HardenedRaft, MalformedMessage
+from quorate.core.raft.engine import HardenedRaft
+from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.entries import batches_of
 from quorate.core.raft.forwarding import FORWARDED, Forwarding, OnReadPoint
 from quorate.core.raft.handover import Done
@@ -25,7 +26,7 @@ from quorate.core.raft.journal import Journal
 from quorate.core.raft.lag import SLOW_SYNC_S, LagMonitor
 from quorate.core.raft.maintenance import Maintenance, align
 from quorate.core.raft.members import Change, Configuration
-from quorate.core.raft.outbox import Message
+from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.reads import ReadPoints
 from quorate.core.raft.refusals import Refusal
 from quorate.core.raft.state import ReplicatedState, Snapshot
@@ -34,6 +35,8 @@ from quorate.core.raft.transfer import SnapshotReceiver, SnapshotSender, Snapsho
 STORAGE_RETRY_S = 0.5
 SNAPSHOT_CHECK_S = 1.0
 HOUSEKEEP_S = 0.01
+BUSY_TURN_S = 0.1
+"""The longest time between turns while reads, a flush or unsaved state are pending."""
 LAG_CHECK_S = 0.04
 SYNC_OVERDUE_S = 0.05
 """A leader holds commands back during its own sync for this long, then sends them without it."""
@@ -78,6 +81,7 @@ class RaftDriver:
         )
         self.engine.on_configuration = hooks.on_configuration
         self.engine.on_notice = hooks.on_notice
+        self.engine.has_waiters = hooks.has_waiters
         self._check_snapshots_at = 0.0
         self._running = False
         self._planned = self._in_turn = False
@@ -127,27 +131,24 @@ class RaftDriver:
         """Handle a message from an authenticated peer. A malformed message changes nothing."""
         if not self._running:
             return
+        kind = message.get("type")
         try:
-            self._dispatch(peer, message)
+            if not isinstance(kind, str):
+                raise MalformedMessage(f"a message whose type is {kind!r}")
+            if kind in FORWARDED:
+                self.forwarding.on_message(peer, message)
+            elif kind == "snapshot":
+                self.receiver.on_chunk(peer, message)
+            elif kind == "snapshot_ack":
+                self._on_snapshot_ack(peer, message)
+            else:
+                self.engine.receive(peer, message)
         except MalformedMessage as error:
             self._hooks.on_malformed(peer, error)
         except Exception as error:  # a local bug, not the peer's fault
             self._fail(error)
-        if message.get("type") != "append_ack" or self.engine.has_work_for(peer):
+        if kind != "append_ack" or self.engine.has_work_for(peer):
             self.wake()
-
-    def _dispatch(self, peer: str, message: Message) -> None:
-        kind = message.get("type")
-        if not isinstance(kind, str):
-            raise MalformedMessage(f"a message whose type is {kind!r}")
-        if kind in FORWARDED:
-            self.forwarding.on_message(peer, message)
-        elif kind == "snapshot":
-            self.receiver.on_chunk(peer, message)
-        elif kind == "snapshot_ack":
-            self._on_snapshot_ack(peer, message)
-        else:
-            self.engine.receive(peer, message)
 
     def _on_snapshot_ack(self, peer: str, message: Message) -> None:
         kinds = {"term": int, "id": str, "state": str, "offset": int}
@@ -175,7 +176,7 @@ class RaftDriver:
         leader = self.engine.leader
         if not self._running:
             on_refused(Refusal.STOPPED)
-        elif self.engine.is_leader or leader is None or self.engine.removed:
+        elif leader in (self.host_id, None) or self.engine.removed:
             self.engine.submit(batch, on_refused)
             self.wake()
         elif len(batch) > self.settings.batch_bytes_max:
@@ -256,38 +257,51 @@ class RaftDriver:
             self._scheduler.call_soon(self._take_turn)
 
     def _take_turn(self) -> None:
+        """Decide, persist, send, apply: in this order, every time.
+
+        Every entry needs several turns on each host, so a stage without work is not even called.
+        """
         self._planned = False
         if not self._running:
             return
+        engine, journal, now = self.engine, self.journal, self._clock.monotonic()
+        self.turns += 1
         self._in_turn = True
         try:
-            self._turn(self._clock.monotonic())
+            began = self._flush_began
+            engine.sync_overdue = began is not None and now - began > SYNC_OVERDUE_S
+            engine.decide(now)
+            may_flush = not journal.flushing and now >= self._retry_storage_at
+            if may_flush and journal.dirty and journal.flush(self._persisted):
+                self._flush_began, self._flush_last_index = now, journal.last_index
+            if engine.role == LEADER:
+                engine.replicate(now)
+            if engine.outbox.queue:
+                self._net.cork()
+                engine.outbox.release(self._net.send)
+                self._net.uncork()
+            if engine.snapshot_due:
+                self.sender.pump(now)
+            if (engine.leader, engine.term) != self._known_leader:
+                self._on_new_leader()
+            if journal.flushing:
+                journal.poll()  # the storage thread starts now, not after the rest of the turn
+            if engine.applied_index < engine.commit_index or self._read_points.waiting:
+                self._apply()
+            if now >= self._housekeep_at:
+                self._housekeep(now)
+            self._plan(now)
+            if journal.flushing:
+                journal.poll()
         except Exception as error:  # an invariant is violated, so this member must stop
             self._fail(error)
         finally:
             self._in_turn = False
 
-    def _turn(self, now: float) -> None:
-        """Decide, persist, send, apply: in this order, every time."""
-        self.turns += 1
-        began = self._flush_began
-        self.engine.sync_overdue = began is not None and now - began > SYNC_OVERDUE_S
-        self.engine.decide(now)
-        self._persist(now)
-        self.engine.replicate(now)
-        self._send(now)
-        self.journal.poll()  # the storage thread starts now, not after the rest of the turn
-        self._apply()
-        if now >= self._housekeep_at:
-            self._housekeep(now)
-        self._plan(now)
-        self.journal.poll()
-
-    def _persist(self, now: float) -> None:
-        if not self.journal.dirty or self.journal.flushing or now < self._retry_storage_at:
-            return
-        if self.journal.flush(self._persisted):
-            self._flush_began, self._flush_last_index = now, self.journal.last_index
+    def _on_new_leader(self) -> None:
+        self._known_leader = self.engine.leader, self.engine.term
+        self.forwarding.leader_changed()
+        self._hooks.on_leader(*self._known_leader)
 
     def _persisted(self, error: Exception | None) -> None:
         if self._flush_began is not None:
@@ -310,7 +324,8 @@ class RaftDriver:
             self._note_full("")
         try:
             self.engine.on_durable()
-            self._finish_install()
+            if self._installing is not None:
+                self._finish_install()
         except Exception as error:
             self._fail(error)
         if self._in_turn:
@@ -324,18 +339,6 @@ class RaftDriver:
             self.engine.storage_full = bool(why)
             self.engine.on_notice(why or "the disk accepts writes again")
 
-    def _send(self, now: float) -> None:
-        if messages := self.engine.outbox.take(self.journal.durable_seq):
-            for peer, message in messages:
-                self._net.send(peer, message)
-            self._net.flush()
-        if self.engine.snapshot_due:
-            self.sender.pump(now)
-        if (leader := (self.engine.leader, self.engine.term)) != self._known_leader:
-            self._known_leader = leader
-            self.forwarding.leader_changed()
-            self._hooks.on_leader(*leader)
-
     def _apply(self) -> None:
         """Apply a bounded amount of the committed, locally durable entries, then serve waiting
         reads.
@@ -348,13 +351,13 @@ class RaftDriver:
             for command, index, term in journal.entries(first, last, self.settings.apply_bytes_max):
                 results = state.apply(index, term, batches_of(command))
                 engine.on_applied(index)
-                writes += state.entry_writes
+                writes += state.entry_writes if index < last else 0
                 self._hooks.on_applied(index, term, results)
                 if writes >= self.settings.apply_writes_max:
                     break
             if engine.applied_index < last:
                 self.wake()
-        if self._read_points:
+        if self._read_points.waiting:
             for done in self._read_points.reached(engine.applied_index):
                 done(engine.applied_index, None)
 
@@ -461,14 +464,15 @@ class RaftDriver:
         if not self._running:
             return
         engine = self.engine
-        at = max(engine.election_deadline, now + 0.005)
-        if engine.is_leader:
-            at = max(engine.heartbeat_due_at, now + 0.001)
+        if engine.role == LEADER:
+            at = min(max(engine.heartbeat_due_at, now + 0.001), engine.send_due_at)
+        else:
+            at = max(engine.election_deadline, now + 0.005)
+        if self._timer is not None and self._timer_at <= min(at, now + BUSY_TURN_S):
+            return
         busy = self.forwarding.waiting or self.state.dirty or self.journal.flushing
         if busy or engine.storage_full:
-            at = min(at, now + 0.1)
-        if engine.notice_due_at is not None:
-            at = min(at, engine.notice_due_at)
+            at = min(at, now + BUSY_TURN_S)
         if self._timer is not None:
             if self._timer_at <= at:
                 return

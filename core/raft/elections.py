@@ -16,11 +16,9 @@ Invariants:
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
-from pysyncobj.node import Node
-
 from quorate.core.raft.engine_base import CANDIDATE, FOLLOWER, LEADER
 from quorate.core.raft.follower import FollowerRules
-from quorate.core.raft.outbox import Message
+from quorate.core.raft.messages import Message
 
 
 class ElectionRules(FollowerRules):
@@ -33,12 +31,9 @@ class ElectionRules(FollowerRules):
     _defers_until = -1e9
 
     def __init__(self, **options: object) -> None:
-        self._pre_votes: set[str] = set()
         self._votes: set[str] = set()
         self._doubters: set[str] = set()
-        self.peers_in_doubt: set[str] = set()
-        """Voters that reported a possibly outdated folder since the last leader was known."""
-        super().__init__(**options)  # pyright: ignore[reportArgumentType]
+        super().__init__(**options)
 
     # --- campaigning ------------------------------------------------------------------------------
 
@@ -52,7 +47,7 @@ class ElectionRules(FollowerRules):
         # A new campaign would abort the one whose vote is still being written.
         if not self._may_stand or self.journal.term_seq > self.journal.durable_seq:
             return
-        self._leader_node = None
+        self.leader = None
         self._forget_leader()
         self._pre_vote_round += 1
         self._pre_votes = self._own_vote()
@@ -100,15 +95,10 @@ class ElectionRules(FollowerRules):
         _, before = self.journal.configuration_at(self.configuration_index - 1)
         return before.is_voter(self.host_id) and before.names(self.host_id, self.journal.folder_id)
 
-    def _follow(self, leader: str, term: int) -> None:
-        super()._follow(leader, term)
-        self.peers_in_doubt.clear()
-        self._pre_votes = set()  # a late reply must not depose the new leader
-
     def _ask(self, kind: str, term: int) -> None:
         for voter in self.configuration.voters:
             if voter != self.host_id:
-                self._send(
+                self.outbox.post(
                     voter,
                     {
                         "type": kind,
@@ -145,7 +135,7 @@ class ElectionRules(FollowerRules):
 
     def _become_candidate(self) -> None:
         self._pre_votes = set()
-        self._leader_node = None
+        self.leader = None
         self._forget_leader()
         self._set_role(CANDIDATE)
         self._set_term(self.term + 1, self.host_id)
@@ -174,7 +164,7 @@ class ElectionRules(FollowerRules):
         if leader is None:
             return False
         recent = self._clock.monotonic() - self.heard_at < self.settings.election_min_s
-        return recent and self.connected(leader)
+        return recent and leader in self.connected_peers
 
     def _is_up_to_date(self, message: Message) -> bool:
         theirs = (message["last_term"], message["last"])
@@ -197,7 +187,7 @@ class ElectionRules(FollowerRules):
     def _answer(self, peer: str, reply: Message) -> None:
         """Send a vote reply with this host's term, folder and doubt."""
         said = {"term": self.term, "folder": self.journal.folder_id}
-        self._send(peer, {**reply, **said, "doubt": bool(self.journal.doubt)})
+        self.outbox.post(peer, {**reply, **said, "doubt": bool(self.journal.doubt)})
 
     def _on_pre_vote_reply(self, peer: str, message: Message) -> None:
         if message.get("doubt") and self.leader is None:
@@ -271,7 +261,9 @@ class ElectionRules(FollowerRules):
         is_ahead = (message["last_term"], message["last"]) > ours
         if is_ahead or self.configuration_index > self.commit_index:
             return False
-        self._send(peer, {"type": "removed", "term": self.term, "index": self.configuration_index})
+        self.outbox.post(
+            peer, {"type": "removed", "term": self.term, "index": self.configuration_index}
+        )
         return True
 
     def _on_removed(self, peer: str, message: Message) -> None:
@@ -281,7 +273,7 @@ class ElectionRules(FollowerRules):
         )
         if peer in self.configuration and (newer or gone):
             self.removed = True
-            self._leader_node = None
+            self.leader = None
             self._forget_leader()
 
     def on_peer(self, peer: str, *, up: bool) -> None:
@@ -289,11 +281,10 @@ class ElectionRules(FollowerRules):
 
         Losing the link to the leader shortens the election timeout, which pre-vote makes harmless.
         """
-        node = Node(peer)
         if up:
-            self._SyncObj__onNodeConnected(node)  # pyright: ignore[reportAttributeAccessIssue]
+            self.connected_peers.add(peer)
             return
-        self._SyncObj__onNodeDisconnected(node)  # pyright: ignore[reportAttributeAccessIssue]
+        self.connected_peers.discard(peer)
         if self.role == FOLLOWER and self.leader == peer:
             grace = self.settings.link_down_grace_s
             soon = self._clock.monotonic() + grace * (1 + 2 * self._rng.random())

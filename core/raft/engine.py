@@ -1,4 +1,4 @@
-"""`HardenedRaft`: the complete Raft engine, with message validation and dispatch.
+"""`HardenedRaft`: the complete Raft engine, with the dispatch of messages.
 
 The engine does no I/O. It reads the given clock, stages changes in the journal and queues messages
 in its outbox. `driver.py` decides when they reach the disk, the network and the state machine.
@@ -7,90 +7,23 @@ in its outbox. `driver.py` decides when they reach the disk, the network and the
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Any
 
 from pysyncobj.config import FAIL_REASON
 from pysyncobj.node import Node
 
-from quorate.core.errors import UsageError
 from quorate.core.raft import entries
 from quorate.core.raft.engine_base import CANDIDATE, LEADER, ROLE_NAMES
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.membership import MembershipRules
-from quorate.core.raft.outbox import Message
+from quorate.core.raft.messages import Message, check_shape
 from quorate.core.raft.progress import Mode
 from quorate.core.raft.refusals import Refusal
 
-INT, BOOL = int, bool
-SHAPES: dict[str, dict[str, type]] = {
-    "append": {
-        "term": INT,
-        "prev": INT,
-        "prev_term": INT,
-        "entries": list,
-        "commit": INT,
-        "read": INT,
-        "notice": BOOL,
-    },
-    "append_ack": {
-        "term": INT,
-        "ok": BOOL,
-        "match": INT,
-        "verified": INT,
-        "rejected": INT,
-        "hint": INT,
-        "read": INT,
-    },
-    "pre_vote": {"term": INT, "last": INT, "last_term": INT, "round": INT, "transfer": BOOL},
-    "pre_vote_reply": {"term": INT, "round": INT, "ok": BOOL},
-    "vote": {"term": INT, "last": INT, "last_term": INT, "round": INT, "transfer": BOOL},
-    "vote_reply": {"term": INT, "ok": BOOL},
-    "timeout_now": {"term": INT},
-    "removed": {"term": INT, "index": INT},
-}
-"""The required fields of each message type. Other messages are rejected before dispatch (S12)."""
-
-OPTIONAL: dict[str, type] = {"folder": str, "group": str, "doubt": BOOL, "had": str, "lost": BOOL}
-"""Fields that the first release does not send: the sender's data folder, the group's ID, and
-whether and how a folder was found to have lost data.
-"""
-
 FROM_STRANGERS = frozenset({"pre_vote", "vote"})
 """The messages accepted from a host outside the configuration, so it can be told of its removal."""
-
-
-class MalformedMessage(UsageError):
-    """A peer's message does not have the shape of its type."""
-
-
-def check_shape(message: Message) -> None:
-    """Raise `MalformedMessage` unless `message` is one of `SHAPES`."""
-    shape = SHAPES.get(message.get("type", ""))
-    if shape is None:
-        raise MalformedMessage(f"unknown Raft message type {message.get('type')!r}")
-    for name, kind in shape.items():
-        value: Any = message.get(name)
-        if type(value) is not kind or (kind is INT and not 0 <= value < 1 << 62):
-            raise MalformedMessage(
-                f"field {name!r} of a {message['type']} message is {type(value).__name__}"
-            )
-    for name in filter(OPTIONAL.__contains__, message):
-        if type(message[name]) is not OPTIONAL[name]:
-            raise MalformedMessage(f"field {name!r} is {type(message[name]).__name__}")
-    if "entries" in shape:
-        _check_entries(message["entries"], message["prev"])
-
-
-def _check_entries(rows: list[Any], previous: int) -> None:
-    for step, row in enumerate(rows, 1):
-        parts = list(map(type, row)) if isinstance(row, list) else []  # pyright: ignore[reportUnknownArgumentType, reportUnknownVariableType]
-        if parts != [INT, INT, bytes] or not row[2]:
-            raise MalformedMessage(
-                "an append message holds an entry that is not [index, term, command]"
-            )
-        if row[0] != previous + step:
-            raise MalformedMessage("the entries of an append message do not follow each other")
 
 
 class HardenedRaft(MembershipRules):
@@ -118,12 +51,14 @@ class HardenedRaft(MembershipRules):
     def decide(self, now: float) -> None:
         """Run the timers and append waiting commands. Messages were already handled on arrival."""
         if self.role != LEADER:
-            self._check_election(now)
+            if now >= self.election_deadline:
+                self._check_election(now)
         elif now >= self.lead_again_at or self.transfer_target is not None or self.storage_full:
             self._lead(now)
         if self.role == LEADER:
-            self._append_waiting()
-        elif not self._queue_is_empty():
+            if self._waiting or self._forwarders:
+                self._append_waiting()
+        elif self._waiting:
             self._refuse_waiting(
                 FAIL_REASON.NOT_LEADER if self.leader else FAIL_REASON.MISSING_LEADER
             )
@@ -145,18 +80,19 @@ class HardenedRaft(MembershipRules):
         group = message.get("group")
         if group and group != self.configuration.group and self._is_another_group(peer, group):
             return
-        stranger = not self._knows(peer) and message["type"] not in FROM_STRANGERS
-        if stranger and not self._may_lead_us(message):
-            return
-        self._handlers[message["type"]](peer, message)
+        if peer in self.configuration.ids or self._accepts_outsider(peer, message):
+            self._handlers[message["type"]](peer, message)
 
-    def _knows(self, peer: str) -> bool:
-        """Return whether to accept messages from `peer`.
+    def _accepts_outsider(self, peer: str, message: Message) -> bool:
+        """Return whether to handle a message from a host outside the configuration.
 
-        These are members, removed members that have not been notified yet, and any host while this
-        one has no configuration.
+        It may be a removed member that has not been notified yet. Or it may be a valid leader that
+        was added after this host's configuration, or is completing its own removal.
         """
-        return peer in self.configuration or peer in self.progress or not self.configuration.members
+        if peer in self.progress or not self.configuration.members:
+            return True
+        may_lead = message["type"] == "append" and message["term"] >= self.term
+        return may_lead or message["type"] in FROM_STRANGERS
 
     def _is_another_group(self, peer: str, theirs: str) -> bool:
         """Return whether `peer` belongs to another group than this host's committed one.
@@ -173,14 +109,6 @@ class HardenedRaft(MembershipRules):
         )
         return True
 
-    def _may_lead_us(self, message: Message) -> bool:
-        """Return whether a message from a non-member may come from a valid leader.
-
-        The leader may have been added after this host's configuration, or be completing its own
-        removal.
-        """
-        return message["type"] == "append" and message["term"] >= self.term
-
     def _SyncObj__onMessageReceived(self, node: Node, message: Message) -> None:
         """Replaced: the base's receiver has hazards S1, S2 and S3, and trusts every field."""
         self.receive(str(node.id), message)
@@ -188,12 +116,15 @@ class HardenedRaft(MembershipRules):
     def has_work_for(self, peer: str) -> bool:
         """Return whether an acknowledgement from `peer` has left work that needs a turn."""
         progress = self.progress.get(peer)
+        if progress is None:
+            return True
+        is_planned = progress.is_batched and self.send_due_at < math.inf
         return (
-            progress is None
-            or self.commit_index > self.applied_index
-            or progress.next <= self.journal.last_index
+            self.commit_index > self.applied_index
+            or (progress.next <= self.journal.last_index and not is_planned)
             or progress.mode is not Mode.REPLICATE
-            or bool(self.outbox)
+            or (progress.has_waiters and progress.commit_sent < self.commit_index)
+            or bool(self.outbox.queue)
             or self.journal.dirty
             or self.transfer_target is not None
         )
@@ -265,13 +196,9 @@ class HardenedRaft(MembershipRules):
         """
         if self.transfer_target is not None or (self.journal.flushing and not self.sync_overdue):
             return
-        if self._queue_is_empty() and not self._forwarders:
-            return
         journal, log_bytes_max = self.journal, self.settings.log_bytes_max
-        while journal.bytes_since_base < log_bytes_max and (
-            taken := self.take_commands(self.settings.entry_bytes_max)
-        ):
-            command = entries.pack_batches([batch for batch, _ in taken])
+        while self._waiting and journal.bytes_since_base < log_bytes_max:
+            command = entries.pack_batches(self.take_batches(self.settings.entry_bytes_max))
             journal.add(command, journal.last_index + 1, self.term)
         for peer in self._forwarders:
             self.is_awaited(peer, journal.last_index)

@@ -1,8 +1,8 @@
 """Adapts PySyncObj's `SyncObj` to quorate's journal, outbox, clock and random generator.
 
 The engine keeps the base's state (role, term, vote, leader, log, commit and applied index,
-members), its transitions (`__setState`, `__setCurrentTerm`, `__onBecomeLeader`, connection
-callbacks), `getStatus` and its command queue. Each override in `follower.py`, `elections.py`,
+members), its transitions (`__setState`, `__setCurrentTerm`, `__onBecomeLeader`),
+`getStatus` and its command queue. Each override in `follower.py`, `elections.py`,
 `leader.py` and `engine.py` says what it replaces and why. This module contains no Raft rules.
 """
 
@@ -11,6 +11,7 @@ callbacks), `getStatus` and its command queue. Each override in `follower.py`, `
 from __future__ import annotations
 
 import random
+from collections import deque
 from collections.abc import Callable
 from operator import attrgetter
 from typing import Any
@@ -25,23 +26,21 @@ from quorate.core.raft import pin
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
-from quorate.core.raft.outbox import Message, Outbox
+from quorate.core.raft.outbox import Outbox
 from quorate.core.raft.refusals import FROM_FAIL_REASON, Refusal
 
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
 ROLE_NAMES = {FOLLOWER: "follower", CANDIDATE: "candidate", LEADER: "leader"}
 
+_Waiting = tuple[bytes, Callable[[object, int], None]]
+"""A command batch, and the callback for its refusal."""
+
 assert pin.AUDITED_VERSION  # importing `pin` rejects any PySyncObj but the audited one
 
 
-def _base(name: str) -> Any:
-    """Return a property for a private field of `SyncObj`. The getter runs in C, for speed."""
-    mangled = f"_SyncObj__{name}"
-
-    def put(self: Any, value: Any) -> None:
-        self.__dict__[mangled] = value
-
-    return property(attrgetter(mangled), put)
+def _alias(name: str) -> Any:
+    """Return a property by which `SyncObj` reaches an attribute of the engine as its own field."""
+    return property(attrgetter(name), lambda self, value: setattr(self, name, value))
 
 
 class NoPoller:
@@ -53,23 +52,30 @@ class NoPoller:
 class EngineBase(SyncObj):
     """The state and helpers shared by the rule classes."""
 
-    role: int = _base("raftState")
-    term: int = _base("raftCurrentTerm")
-    vote: str | None = _base("votedForNodeId")
-    commit_index: int = _base("raftCommitIndex")
-    applied_index: int = _base("raftLastApplied")
-    election_deadline: float = _base("raftElectionDeadline")
-    _leader_node: Node | None = _base("raftLeader")
-    _other_nodes: set[Node] = _base("otherNodes")
-    _readonly_nodes: set[Node] = _base("readonlyNodes")
-    _connected_nodes: set[Node] = _base("connectedNodes")
-    _waiting_commands: Any = _base("commandsQueue")
+    # The base's constructor reads every attribute before it sets these.
+    role: int = FOLLOWER
+    term: int = 0
+    commit_index: int = 0
+    applied_index: int = 0
+    vote: str | None = None
+    leader: str | None = None
+    """The ID of the leader known to this host."""
+    election_deadline: float = 0.0
 
-    _SyncObj__raftState = _SyncObj__raftCurrentTerm = _SyncObj__votedForNodeId = None
-    _SyncObj__raftCommitIndex = _SyncObj__raftLastApplied = _SyncObj__raftElectionDeadline = None
-    _SyncObj__raftLeader = _SyncObj__otherNodes = _SyncObj__readonlyNodes = None
-    _SyncObj__connectedNodes = _SyncObj__commandsQueue = None
-    # The base's constructor reads every attribute before it sets the fields above.
+    _SyncObj__raftState = _alias("role")
+    _SyncObj__raftCurrentTerm = _alias("term")
+    _SyncObj__votedForNodeId = _alias("vote")
+    _SyncObj__raftCommitIndex = _alias("commit_index")
+    _SyncObj__raftLastApplied = _alias("applied_index")
+    _SyncObj__raftElectionDeadline = _alias("election_deadline")
+
+    @property
+    def _SyncObj__raftLeader(self) -> Node | None:
+        return None if self.leader is None else Node(self.leader)
+
+    @_SyncObj__raftLeader.setter
+    def _SyncObj__raftLeader(self, node: Node | None) -> None:
+        self.leader = None if node is None else node.id
 
     def __init__(
         self,
@@ -83,7 +89,8 @@ class EngineBase(SyncObj):
         self.host_id = host_id
         self.settings = config
         self.journal = journal
-        self.outbox = Outbox()
+        self.outbox = Outbox(journal)
+        self.connected_peers: set[str] = set()
         self._clock = clock
         self._rng = rng
         self.storage_full = False
@@ -100,12 +107,13 @@ class EngineBase(SyncObj):
             transport=self.outbox,
         )
         self._poller = NoPoller()
+        self._waiting: deque[_Waiting] = self.__dict__["_SyncObj__commandsQueue"]._FastQueue__queue
+        """The base's bounded queue of command batches. Only one thread uses it."""
         self.__dict__["_SyncObj__raftLog"] = journal
         self.term = journal.getCurrentTerm()
         self.vote = journal.getVotedForNodeId()
         self.commit_index = journal.getRaftCommitIndex()
         self.applied_index = journal.base_index
-        self.outbox.stamp_with(lambda: journal.term_seq)
         self._adopt(index, configuration)
         self.election_deadline = clock.monotonic() + self._election_timeout()
         if configuration.voters == (host_id,):  # there is no leader to wait for
@@ -135,12 +143,6 @@ class EngineBase(SyncObj):
         return self.role == LEADER
 
     @property
-    def leader(self) -> str | None:
-        """The ID of the leader known to this host, or None."""
-        node = self._leader_node
-        return None if node is None else node.id
-
-    @property
     def is_voter(self) -> bool:
         """Whether this host is a voter, and has the data folder that the configuration names."""
         return (
@@ -148,9 +150,6 @@ class EngineBase(SyncObj):
             and self.configuration.names(self.host_id, self.journal.folder_id)
             and not self.removed
         )
-
-    def connected(self, peer: str) -> bool:
-        return Node(peer) in self._connected_nodes
 
     def _is_majority(self, voters: set[str]) -> bool:
         return len(voters.intersection(self.configuration.voters)) >= self.configuration.quorum
@@ -170,9 +169,6 @@ class EngineBase(SyncObj):
 
     def _set_role(self, role: int) -> None:
         self._SyncObj__setState(role)  # pyright: ignore[reportAttributeAccessIssue]
-
-    def _send(self, peer: str, message: Message) -> None:
-        self.outbox.post(peer, message)
 
     def _broken(self, text: str) -> InvariantBroken:
         return InvariantBroken(
@@ -203,20 +199,15 @@ class EngineBase(SyncObj):
 
         self._applyCommand(batch, refused)
 
-    def take_commands(self, bytes_max: int) -> list[tuple[bytes, Callable[[object, int], None]]]:
+    def take_batches(self, bytes_max: int) -> list[bytes]:
         """Dequeue about `bytes_max` bytes of batches, oldest first. One batch always fits."""
-        taken: list[tuple[bytes, Callable[[object, int], None]]] = []
+        taken: list[bytes] = []
         size = 0
-        while size < bytes_max and not self._queue_is_empty():
-            batch, callback = self._waiting_commands.get_nowait()
-            size += len(batch)
-            taken.append((batch, callback))
+        while size < bytes_max and self._waiting:
+            taken.append(self._waiting.popleft()[0])
+            size += len(taken[-1])
         return taken
 
-    def _queue_is_empty(self) -> bool:
-        return not self._waiting_commands._FastQueue__queue
-
     def _refuse_waiting(self, reason: int = FAIL_REASON.NOT_LEADER) -> None:
-        while not self._queue_is_empty():
-            _, callback = self._waiting_commands.get_nowait()
-            callback(None, reason)
+        while self._waiting:
+            self._waiting.popleft()[1](None, reason)

@@ -12,6 +12,9 @@ from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.raft.members import Configuration
 
+WireEntry = tuple[int, int, bytes]
+"""(index, term, command), as in an append message."""
+
 REGULAR = 0
 NO_OP = 1
 MEMBERSHIP = 2

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-_RUN_ENTRIES_MAX = 256
+from collections.abc import Iterator
+
+Entry = tuple[bytes, int, int]
+"""(command, index, term), the order PySyncObj uses."""
 
 
 class EntryCache:
@@ -14,23 +17,15 @@ class EntryCache:
         self.first = 0
         self.size_bytes = 0
         self._bytes_max = bytes_max
-        self._entries: dict[int, tuple[bytes, int]] = {}
+        self._entries: dict[int, Entry] = {}
 
-    def add(self, index: int, command: bytes, term: int) -> None:
-        self._entries[index] = (command, term)
-        self.size_bytes += len(command)
+    def add(self, entry: Entry) -> None:
+        self._entries[entry[1]] = entry
+        self.size_bytes += len(entry[0])
 
-    def get(self, index: int) -> tuple[bytes, int] | None:
-        """Return a cached entry's (command, term), or None."""
-        return self._entries.get(index)
-
-    def run(self, first: int, last: int) -> list[tuple[bytes, int, int]]:
-        """Return (command, index, term) for entries from `first`, possibly stopping before
-        `last`.
-        """
-        entries = self._entries
-        end = min(last, first + _RUN_ENTRIES_MAX - 1)
-        return [(entries[index][0], index, entries[index][1]) for index in range(first, end + 1)]
+    def run(self, first: int, last: int) -> Iterator[Entry]:
+        """Return the entries from `first` to `last`."""
+        return map(self._entries.__getitem__, range(first, last + 1))
 
     def cut(self, first: int, last: int) -> None:
         """Remove the truncated entries `first` to `last`."""
@@ -48,14 +43,13 @@ class EntryCache:
         self.size_bytes = 0
         self.first = first
 
-    def evict(self, durable_last: int, base_index: int) -> None:
+    def evict(self, durable_last: int) -> None:
         """Evict the oldest durable entries until the cache is within its limit."""
         while self.size_bytes > self._bytes_max and self.first <= durable_last:
             self._forget(self.first, self.first)
             self.first += 1
-        self.first = max(self.first, base_index + 1)
 
     def _forget(self, first: int, last: int) -> None:
         for index in range(first, last + 1):
-            command, _ = self._entries.pop(index, (b"", 0))
-            self.size_bytes -= len(command)
+            if (entry := self._entries.pop(index, None)) is not None:
+                self.size_bytes -= len(entry[0])

@@ -10,14 +10,14 @@ Invariants:
 - An acknowledgement carries the term, and covers only entries that are both verified and on disk.
 """
 
-# pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
-from pysyncobj.node import Node
+from collections.abc import Callable
+from typing import Any
 
 from quorate.core.raft.engine_base import FOLLOWER, LEADER, EngineBase
-from quorate.core.raft.entries import configuration_of
-from quorate.core.raft.outbox import Message
+from quorate.core.raft.entries import WireEntry
+from quorate.core.raft.messages import Message
 
 
 class FollowerRules(EngineBase):
@@ -31,11 +31,19 @@ class FollowerRules(EngineBase):
     """The highest commit index that a leader has reported, which may be beyond this log."""
     stall_noticed_at = -1e9
     """When the leader's heartbeat thread last reported that its event loop is stalled."""
+    has_waiters: Callable[[], bool] = staticmethod(lambda: False)
+    """Whether anything on this host waits for the writes of other hosts, as a watch does."""
     _acked = 0
     _acked_at = -1e9
     _doubt_until = 0
     _doubt_term = 0
     _read_round = 0
+
+    def __init__(self, **options: Any) -> None:
+        self._pre_votes: set[str] = set()
+        self.peers_in_doubt: set[str] = set()
+        """Voters that reported a possibly outdated folder since the last leader was known."""
+        super().__init__(**options)
 
     # --- following --------------------------------------------------------------------------------
 
@@ -45,7 +53,7 @@ class FollowerRules(EngineBase):
         if term > self.term:
             self._set_term(term, None)
         self._set_role(FOLLOWER)
-        self._leader_node = None
+        self.leader = None
         self._forget_leader()
         self.election_deadline = self._clock.monotonic() + self._election_timeout()
         if was_leader:
@@ -68,12 +76,14 @@ class FollowerRules(EngineBase):
                 )
             self._step_down(term)
         if self.leader != leader:
-            if self._leader_node is not None:
+            if self.leader is not None:
                 raise self._broken(f"{leader} and {self.leader} both lead term {term}")
             self._forget_leader()
-            self._leader_node = Node(leader)
+            self.leader = leader
+        self.peers_in_doubt.clear()
+        self._pre_votes.clear()  # a late reply must not depose the new leader
         self.heard_at = self._clock.monotonic()
-        if self.connected(leader):  # otherwise this may be a dead leader's last message
+        if leader in self.connected_peers:  # otherwise this may be a dead leader's last message
             self.election_deadline = self.heard_at + self._election_timeout()
 
     def on_standing(self, leader: str, term: int) -> None:
@@ -92,19 +102,24 @@ class FollowerRules(EngineBase):
             self._send_ack(peer, ok=False)
             return
         self._follow(peer, message["term"])
+        journal, previous, entries = self.journal, message["prev"], message["entries"]
         self._read_round = max(self._read_round, message["read"])
         self.leader_commit = max(self.leader_commit, message["commit"])
-        entries = [(command, index, term) for index, term, command in message["entries"]]
-        previous = message["prev"]
-        if not self._matches(previous, message["prev_term"]):
+        # A compacted entry was committed, so it always matches.
+        if previous >= journal.base_index and journal.term_at(previous) != message["prev_term"]:
             self._reject(peer, previous, lost=self._has_lost(peer, message))
             return
         last = self._merge(previous, entries)
         self.verified = max(self.verified, last)
-        self._advance_commit(message["commit"])
-        if self.journal.doubt:
+        commit = min(message["commit"], self.verified)  # never an unverified entry (S1)
+        if commit > self.commit_index:
+            self.commit_index = commit
+            journal.setRaftCommitIndex(commit)
+        if journal.doubt:
             self._look_for_doubt_to_end(message["commit"])
-        if self._answers_now(message, last):
+        # New entries are acknowledged after their flush, unless the disk is slow.
+        is_overdue = self.heard_at - self._acked_at >= self.settings.heartbeat_s
+        if not message["notice"] and (not entries or journal.durable_last >= last or is_overdue):
             self._send_ack(peer, ok=True)
 
     # --- a data folder that has lost writes -------------------------------------------------------
@@ -148,34 +163,19 @@ class FollowerRules(EngineBase):
         self._doubt_until = 0
         self.on_notice("this host has caught up, and votes again")
 
-    def _matches(self, previous: int, previous_term: int) -> bool:
-        """Return whether this log has the leader's previous entry. Compacted entries always
-        match.
-        """
-        if previous < self.journal.base_index:
-            return True
-        return self.journal.term_at(previous) == previous_term
+    # --- the log ----------------------------------------------------------------------------------
 
-    def _merge(self, previous: int, entries: list[tuple[bytes, int, int]]) -> int:
+    def _merge(self, previous: int, entries: list[WireEntry]) -> int:
         """Add `entries` to the log, and return the last index known to match the leader's."""
         journal = self.journal
-        last = previous
-        for position, (_, index, term) in enumerate(entries):
-            have = journal.term_at(index)
-            if index > journal.base_index and have != term:
-                if have is not None:
-                    self._truncate_from(index)
-                self._append_all(entries[position:])
-                return entries[-1][1]
-            last = index
-        return last
-
-    def _append_all(self, entries: list[tuple[bytes, int, int]]) -> None:
-        for command, index, term in entries:
-            self.journal.add(command, index, term)
-            configuration = configuration_of(command)
-            if configuration is not None:
+        for index, term, command in entries:
+            if index <= journal.last_index:
+                if index <= journal.base_index or journal.term_at(index) == term:
+                    continue
+                self._truncate_from(index)
+            if (configuration := journal.add(command, index, term)) is not None:
                 self._adopt(index, configuration)
+        return previous + len(entries)
 
     def _truncate_from(self, index: int) -> None:
         """Truncate a conflicting tail, and revert any configurations in it."""
@@ -186,58 +186,35 @@ class FollowerRules(EngineBase):
         if at != self.configuration_index:
             self._adopt(at, configuration)
 
-    def _advance_commit(self, leader_commit: int) -> None:
-        """Advance the commit index, but never past the entries that this leader verified (S1)."""
-        commit = min(leader_commit, self.verified)
-        if commit > self.commit_index:
-            self.commit_index = commit
-            self.journal.setRaftCommitIndex(commit)
-
-    def _answers_now(self, message: Message, last: int) -> bool:
-        """Return whether to acknowledge now rather than after the flush.
-
-        Heartbeats are acknowledged immediately, and so is any append while the disk is slow.
-        """
-        if message["notice"]:
-            return False
-        silent_s = self._clock.monotonic() - self._acked_at
-        return (
-            not message["entries"]
-            or self.journal.durable_last >= last
-            or silent_s >= self.settings.heartbeat_s
-        )
-
     # --- acknowledgements -------------------------------------------------------------------------
 
     def on_durable(self) -> None:
         """Acknowledge newly durable entries to the leader."""
-        if self.role == FOLLOWER and self.leader is not None and self._ackable() > self._acked:
+        has_new = min(self.verified, self.journal.durable_last) > self._acked
+        if has_new and self.role == FOLLOWER and self.leader is not None:
             self._send_ack(self.leader, ok=True)
-
-    def _ackable(self) -> int:
-        """Return the last index that is both verified against this leader and on disk."""
-        return min(self.verified, self.journal.durable_last)
 
     def _send_ack(
         self, peer: str, *, ok: bool, rejected: int = 0, hint: int = 0, lost: bool = False
     ) -> None:
         self._acked_at = self._clock.monotonic()
         if ok:
-            self._acked = self._ackable()
+            self._acked = min(self.verified, self.journal.durable_last)
         message: Message = {
             "type": "append_ack",
             "term": self.term,
             "ok": ok,
-            "match": self._ackable() if ok else 0,
+            "match": self._acked if ok else 0,
             "verified": self.verified if ok else 0,
             "rejected": rejected,
             "hint": hint,
             "read": self._read_round,
             "folder": self.journal.folder_id,
+            "waits": self.has_waiters(),
         }
         if lost:
             message["lost"] = True
-        self._send(peer, message)
+        self.outbox.post(peer, message)
 
     def _reject(self, peer: str, previous: int, *, lost: bool = False) -> None:
         """Reject an append, with a hint where the logs may match (Raft paper, section 5.3).

@@ -18,8 +18,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from quorate.core.clock import Clock
-from quorate.core.raft.engine import HardenedRaft, MalformedMessage
-from quorate.core.raft.outbox import Message
+from quorate.core.raft.engine import HardenedRaft
+from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.refusals import Refusal
 
 FORWARDED = frozenset({"submit", "submit_refused", "read_index", "read_point"})

@@ -35,10 +35,6 @@ class HandoverRules(LeaderRules):
         if self.role == LEADER:
             self._hand_over(now)
 
-    def _heard_from(self, peer: str, now: float) -> None:
-        super()._heard_from(peer, now)
-        self._hand_over(now)
-
     def _lost_leadership(self) -> None:
         super()._lost_leadership()
         self._end_transfer(None)
@@ -115,7 +111,9 @@ class HandoverRules(LeaderRules):
         if self.role == LEADER and is_replaceable:
             self.on_notice(f"this host gives up the leadership, because {why}")
             successor = max(others, key=lambda peer: self.progress[peer].held)
-            self._send(successor, {"type": "timeout_now", "term": self.term, "resigned": True})
+            self.outbox.post(
+                successor, {"type": "timeout_now", "term": self.term, "resigned": True}
+            )
             self._step_down(self.term)
 
     def _hand_over(self, now: float) -> None:
@@ -129,7 +127,7 @@ class HandoverRules(LeaderRules):
             )
         elif not self._told_to_stand and self.progress[target].match == self.journal.last_index:
             self._told_to_stand = True
-            self._send(target, {"type": "timeout_now", "term": self.term})
+            self.outbox.post(target, {"type": "timeout_now", "term": self.term})
 
     def _end_transfer(self, error: QuorateError | None) -> None:
         self.transfer_target = None

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from quorate.core.raft.engine import MalformedMessage
 from quorate.core.raft.members import Configuration
-from quorate.core.raft.outbox import Message
+from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.state import Results
 
 
 class Net(Protocol):
     """Sends Raft messages. It may lose a message, but must not change or misdeliver one."""
 
-    def flush(self) -> None:
-        """Write the queued messages now, so that the followers' disk writes overlap with this
-        host's.
-        """
+    def cork(self) -> None:
+        """Collect the messages until `uncork`."""
+
+    def uncork(self) -> None:
+        """Write the messages now, so that the followers' disk writes overlap with this host's."""
 
     def send(self, peer: str, message: Message, *, bulk: bool = False) -> bool:
         """Queue `message` for `peer`. Return False if there is no link or no room."""
@@ -34,3 +34,7 @@ class Hooks:
     def on_stalled(self, why: str) -> None: ...
     def on_fatal(self, error: BaseException) -> None: ...
     def on_malformed(self, peer: str, error: MalformedMessage) -> None: ...
+
+    def has_waiters(self) -> bool:
+        """Return whether anything on this host waits for the writes of other hosts."""
+        return False

@@ -24,6 +24,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from pysyncobj.journal import Journal as PySyncObjJournal
@@ -31,7 +32,7 @@ from pysyncobj.journal import Journal as PySyncObjJournal
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, InvariantBroken
 from quorate.core.raft.entries import NO_OP_COMMAND, configuration_of
-from quorate.core.raft.entry_cache import EntryCache
+from quorate.core.raft.entry_cache import Entry, EntryCache
 from quorate.core.raft.journal_records import BASE_INDEX, HEAD, KEY, REPLACE, recover
 from quorate.core.raft.journal_records import TABLES as TABLES
 from quorate.core.raft.members import Configuration
@@ -39,9 +40,6 @@ from quorate.core.raft.staging import Flight, Op, Staging
 from quorate.core.storage.engine import LogEngine
 
 _FIRST_ROWS, _ROWS_MAX = 4, 64
-
-Entry = tuple[bytes, int, int]
-"""(command, index, term), the order PySyncObj uses."""
 
 
 class Journal(PySyncObjJournal):
@@ -66,6 +64,9 @@ class Journal(PySyncObjJournal):
         self._cache = EntryCache(cache_bytes_max)
         self._staging = Staging()
         self._flight: Flight | None = None
+        self.flushing = False
+        self.poll = engine.poll
+        """Lets the storage thread start, and collects its result. Call it in turns of a flush."""
         self._term_starts: list[int] = []
         self._terms: list[int] = []
         self._configurations: dict[int, Configuration] = {}
@@ -83,7 +84,7 @@ class Journal(PySyncObjJournal):
 
     @property
     def last_term(self) -> int:
-        return self.term_at(self.last_index) or 0
+        return self._terms[-1] if self.last_index > self.base_index else self.base_term
 
     def term_at(self, index: int) -> int | None:
         """The term of the entry at `index`, or None when the log does not hold it."""
@@ -157,8 +158,8 @@ class Journal(PySyncObjJournal):
 
     # --- PySyncObj's journal ---------------------------------------------------------------------
 
-    def add(self, command: bytes, idx: int, term: int) -> None:
-        """Append one entry; `idx` must be the next one."""
+    def add(self, command: bytes, idx: int, term: int) -> Configuration | None:  # pyright: ignore[reportIncompatibleMethodOverride]
+        """Append one entry, and return the configuration that it carries. `idx` must be next."""
         if idx != self.last_index + 1:
             raise InvariantBroken(f"entry {idx} does not follow {self.last_index}")
         previous = self.last_term
@@ -176,10 +177,10 @@ class Journal(PySyncObjJournal):
         if configuration is not None:
             self._staging.change("config", KEY.pack(idx), codec.dumps(configuration.to_wire()))
             self._configurations[idx] = configuration
-        self._cache.add(idx, command, term)
+        self._cache.add((command, idx, term))
         self.bytes_since_base += len(head) + len(command)
         self.last_index = idx
-        self._cache.evict(self.durable_last, self.base_index)
+        return configuration
 
     def clear(self) -> None:
         raise InvariantBroken(
@@ -204,10 +205,6 @@ class Journal(PySyncObjJournal):
         index = self.base_index + position
         if position == 0:
             return (NO_OP_COMMAND, index, self.base_term)
-        if index == self.last_index:
-            cached = self._cache.get(index)
-            if cached is not None:
-                return (cached[0], index, cached[1])
         return self.entries(index, index)[0]
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
@@ -341,10 +338,6 @@ class Journal(PySyncObjJournal):
         """The number of the newest change; it is on the disk once `durable_seq` has reached it."""
         return self._staging.seq
 
-    @property
-    def flushing(self) -> bool:
-        return self._flight is not None
-
     def flush(self, done: Callable[[Exception | None], None]) -> bool:
         """Start writing all staged changes in one transaction. Return False if storage is busy.
 
@@ -357,26 +350,20 @@ class Journal(PySyncObjJournal):
         if writer is None:
             return False
         self._flight = self._staging.take(self.last_index, (self.durable_seq, self.durable_last))
+        self.flushing = True
         self._flight.write(writer)
-        self._engine.commit(lambda error: self._flushed(error, done))
+        self._engine.commit(partial(self._flushed, done))
         return True
 
-    def poll(self) -> None:
-        """Let the storage thread start and collect its result. Call this on each turn of a busy
-        loop.
-        """
-        if self._flight is not None:
-            self._engine.poll()
-
-    def _flushed(self, error: Exception | None, done: Callable[[Exception | None], None]) -> None:
-        flight, self._flight = self._flight, None
+    def _flushed(self, done: Callable[[Exception | None], None], error: Exception | None) -> None:
+        flight, self._flight, self.flushing = self._flight, None, False
         assert flight is not None
         if self._staging.ended(flight, error) and self.flush(done):
             return
         if error is None:
             self.durable_seq = flight.seq
             self.durable_last = max(self.durable_last, flight.last)
-            self._cache.evict(self.durable_last, self.base_index)
+            self._cache.evict(self.durable_last)
             if flight.drops:
                 self._measure()
         done(error)

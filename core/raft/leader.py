@@ -17,6 +17,7 @@ Invariants:
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 from quorate.core.errors import (
@@ -25,7 +26,7 @@ from quorate.core.errors import (
 from quorate.core.raft.elections import ElectionRules
 from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.members import Configuration
-from quorate.core.raft.outbox import Message
+from quorate.core.raft.messages import Message
 from quorate.core.raft.progress import Mode, Progress, committed_by
 from quorate.core.raft.reads import ReadDone, ReadRounds
 
@@ -48,9 +49,9 @@ class LeaderRules(ElectionRules):
     """The index of the no-op entry that began this leader's term."""
     heartbeat_due_at = 0.0
     """When the next heartbeat to any follower is due."""
-    notice_due_at: float | None = None
-    """When a follower must be told of a commit, if no other message has carried it by then."""
-    _commit_moved_at = 0.0
+    send_due_at = math.inf
+    """When a commit index or entries that were held back must be sent."""
+    _commit_moved_at = _batch_due_at = 0.0
     lead_again_at = 0.0
     """When the leader next checks its followers and the membership."""
     snapshot_due = False
@@ -59,7 +60,12 @@ class LeaderRules(ElectionRules):
 
     def __init__(self, **options: object) -> None:
         self.progress: dict[str, Progress] = {}
+        self._learners: set[str] = set()
         self.reads = ReadRounds()
+        self._appends: dict[int, tuple[Message, int]] = {}
+        """This turn's messages and their sizes, by first index. Followers share them, so that each
+        is encoded once.
+        """
         super().__init__(**options)
 
     # --- gaining and losing leadership ------------------------------------------------------------
@@ -101,12 +107,12 @@ class LeaderRules(ElectionRules):
 
     def _watch(self, peer: str, now: float) -> None:
         progress = Progress(next=max(self.term_start, self.journal.last_index), heard_at=now)
-        progress.connected = self.connected(peer)
+        progress.connected = peer in self.connected_peers
         self.progress[peer] = progress
 
     def _lost_leadership(self) -> None:
         self.progress = {}
-        self.notice_due_at = None
+        self.send_due_at, self._appends = math.inf, {}
         for done in self.reads.abandon():
             done(None)
         self._refuse_waiting()
@@ -115,6 +121,7 @@ class LeaderRules(ElectionRules):
         """Adopt a configuration. A re-added host has an empty log, so its progress is reset."""
         before = self.configuration
         super()._adopt(index, configuration)
+        self._learners = {member.id for member in configuration.members if member.role == "learner"}
         if self.role != LEADER:
             return
         now = self._clock.monotonic()
@@ -122,7 +129,7 @@ class LeaderRules(ElectionRules):
             if peer not in self.progress or peer not in before:
                 self._watch(peer, now)
         for peer, progress in self.progress.items():
-            progress.counts = self._names(peer, progress.folder)
+            progress.counts, progress.is_batched = self._names(peer, progress.folder), False
 
     def _names(self, peer: str, folder: str | None) -> bool:
         """Return whether `folder` is the peer's configured one. An unknown folder (None) counts."""
@@ -154,91 +161,104 @@ class LeaderRules(ElectionRules):
     # --- sending ----------------------------------------------------------------------------------
 
     def replicate(self, now: float) -> None:
-        """Send each follower what it needs: entries, a commit index, a read round or a
-        heartbeat.
+        """Send each follower what it needs: entries, a commit index, a read round or a heartbeat.
+
+        Only the leader calls this.
         """
-        if self.role != LEADER:
-            return
-        self.notice_due_at = None
-        self.snapshot_due = False
+        self.send_due_at, self.snapshot_due = math.inf, False
+        self._appends.clear()
         if self.reads.gathering and self.commit_index >= self.term_start:
             self.reads.start_round(self.commit_index)
             self._confirm_reads()
-        heartbeat_s = self.settings.heartbeat_s
-        self.heartbeat_due_at = now + heartbeat_s
+        heartbeat_s, last = self.settings.heartbeat_s, self.journal.last_index
+        floor = max(self.journal.base_index, self._recovered_at)
+        is_batch_due = now >= self._batch_due_at
+        sent_at = now
         for peer, progress in self.progress.items():
-            if progress.connected:
-                self._replicate_to(peer, progress, now)
-                self.heartbeat_due_at = min(self.heartbeat_due_at, progress.sent_at + heartbeat_s)
+            if not progress.connected:
+                continue
+            if progress.mode is Mode.SNAPSHOT or progress.next <= floor:
+                self.snapshot_due = True
+            has_entries = floor < progress.next <= last
+            if progress.is_batched and (has_entries or progress.commit_sent < self.commit_index):
+                if is_batch_due:
+                    self._batch_due_at = now + self.settings.learner_batch_s
+                else:
+                    self.send_due_at = min(self.send_due_at, self._batch_due_at)
+                    continue
+            if not (has_entries and self._send_entries(peer, progress, now)):
+                self._send_state(peer, progress, now)
+            sent_at = min(sent_at, progress.sent_at)
+        self.heartbeat_due_at = sent_at + heartbeat_s
 
-    def _replicate_to(self, peer: str, progress: Progress, now: float) -> None:
-        settings, last, floor = self.settings, self.journal.last_index, self.snapshot_floor
-        if progress.mode is Mode.SNAPSHOT or progress.next <= floor:
-            self.snapshot_due = True
-        sent = False
-        while progress.next <= last and progress.may_send(
-            now,
-            settings.probe_retry_s,
-            settings.in_flight_messages_max,
-            settings.in_flight_bytes_max,
-        ):
-            if self.snapshot_due and progress.next <= floor:
-                break
-            entries = self.journal.entries(progress.next, last, settings.append_bytes_max)
-            self._send_append(
-                peer, progress, [[index, term, command] for command, index, term in entries], now
-            )
-            progress.sent(entries[-1][1], sum(len(entry[0]) for entry in entries), now)
+    def _send_entries(self, peer: str, progress: Progress, now: float) -> bool:
+        """Send as many entries as the follower's window allows, and return whether it got any."""
+        settings, last, sent = self.settings, self.journal.last_index, False
+        while progress.next <= last and progress.may_send(now, settings):
+            if progress.next not in self._appends:
+                rows: list[list[object]] = []
+                size = 0
+                for command, index, term in self.journal.entries(
+                    progress.next, last, settings.append_bytes_max
+                ):
+                    rows.append([index, term, command])
+                    size += len(command)
+                self._appends[progress.next] = self._append(progress, rows), size
+            message, size = self._appends[progress.next]
+            self._send_append(peer, progress, message)
+            progress.sent(progress.next + len(message["entries"]) - 1, size, now)
             sent = True
-        if sent:
-            return
-        due = now >= progress.sent_at + settings.heartbeat_s
+        return sent
+
+    def _send_state(self, peer: str, progress: Progress, now: float) -> None:
+        """Send a heartbeat, a read round or the commit index, if the follower is due for one."""
+        reads = self.reads
         asks = (
-            self.reads.waiting
-            and progress.read_acked < self.reads.round
-            and progress.read_sent < self.reads.round
+            reads.waiting
+            and max(progress.read_acked, progress.read_sent) < reads.round
             and peer in self.configuration.voters
         )
-        if due or asks:
-            self._send_append(peer, progress, [], now)
+        if asks or now >= progress.sent_at + self.settings.heartbeat_s:
+            self._send_append(peer, progress, self._append(progress, []))
             progress.sent(progress.next - 1, 0, now)
         elif progress.commit_sent < self.commit_index and progress.mode is Mode.REPLICATE:
-            waited_for = progress.commit_sent < progress.awaited_index <= self.commit_index
-            notice_due_at = self._commit_moved_at + self.settings.commit_notice_s
-            if waited_for or now >= notice_due_at:
-                self._send_append(peer, progress, [], now, notice=True)
+            is_awaited = progress.commit_sent < progress.awaited_index <= self.commit_index
+            due_at = self._commit_moved_at + self.settings.commit_notice_s
+            if is_awaited or progress.has_waiters or progress.is_batched or now >= due_at:
+                self._send_append(peer, progress, self._append(progress, [], notice=True))
             else:
-                self.notice_due_at = notice_due_at
+                self.send_due_at = min(self.send_due_at, due_at)
 
-    def _send_append(
-        self,
-        peer: str,
-        progress: Progress,
-        entries: list[list[object]],
-        now: float,
-        *,
-        notice: bool = False,
-    ) -> None:
+    def _append(
+        self, progress: Progress, rows: list[list[object]], *, notice: bool = False
+    ) -> Message:
+        """Return an append message that continues the follower's log. A notice gets no answer."""
         previous = progress.next - 1
         previous_term = self.journal.term_at(previous)
         if previous_term is None:
             previous, previous_term = 0, 0
-        progress.commit_sent = self.commit_index
-        progress.read_sent = self.reads.round
-        message: Message = {
+        return {
             "type": "append",
             "term": self.term,
             "prev": previous,
             "prev_term": previous_term,
-            "entries": entries,
+            "entries": rows,
             "commit": self.commit_index,
             "read": self.reads.round,
             "notice": notice,
             "group": self.configuration.group,
         }
-        if progress.mode is Mode.PROBE and 0 < previous == progress.match and progress.folder:
-            message["had"] = progress.folder  # this folder acknowledged the entry, so must have it
-        self._send(peer, message)
+
+    def _send_append(self, peer: str, progress: Progress, message: Message) -> None:
+        progress.commit_sent, progress.read_sent = message["commit"], message["read"]
+        if (
+            progress.mode is Mode.PROBE
+            and 0 < message["prev"] == progress.match
+            and progress.folder
+        ):
+            # This folder acknowledged the entry, so it must have it.
+            message = {**message, "had": progress.folder}
+        self.outbox.post(peer, message)
 
     def wants_snapshot(self) -> list[str]:
         """Return the followers that need a snapshot and are not receiving one yet."""
@@ -256,6 +276,7 @@ class LeaderRules(ElectionRules):
         progress = self.progress.get(peer)
         if progress is not None:
             progress.awaited_index = max(progress.awaited_index, index)
+            progress.is_batched = False
 
     # --- acknowledgements -------------------------------------------------------------------------
 
@@ -269,37 +290,43 @@ class LeaderRules(ElectionRules):
         if progress is None:
             return
         now = self._clock.monotonic()
-        progress.heard_at = now
+        progress.heard_at, progress.has_waiters = now, message.get("waits", False)
         if message["read"] > progress.read_acked:
             progress.read_acked = message["read"]
             self.reads.answers += 1
         if message["ok"]:
-            self._on_agreement(progress, message["match"], message["verified"])
+            match = message["match"]
+            if progress.mode is Mode.PROBE and message["verified"] > 0:
+                progress.next = max(message["verified"], match) + 1
+                progress.become_replicate()
+            is_new = progress.mode is not Mode.SNAPSHOT and progress.on_match(match)
+            if is_new and match > self.commit_index:
+                self._commit_by_majority()
         elif message.get("lost") and message["rejected"] == progress.match:
             progress.on_lost(message["hint"])
         else:
             progress.on_rejected(message["rejected"], message["hint"])
-        if self.reads.may_have_answers(self.configuration.quorum - 1):
+        progress.is_batched = (
+            peer in self._learners
+            and message.get("waits") is False  # earlier releases do not say
+            and progress.mode is Mode.REPLICATE
+            and progress.awaited_index <= progress.commit_sent
+        )
+        if self.reads.waiting and self.reads.may_have_answers(self.configuration.quorum - 1):
             self._confirm_reads()
         self._heard_from(peer, now)
-
-    def _on_agreement(self, progress: Progress, match: int, verified: int) -> None:
-        if progress.mode is Mode.PROBE and verified > 0:
-            progress.next = max(verified, match) + 1
-            progress.become_replicate()
-        notification = progress.mode is not Mode.SNAPSHOT and progress.on_match(match)
-        if notification and match > self.commit_index:
-            self._commit_by_majority()
 
     def _commit_by_majority(self) -> None:
         """Commit what a majority of voters has on disk, up to an entry of this term (Raft
         5.4.2).
         """
-        own = self.journal.durable_last
-        matches = [
-            own if voter == self.host_id else self.progress[voter].held
-            for voter in self.configuration.voters
-        ]
+        matches: list[int] = []
+        for voter in self.configuration.voters:
+            if voter == self.host_id:
+                matches.append(self.journal.durable_last)
+            else:
+                progress = self.progress[voter]
+                matches.append(progress.match if progress.counts else 0)
         self._commit_up_to(committed_by(matches))
 
     def _commit_up_to(self, index: int) -> None:
@@ -312,9 +339,10 @@ class LeaderRules(ElectionRules):
             self._committed()
 
     def on_durable(self) -> None:
-        super().on_durable()
         if self.role == LEADER:
             self._commit_by_majority()
+        else:
+            super().on_durable()
 
     def _confirm_reads(self) -> None:
         rounds = [

@@ -77,16 +77,16 @@ class MembershipRules(HandoverRules):
             )
 
     def _heard_from(self, peer: str, now: float) -> None:
-        super()._heard_from(peer, now)
-        self._say_farewell(peer)
-        self._advance_request(now)
+        if self.transfer_target is not None:
+            self._hand_over(now)
+        if peer in self._farewells:
+            self._say_farewell(peer)
+        if self._request is not None:
+            self._advance_request(now)
 
     def _committed(self) -> None:
-        super()._committed()
-        ready = [waiter for waiter in self._change_waiters if waiter[0] <= self.commit_index]
-        for waiter in ready:
-            self._change_waiters.remove(waiter)
-            waiter[1](None)
+        while self._change_waiters and self._change_waiters[0][0] <= self.commit_index:
+            self._change_waiters.pop(0)[1](None)
 
     def change_members(self, change: Change, done: Done) -> None:
         """Request a membership change. Calls `done(None)` once it commits, or `done(error)`."""
@@ -276,7 +276,7 @@ class MembershipRules(HandoverRules):
         """Notify a removed host once its removal is committed, and stop replicating to it."""
         index, _ = self._farewells.get(peer, (None, 0.0))
         if index is not None and self.commit_index >= index:
-            self._send(peer, {"type": "removed", "term": self.term, "index": index})
+            self.outbox.post(peer, {"type": "removed", "term": self.term, "index": index})
             self._forget_removed(peer)
 
     def _forget_removed(self, peer: str) -> None:
@@ -305,6 +305,6 @@ class MembershipRules(HandoverRules):
         if self.configuration.is_voter(self.host_id) or self._is_changing():
             return
         best = max(self.configuration.voters, key=lambda voter: self.progress[voter].held)
-        self._send(best, {"type": "timeout_now", "term": self.term})
+        self.outbox.post(best, {"type": "timeout_now", "term": self.term})
         self.removed = self.host_id not in self.configuration
         self._step_down(self.term)

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Literal
+from typing import Literal
 
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-Message = dict[str, Any]
+from quorate.core.raft.journal import Journal
+from quorate.core.raft.messages import Message
+
 HELD_MESSAGES_MAX = 16_384
 """While the disk hangs, older messages are dropped, which Raft tolerates."""
 
@@ -22,13 +24,11 @@ HELD_MESSAGES_MAX = 16_384
 class Outbox(Transport):
     """Queues the engine's messages for the driver to send."""
 
-    def __init__(self) -> None:
+    def __init__(self, journal: Journal) -> None:
         super().__init__(None, None, [])
-        self._queue: deque[tuple[int, str, Message]] = deque(maxlen=HELD_MESSAGES_MAX)
-        self._stamp: Callable[[], int] = lambda: 0
-
-    def stamp_with(self, stamp: Callable[[], int]) -> None:
-        self._stamp = stamp
+        self._journal = journal
+        self.queue: deque[tuple[int, str, Message]] = deque(maxlen=HELD_MESSAGES_MAX)
+        """(stamp, peer, message), the oldest first."""
 
     @property
     def ready(self) -> Literal[True]:
@@ -43,7 +43,7 @@ class Outbox(Transport):
     def dropNode(self, node: Node) -> None: ...
 
     def destroy(self) -> None:
-        self._queue.clear()
+        self.queue.clear()
 
     def send(self, node: Node, message: Message) -> bool:
         self.post(str(node.id), message)  # pyright: ignore[reportUnknownArgumentType, reportUnknownMemberType]
@@ -51,19 +51,11 @@ class Outbox(Transport):
 
     def post(self, peer: str, message: Message) -> None:
         """Queue `message` for `peer`."""
-        self._queue.append((self._stamp(), peer, message))
+        self.queue.append((self._journal.term_seq, peer, message))
 
-    def take(self, durable_seq: int) -> list[tuple[str, Message]]:
-        """Dequeue the messages that may be sent now, in order."""
-        queue = self._queue
-        taken: list[tuple[str, Message]] = []
-        while queue and queue[0][0] <= durable_seq:
+    def release(self, send: Callable[[str, Message], object]) -> None:
+        """Pass the messages that may be sent now to `send`, in order."""
+        queue = self.queue
+        while queue and queue[0][0] <= self._journal.durable_seq:
             _, peer, message = queue.popleft()
-            taken.append((peer, message))
-        return taken
-
-    def clear(self) -> None:
-        self._queue.clear()
-
-    def __len__(self) -> int:
-        return len(self._queue)
+            send(peer, message)

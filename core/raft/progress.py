@@ -14,6 +14,8 @@ from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum
 
+from quorate.core.raft.config import RaftConfig
+
 
 class Mode(Enum):
     PROBE = "probe"
@@ -60,6 +62,10 @@ class Progress:
     commit_sent: int = 0
     awaited_index: int = 0
     """An index that a caller on the follower is waiting for. Its commit is sent immediately."""
+    has_waiters: bool = False
+    """Whether the follower has asked for every commit immediately."""
+    is_batched: bool = False
+    """Whether it is a learner that waits for nothing, and so gets its entries in larger batches."""
     sent_at: float = -1e9
     probing_since: float | None = None
     """When the unanswered probe was sent, or None if a probe may be sent."""
@@ -82,13 +88,16 @@ class Progress:
 
     # --- sending ----------------------------------------------------------------------------------
 
-    def may_send(self, now: float, retry_s: float, messages_max: int, bytes_max: int) -> bool:
+    def may_send(self, now: float, settings: RaftConfig) -> bool:
         """Return whether an append message with entries may be sent now."""
         if not self.connected or self.mode is Mode.SNAPSHOT:
             return False
         if self.mode is Mode.PROBE:
-            return self.probing_since is None or now - self.probing_since >= retry_s
-        return len(self.in_flight) < messages_max and self.in_flight_bytes < bytes_max
+            return self.probing_since is None or now - self.probing_since >= settings.probe_retry_s
+        return (
+            len(self.in_flight) < settings.in_flight_messages_max
+            and self.in_flight_bytes < settings.in_flight_bytes_max
+        )
 
     def sent(self, last: int, size: int, now: float) -> None:
         """Record a sent append with entries up to `last`, which is `next - 1` if it had none."""
@@ -108,10 +117,10 @@ class Progress:
         """
         while self.in_flight and self.in_flight[0][0] <= match:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
-        notification = match > self.match
+        is_new = match > self.match
         self.match = max(self.match, match)
         self.next = max(self.next, self.match + 1)
-        return notification
+        return is_new
 
     def on_verified(self) -> None:
         """Stop probing, because the follower has the entry before `next`."""
@@ -178,7 +187,7 @@ class Progress:
     def _land(self) -> None:
         self.in_flight.clear()
         self.in_flight_bytes = 0
-        self.probing_since = None
+        self.probing_since, self.is_batched = None, False
 
 
 def committed_by(matches: list[int]) -> int:

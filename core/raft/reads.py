@@ -24,49 +24,41 @@ class ReadRounds:
         self.round = 0
         self.answers = 0
         """How often a follower has confirmed a round that was new to it."""
-        self._gathering: list[ReadDone] = []
-        self._waiting: deque[tuple[int, int, list[ReadDone], int]] = deque()
+        self.gathering: list[ReadDone] = []
+        self.waiting: deque[tuple[int, int, list[ReadDone], int]] = deque()
         """(round, read point, reads, `answers` at its start) for each unconfirmed round."""
 
     def ask(self, done: ReadDone) -> None:
         """A read arrived; it joins the next round."""
-        self._gathering.append(done)
-
-    @property
-    def gathering(self) -> bool:
-        return bool(self._gathering)
-
-    @property
-    def waiting(self) -> bool:
-        return bool(self._waiting)
+        self.gathering.append(done)
 
     def may_have_answers(self, count: int) -> bool:
         """Return whether `count` followers can have confirmed a waiting round.
 
         This spares the leader a pass over all voters for each acknowledgement.
         """
-        return bool(self._waiting) and self.answers - self._waiting[0][3] >= count
+        return bool(self.waiting) and self.answers - self.waiting[0][3] >= count
 
     def start_round(self, commit_index: int) -> int:
         """Start a round for the gathered reads. All later append messages must carry its number."""
         self.round += 1
-        self._waiting.append((self.round, commit_index, self._gathering, self.answers))
-        self._gathering = []
+        self.waiting.append((self.round, commit_index, self.gathering, self.answers))
+        self.gathering = []
         return self.round
 
     def confirm(self, confirmed_round: int) -> list[tuple[int, list[ReadDone]]]:
         """Return (read point, reads) for the rounds up to the one that a majority has confirmed."""
         answered: list[tuple[int, list[ReadDone]]] = []
-        while self._waiting and self._waiting[0][0] <= confirmed_round:
-            _, index, reads, _ = self._waiting.popleft()
+        while self.waiting and self.waiting[0][0] <= confirmed_round:
+            _, index, reads, _ = self.waiting.popleft()
             answered.append((index, reads))
         return answered
 
     def abandon(self) -> list[ReadDone]:
         """Remove and return all reads, because the leadership was lost."""
-        lost = [done for _, _, reads, _ in self._waiting for done in reads] + self._gathering
-        self._waiting.clear()
-        self._gathering = []
+        lost = [done for _, _, reads, _ in self.waiting for done in reads] + self.gathering
+        self.waiting.clear()
+        self.gathering = []
         return lost
 
 
@@ -74,18 +66,15 @@ class ReadPoints:
     """Confirmed reads that wait until this host has applied their read point."""
 
     def __init__(self) -> None:
-        self._waiting: list[tuple[int, int, Callable[..., Any]]] = []
+        self.waiting: list[tuple[int, int, Callable[..., Any]]] = []
         self._order = count()
 
     def wait(self, index: int, done: Callable[..., Any]) -> None:
-        heapq.heappush(self._waiting, (index, next(self._order), done))
+        heapq.heappush(self.waiting, (index, next(self._order), done))
 
     def reached(self, applied_index: int) -> list[Callable[..., Any]]:
         """Remove and return the reads whose point has been applied, lowest point first."""
         ready: list[Callable[..., Any]] = []
-        while self._waiting and self._waiting[0][0] <= applied_index:
-            ready.append(heapq.heappop(self._waiting)[2])
+        while self.waiting and self.waiting[0][0] <= applied_index:
+            ready.append(heapq.heappop(self.waiting)[2])
         return ready
-
-    def __len__(self) -> int:
-        return len(self._waiting)

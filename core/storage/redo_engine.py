@@ -25,7 +25,15 @@ from typing import Any, Final
 from quorate.core.errors import InvariantBroken, LimitExceeded, Stopped, StorageFailed, StorageFull
 from quorate.core.forks import tell_children
 from quorate.core.storage.answers import Answers, Post
-from quorate.core.storage.engine import KEY_BYTES_MAX, Done, Record, Writer, check_record, no_table
+from quorate.core.storage.engine import (
+    KEY_BYTES_MAX,
+    VALUE_BYTES_MAX,
+    Done,
+    Record,
+    Writer,
+    check_record,
+    no_table,
+)
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.storage.folder import free_bytes
 from quorate.core.storage.lmdb_engine import CallLater, LmdbEngine
@@ -121,15 +129,12 @@ class RedoEngine:
         if version > self.lmdb.store.command_version:
             self.lmdb.store.require_commands(version)
 
-    @property
-    def _is_format_stored(self) -> bool:
-        return self._stored_facts is self.lmdb.store.facts
-
     def commit(self, done: Done) -> None:
         if self._refusal is not None or (self._writer is not None and not self._writer.writes):
             self._answers.soon(partial(done, self._refusal))
             return
-        writer, mark = self._begin(done), self._mark if self._is_format_stored else None
+        writer = self._begin(done)
+        mark = self._mark if self._stored_facts is self.lmdb.store.facts else None
         if mark and self._files and not writer.has_ranges and writer.bytes <= FILE_BYTES_MAX // 4:
             mark = Mark(mark.salt, mark.number + 1)
             record = record_of(mark, writer.writes)
@@ -246,7 +251,7 @@ class RedoEngine:
                 for part in layer.slices(layer.records) if layer else ():
                     put_all(writer, part)
             more.repeat_on(writer)
-            if mark or self._marked or not self._is_format_stored:
+            if mark or self._marked or self._stored_facts is not self.lmdb.store.facts:
                 self.lmdb.store.put_redo_mark(writer, mark)
         except Exception as error:  # this runs in a callback, where an exception would be lost
             self._refusal = StorageFailed(f"the store in {self.path} cannot be written: {error}")
@@ -355,8 +360,8 @@ class RedoWriter(Writer):
         self.has_ranges = self.closed = False
 
     def put(self, table: str, key: bytes, value: bytes) -> None:
-        if why := check_record(table, key, value):
-            raise LimitExceeded(why)
+        if not 0 < len(key) <= KEY_BYTES_MAX or len(value) > VALUE_BYTES_MAX:
+            raise LimitExceeded(check_record(table, key, value))
         self._add(table, key, value)
         self.bytes += len(value)
 

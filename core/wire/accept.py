@@ -130,7 +130,7 @@ class Inbound(asyncio.Protocol):
                 return
             if self.contested_at_s is not None:
                 self._on_contested()
-            shared.reading = True
+            shared.is_corked = True
             try:
                 for kind, payload in events:
                     if kind == _MESSAGE:
@@ -140,7 +140,7 @@ class Inbound(asyncio.Protocol):
                     if self._over:
                         return
             finally:
-                shared.end_reading()
+                shared.uncork()
                 if self._acks:
                     self._send_acks()
         except ProtocolError as error:

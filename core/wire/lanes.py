@@ -8,7 +8,7 @@ urgent message waits for one chunk at most.
 from __future__ import annotations
 
 from collections import deque
-from typing import Final, cast
+from typing import Final
 
 from quorate.core.errors import LimitExceeded
 from quorate.core.wire.frames import HEADER, HEADER_BYTES, Kind, chunk_frame
@@ -53,6 +53,7 @@ class Lanes:
         self._order = _ORDER_AFTER[Lane.UPDATES]
         self._control: deque[bytes] = deque()
         self._next_id = 0
+        self.has_frames = False
         self._long_messages = [0] * len(Lane)
         self.queued_bytes = [0] * len(Lane)
         self.dropped_messages = [0] * len(Lane)
@@ -81,6 +82,7 @@ class Lanes:
         else:
             self._queues[lane].append(HEADER.pack(size + 1, _MESSAGE) + payload)
         queued[lane] += cost
+        self.has_frames = True
         return True
 
     def limit_chunks(self, size_bytes: int) -> None:
@@ -91,6 +93,7 @@ class Lanes:
         """Queue a control frame ahead of all messages, or drop it if too many are queued."""
         if len(self._control) < CONTROL_FRAMES_MAX:
             self._control.append(whole_frame)
+            self.has_frames = True
 
     def take(self, bytes_max: int, *, is_blocked: bool = False) -> list[bytes]:
         """Dequeue frames by priority.
@@ -113,7 +116,7 @@ class Lanes:
             if not (queue := queues[lane]):
                 continue
             if not self._long_messages[lane] and taken + queued[lane] <= bytes_max:
-                frames += cast("deque[bytes]", queue)
+                frames.extend(queue)  # pyright: ignore[reportArgumentType]
                 queue.clear()
                 taken += queued[lane]
                 queued[lane] = 0
@@ -139,7 +142,9 @@ class Lanes:
                 if taken >= bytes_max:
                     if lane != Lane.URGENT:
                         self._order = _ORDER_AFTER[lane]
+                    self.has_frames = any(queues)
                     return frames
+        self.has_frames = any(queues)
         return frames
 
     def room(self, lane: Lane) -> bool:
@@ -153,9 +158,7 @@ class Lanes:
             queue.clear()
             self.queued_bytes[lane] = self._long_messages[lane] = 0
         self._control.clear()
-
-    def __bool__(self) -> bool:
-        return any(self._queues) or bool(self._control)
+        self.has_frames = False
 
     def _piece(self, long: _Long) -> bytes:
         start = long.at

@@ -72,9 +72,9 @@ class Link:
         self._on_up = on_up
         self._on_down = on_down
         self._on_problem = on_problem
-        self._lanes = Lanes(shared.limits)
+        self.lanes = Lanes(shared.limits)
         self._batch_bytes = shared.limits.chunk_bytes // 2
-        self._pacer = Pacer(self._lanes)
+        self._pacer = Pacer(self.lanes)
         self._connection: Dialled | None = None
         self._attempt = 0
         self._dialling: asyncio.Timeout | None = None
@@ -89,20 +89,17 @@ class Link:
 
     def send(self, payload: bytes, lane: Lane) -> bool:
         """Queue one encoded message. False when the link is down or the lane is full."""
-        if not self.up or not self._lanes.put(payload, lane):
+        if not self.up or not self.lanes.put(payload, lane):
             return False
-        if not self._flush_planned:
-            self._plan_flush()
+        if not self._flush_planned and not self._paused:  # `_plan_flush`, without the call
+            self._flush_planned = True
+            self._shared.plan_flush(self._flush)
         return True
-
-    def queued_bytes(self, lane: Lane) -> int:
-        """The bytes that wait in `lane`."""
-        return self._lanes.queued_bytes[lane]
 
     def send_control(self, whole_frame: bytes) -> None:
         """Queue a ping or pong ahead of everything."""
         if self.up:
-            self._lanes.put_control(whole_frame)
+            self.lanes.put_control(whole_frame)
             self._plan_flush()
 
     def _plan_flush(self) -> None:
@@ -114,7 +111,7 @@ class Link:
         """Wait until `lane` is at most half full. False when the link is, or goes, down."""
         if not self.up:
             return False
-        if self._lanes.room(lane):
+        if self.lanes.room(lane):
             return True
         future: asyncio.Future[bool] = self._shared.loop.create_future()
         self._writable.append((lane, future))
@@ -131,13 +128,15 @@ class Link:
         if connection is None or not self.up:
             return
         written = 0
-        lanes, now_s = self._lanes, self._shared.clock.monotonic()
-        while not self._paused and lanes and (frames := self._pacer.take(self._batch_bytes, now_s)):
+        lanes, now_s = self.lanes, self._shared.clock.monotonic()
+        while lanes.has_frames and not self._paused:
+            if not (frames := self._pacer.take(self._batch_bytes, now_s)):
+                break
             data = frames[0] if len(frames) == 1 else b"".join(frames)
             self._shared.counters.frames_out += len(frames)
             connection.write(data)
             written += len(data)
-            if written >= TURN_BYTES_MAX and lanes and not self._paused:
+            if written >= TURN_BYTES_MAX and lanes.has_frames and not self._paused:
                 self._flush_planned = True
                 self._shared.loop.call_soon(self._flush)
                 break
@@ -148,7 +147,7 @@ class Link:
 
     def _release(self) -> None:
         for lane, future in self._writable:
-            if not future.done() and (not self.up or self._lanes.room(lane)):
+            if not future.done() and (not self.up or self.lanes.room(lane)):
                 future.set_result(self.up)
 
     def on_pause(self) -> None:
@@ -172,7 +171,7 @@ class Link:
         self._on_about = self._on_down = self._on_up = self._on_problem = _nothing
         if self.up and self._connection is not None and not self._paused:
             # The last replies and tells may be waiting only for the window.
-            self._connection.write(b"".join(self._lanes.take(SOCKET_BYTES)))
+            self._connection.write(b"".join(self.lanes.take(SOCKET_BYTES)))
         task, self._task = self._task, None
         if task is not None:
             task.cancel()
@@ -290,8 +289,8 @@ class Link:
     def _go_down(self) -> None:
         self._connection = None
         was_up, self.up, self._paused = self.up, False, False
-        self._lanes.clear()
-        self._pacer = Pacer(self._lanes)
+        self.lanes.clear()
+        self._pacer = Pacer(self.lanes)
         self.reach.forget_pings()
         self._release()
         if was_up:
@@ -303,7 +302,7 @@ class Link:
         now_s = self._shared.clock.monotonic()
         self.reach.on_ack(number, now_s)
         self._pacer.on_ack(number, now_s)
-        if self._lanes:
+        if self.lanes.has_frames:
             self._plan_flush()
 
     def on_lost(self) -> None:
@@ -324,7 +323,7 @@ class Link:
     def statistics(self) -> dict[str, object]:
         """Queued bytes and dropped or refused messages per lane, connects, write buffer, the last
         round trip."""
-        lanes, connection, last_s = self._lanes, self._connection, self.reach.rtt_last_s
+        lanes, connection, last_s = self.lanes, self._connection, self.reach.rtt_last_s
         return {
             "up": self.up,
             "connects": self.connects,

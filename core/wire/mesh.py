@@ -268,10 +268,25 @@ class Mesh:
         self._count_unsent()
         return False
 
-    def flush(self) -> None:
+    def send_encoded(self, peer: str, message: bytes, lane: Lane = Lane.NORMAL) -> bool:
+        """Like `send`, for a dict already encoded by `codec.dumps`. Anything else closes the
+        link.
+        """
+        link = self._links.get(peer)
+        if link is not None and link.send(message, lane):
+            return True
+        self._count_unsent()
+        return False
+
+    def cork(self) -> None:
+        """Schedule no write for the next messages, because `uncork` follows in this callback."""
+        if self._shared is not None:
+            self._shared.is_corked = True
+
+    def uncork(self) -> None:
         """Write the queued messages now, instead of in the next event loop iteration."""
         if self._shared is not None:
-            self._shared.flush()
+            self._shared.uncork()
 
     def _count_unsent(self) -> None:
         if self._shared is not None:
@@ -303,7 +318,7 @@ class Mesh:
     def queued_bytes(self, peer: str, lane: Lane) -> int:
         """The bytes in `lane` that have not yet been written to the connection to `peer`."""
         link = self._links.get(peer)
-        return 0 if link is None else link.queued_bytes(lane)
+        return 0 if link is None else link.lanes.queued_bytes[lane]
 
     def traffic_bytes(self, peer: str) -> int:
         """The bytes that were written to `peer` and read from it so far."""

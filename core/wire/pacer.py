@@ -81,7 +81,7 @@ class Pacer:
         if sent_bytes - self._marked_bytes >= spacing_bytes or now >= self._mark_due_at:
             frames.append(self._mark(now))
         if self._has_backlog:
-            self._has_backlog = bool(self._lanes)
+            self._has_backlog = self._lanes.has_frames
         return frames
 
     def _mark(self, now: float) -> bytes:

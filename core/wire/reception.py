@@ -10,7 +10,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any
 
 from quorate.core import codec
 from quorate.core.errors import InvariantBroken
@@ -209,7 +209,7 @@ class Reception:
         if self.closed:
             return
         try:
-            self._hooks.on_message(peer, cast("dict[str, Any]", message))
+            self._hooks.on_message(peer, message)  # pyright: ignore[reportUnknownArgumentType]
         except ProtocolError:
             raise
         except Exception as error:

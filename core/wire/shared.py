@@ -81,7 +81,8 @@ class Shared:
         self.sequence = 0
         """Incremented for every connection that this process dials, to identify stale ones."""
         self._lasting = Lasting()
-        self.reading = False
+        self.is_corked = False
+        """Whether a read or a Raft turn is under way, which flushes at its end."""
         self._planned = False
         self._flushes: list[Callable[[], None]] = []
 
@@ -100,23 +101,19 @@ class Shared:
         return None if self.certificates is None else self.certificates.server
 
     def plan_flush(self, flush: Callable[[], None]) -> None:
-        """Run `flush` after the current read or in the next loop iteration, to batch the writes."""
+        """Run `flush` at `uncork` or in the next loop iteration, to batch the writes."""
         self._flushes.append(flush)
-        if not self.reading and not self._planned:
+        if not self.is_corked and not self._planned:
             self._planned = True
             self.loop.call_soon(self._on_turn)
 
     def _on_turn(self) -> None:
         self._planned = False
-        self.flush()
+        self.uncork()
 
-    def end_reading(self) -> None:
-        """End the current read, and write the messages that it caused."""
-        self.reading = False
-        self.flush()
-
-    def flush(self) -> None:
+    def uncork(self) -> None:
         """Run the scheduled flushes now."""
+        self.is_corked = False
         if self._flushes:
             flushes, self._flushes = self._flushes, []
             for flush in flushes:

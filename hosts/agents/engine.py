@@ -10,12 +10,16 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import SystemClock, Timer
+from quorate.core.machine.effects import EVENT_FIELDS, OPEN_RUNS, Effects
 from quorate.hosts.agents.health.watchdog import Blocked, Watchdog
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
 from quorate.hosts.agents.parts import Parts
+from quorate.hosts.agents.runs.keys import PLACES
+from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.model.classes import ANY
 from quorate.hosts.model.environment import AgentWorld
 from quorate.hosts.model.seen import label_log_records
+from quorate.hosts.topics.rows import NAMESPACE as TOPICS
 
 if TYPE_CHECKING:
     from quorate.core.errors import QuorateError
@@ -23,6 +27,8 @@ if TYPE_CHECKING:
 
 MESSAGES: Final = frozenset(("agents", "agents.load", "agents.probe"))
 """The types of messages between hosts that belong to agents."""
+_WATCHED_NAMESPACES: Final = frozenset((RUNS, OPEN_RUNS, PLACES, TOPICS))
+"""The keys whose changes the components of `_dispatch` look for."""
 BEAT_S: Final = 0.2
 SWEEP_BEATS: Final = 25
 LOOK_S: Final = 0.05
@@ -130,15 +136,27 @@ class AgentEngine:
 
     def on_applied(self) -> None:
         """Dispatch the changes of the log entry that this host has just applied."""
-        parts, machine = self.parts, self._group.machine
-        leases = machine.lease_changes
+        effects = self._group.machine.effects
+        if (
+            not _WATCHED_NAMESPACES.isdisjoint(effects.events[2::EVENT_FIELDS])
+            or effects.lease_changes
+            or effects.agent_changes
+            or effects.agent_downs
+            or effects.agent_told
+            or effects.agent_runs
+        ):
+            self._dispatch(effects)
+        self.parts.jobs.on_applied()
+
+    def _dispatch(self, effects: Effects) -> None:
+        parts, leases = self.parts, effects.lease_changes
         if leases:
             gone = [lease for lease, ttl_ms, _ in leases if ttl_ms == 0]
             if gone:
                 self._on_leases_gone(gone)
             if self._look is None and not self._stopped:  # host rows may have been added
                 self._look = self._group.scheduler.call_later(LOOK_S, self._on_look)
-        changes, downs, told = machine.agent_changes, machine.agent_downs, machine.agent_told
+        changes, downs, told = effects.agent_changes, effects.agent_downs, effects.agent_told
         if changes:
             for _, record, _ in changes:
                 if record is not None and record.lease and not parts.directory.runs(record):
@@ -146,7 +164,7 @@ class AgentEngine:
                     break
             self._clean_after(changes)
             parts.directory.on_changes(changes)
-            parts.activations.crashes.on_changes(changes, machine.agent_taken)
+            parts.activations.crashes.on_changes(changes, effects.agent_taken)
             parts.activations.on_changes(changes)
             parts.placement.on_applied(changes)
             parts.reminders.on_applied(changes)
@@ -154,13 +172,12 @@ class AgentEngine:
             parts.told.on_applied(changes, told)
         parts.run_index.on_applied()
         parts.admissions.on_applied()
-        if changes or machine.agent_runs:
-            parts.orphaned_runs.on_applied(changes, machine.agent_runs)
-            parts.runs_here.on_applied(changes, machine.agent_runs)
+        if changes or effects.agent_runs:
+            parts.orphaned_runs.on_applied(changes, effects.agent_runs)
+            parts.runs_here.on_applied(changes, effects.agent_runs)
         if changes or downs or leases:
             parts.ownership.on_applied(changes, downs)
         parts.topics.on_applied()
-        parts.jobs.on_applied()
 
     def _clean_after(self, changes: Sequence[Change]) -> None:
         """Clean up the state of this host's agents that died while they were passive.

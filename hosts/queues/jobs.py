@@ -112,6 +112,11 @@ class Jobs:
             )
         return max(0.0, until - group.clock.monotonic())
 
+    @property
+    def has_waiters(self) -> bool:
+        """Whether a caller waits for a change that another host may make."""
+        return bool(self._waits)
+
     def on_applied(self) -> None:
         """Wake the callers that the last applied entry concerns."""
         machine = self._group.machine

@@ -15,7 +15,8 @@ from pathlib import Path
 
 from quorate import Host, LockLost
 from quorate.chaos.process.environment import child_environment
-from quorate.core.platform import ELAPSED_CLOCK
+from quorate.core.clock import SystemClock
+from quorate.core.platform import ELAPSED_CLOCK, elapsed_s
 
 TTL_S = 90.0
 SLEPT_S = 100.0
@@ -53,8 +54,9 @@ async def hold(folder: Path) -> None:
         slept = clock == ELAPSED_CLOCK and (folder / "slept").exists()
         return read(clock) + (SLEPT_S if slept else 0.0)
 
+    assert elapsed_s.func is read and SystemClock.monotonic is elapsed_s
+    elapsed_s.__setstate__((clock_gettime, elapsed_s.args, None, None))
     async with Host("a", data=folder / "a") as host:
-        time.clock_gettime = clock_gettime
         try:
             async with host.lock("job", ttl=TTL_S):
                 print("held", flush=True)

@@ -173,7 +173,7 @@ class Watch:
     def look(self, now: float, host: str, driver: RaftDriver, cache_max: int) -> None:
         """Check one running host. Called periodically."""
         engine, journal = driver.engine, driver.journal
-        outbox = len(engine.outbox)
+        outbox = len(engine.outbox.queue)
         commit = engine.commit_index
         if commit < self._commits.get(host, 0):
             self.find(f"{host}'s commit index went from {self._commits[host]} back to {commit}")

@@ -59,7 +59,7 @@ async def measure(kind: str) -> tuple[float, float, int]:
     driver = InstantDriver(loop)
     group = Group(
         host_id="a",
-        owner=Owner(),
+        machine=Owner().machine,
         send=lambda peer, message: False,
         clock=SystemClock(),
         scheduler=loop,  # type: ignore[arg-type]

@@ -52,7 +52,7 @@ class MiniHost:
         self.clock = MachineClock(loop)
         self.group = Group(
             host_id=name,
-            owner=self,
+            machine=self.machine,
             send=self._send,
             clock=self.clock,
             scheduler=loop,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.progress import Mode, Progress, Transfer, committed_by
 
 
@@ -15,7 +16,7 @@ def follower(next_index: int = 10) -> Progress:
 
 
 def may(progress: Progress, now: float = 0.0) -> bool:
-    return progress.may_send(now, 0.3, 4, 1000)
+    return progress.may_send(now, RaftConfig(in_flight_messages_max=4, in_flight_bytes_max=1000))
 
 
 def test_a_probe_waits_for_its_answer_or_for_the_retry():

@@ -61,7 +61,7 @@ def test_any_cut_of_the_stream_gives_the_same_messages(
         assert lanes.put(payload, lane)
     lanes.put_control(number_frame(Kind.PING, 7))
     stream = b""
-    while lanes:
+    while lanes.has_frames:
         stream += b"".join(lanes.take(budget))
     assert lanes.queued_bytes == [0] * len(Lane)
     whole = plain(decoder().feed(stream))

@@ -37,7 +37,7 @@ def test_an_urgent_message_waits_behind_one_piece_of_bulk() -> None:
     assert bodies(first)[1] == b"urgent"
     assert bodies(lanes.take(1)) == [b"normal"]
     assert sum(len(lanes.take(1)) for _ in range(9)) == 9
-    assert not lanes
+    assert not lanes.has_frames
     assert lanes.queued_bytes == [0] * len(Lane)
 
 
@@ -68,7 +68,7 @@ def test_what_is_dropped_with_the_link_is_counted() -> None:
     lanes.take(1)
     lanes.clear()
     assert lanes.dropped_messages == [1, 2, 2, 2, 2]
-    assert not lanes
+    assert not lanes.has_frames
     assert lanes.take(100) == []
 
 

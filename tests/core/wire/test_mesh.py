@@ -156,7 +156,7 @@ def test_queues_are_bounded_and_a_sender_can_wait_for_room() -> None:
                         sent += 1
                     link = a._links["b"]
                     is_blocked = link._paused or link._pacer.is_blocked
-                    return is_blocked and not link._lanes.room(Lane.BULK)
+                    return is_blocked and not link.lanes.room(Lane.BULK)
 
                 await until(stuck, "the lane to fill up")
                 queues: Any = a.statistics()["links"]
@@ -184,7 +184,7 @@ def test_waiting_for_room_ends_when_the_link_goes_down() -> None:
         a, b = make("a"), make("b")
         async with cluster(a, b):
             link = a._links["b"]
-            link._lanes.room = lambda lane: False  # type: ignore[method-assign]
+            link.lanes.room = lambda lane: False  # type: ignore[method-assign]
             waiting = asyncio.ensure_future(a.wait_writable("b"))
             await asyncio.sleep(0)
             await b.close()
@@ -338,7 +338,7 @@ def test_messages_that_wait_for_the_window_are_sent_at_close() -> None:
         async with cluster(a, b):
             for _ in range(200):
                 assert a.send("b", {"body": bytes(1000)})
-            a.flush()
+            a.uncork()
             await a.close()
             await until(lambda: len(b.heard.messages) == 200, "all messages")
 

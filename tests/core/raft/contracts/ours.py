@@ -99,8 +99,10 @@ class OurHost(Hooks):
 
     # --- the driver's net and hooks -------------------------------------------------------------
 
-    def flush(self) -> None:
+    def cork(self) -> None:
         """Nothing waits here."""
+
+    uncork = cork
 
     def send(self, peer: str, message: dict[str, Any], *, bulk: bool = False) -> bool:
         return self.world.send(self.id, peer, message)
