@@ -114,7 +114,10 @@ def _deliver(command: Sequence[Any]) -> None:
 
 
 def _exchange(command: Sequence[Any]) -> None:
-    _, _, queue, now_ms, reports, take = command
+    queue, now_ms, reports, take = command[2:6]
+    if len(command) > 6:
+        (host,) = command[6:]
+        text("host", host, _ID_BYTES_MAX)
     check_queue(queue)
     _time(now_ms)
     size_bytes = 0

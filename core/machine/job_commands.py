@@ -57,8 +57,22 @@ class Take(NamedTuple):
     id: str = ""
     """Take only this job, if it is ready at `revision` or unconfirmed with that token."""
     revision: int = 0
+    """Without `id`: the token of the last offer that the waiter has received, or 0."""
     declared: dict[str, Any] | None = None
     """The options of the taker's handles, as in `put`."""
+
+    @property
+    def accepts_offers(self) -> bool:
+        """Whether the waiter can start the jobs that a put hands to it. See `with_offers`."""
+        return bool(self.waiter and self.process) and (self.waiter ^ self.process) & 3 == 3
+
+    def with_offers(self, random_id: int) -> Take:
+        """Return the take under a new waiter ID that says that it accepts offers.
+
+        Hosts of earlier releases would refuse another field. In every other waiter ID, the last two
+        bits differ from those of `process` by `confirm`.
+        """
+        return self._replace(waiter=self.process ^ (random_id | 3))
 
 
 def put(
@@ -81,10 +95,15 @@ def deliver(queue: str, now_ms: int, jobs: Sequence[NewJob]) -> Command:
 
 
 def exchange(
-    queue: str, now_ms: int, reports: Sequence[Report], take: Take | None = None
+    queue: str, now_ms: int, reports: Sequence[Report], take: Take | None = None, host: str = ""
 ) -> Command:
-    """Apply the reports on jobs that were taken, and then take more."""
-    return (ops.JOBS_EXCHANGE, queue, now_ms, reports, None if take is None else tuple(take))
+    """Apply the reports on jobs that were taken, and then take more.
+
+    With `host`, which needs `OFFERS_VERSION`, the take stands: the next put offers its jobs to the
+    waiter, and that host delivers them.
+    """
+    command = (ops.JOBS_EXCHANGE, queue, now_ms, reports, None if take is None else tuple(take))
+    return (*command, host) if host else command
 
 
 def retry(queue: str, now_ms: int, id_: str, request_id: str) -> Command:

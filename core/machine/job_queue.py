@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import blake2b
 from math import log2
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.machine import job_records as records
@@ -49,6 +49,19 @@ def _next_priority(picks: int, lines: Sequence[Line]) -> int:
     if lines[priority].count:
         return priority
     return 0 if lines[0].count else 1 if lines[1].count else 2
+
+
+class Waiter(NamedTuple):
+    """An idle process in the waiting list. The fields from `host` on belong to a standing take."""
+
+    wanted: int
+    revision: int
+    """When it asked, or the token of the offered jobs."""
+    host: str = ""
+    """The host process that delivers its offers."""
+    take: Sequence[Any] = ()
+    offered: Sequence[str] = ()
+    """The jobs that a put has handed to it. It gets no more until its next take."""
 
 
 class Group:
@@ -106,40 +119,41 @@ class Stage:
         self.picks: int = picks
         self.turn: int = turn
         self.rings = [Line(index, records.RING + name + bytes((at,)), counts[at]) for at in _LEVELS]
-        self.waiters: dict[int, tuple[int, int]] = {one[0]: (one[1], one[2]) for one in waiters}
-        """For each waiter, in order: how many jobs it wants, and the revision at which it asked."""
+        self.waiters: dict[int, Waiter] = {one[0]: Waiter(*one[1:]) for one in waiters}
+        """By ID, in the order of their turns."""
         self.groups: dict[bytes, Group] = {}
         """A cache of the stored groups."""
 
     def saved(self) -> list[Any]:
-        waiters = [[waiter, *wish] for waiter, wish in self.waiters.items()]
+        waiters = [[id_, *(one if one.host else one[:2])] for id_, one in self.waiters.items()]
         return [self.available, self.picks, self.turn, [ring.count for ring in self.rings], waiters]
 
-    def wait(self, waiter: int, count: int, revision: int, *, is_overdue: bool) -> None:
-        """Move a waiter to the end of the list, or remove it if `count` is 0."""
+    def wait(self, id_: int, waiter: Waiter, *, is_overdue: bool = False) -> None:
+        """Move a waiter to the end of the list, or remove it if it neither wants nor has jobs."""
         waiters = self.waiters
-        if is_overdue and waiter in waiters:
-            while (first := next(iter(waiters))) != waiter:
+        if is_overdue and id_ in waiters:
+            while (first := next(iter(waiters))) != id_:
                 del waiters[first]
-        waiters.pop(waiter, None)
-        if count and len(waiters) < JOB_WAITERS_MAX:
-            waiters[waiter] = (count, revision)
+        waiters.pop(id_, None)
+        if (waiter.wanted or waiter.offered) and len(waiters) < JOB_WAITERS_MAX:
+            waiters[id_] = waiter
 
-    def turn_of(self, waiter: int) -> tuple[float | None, int]:
+    def turn_of(self, id_: int) -> tuple[float | None, int]:
         """See `JobReads.turn`."""
         waiters = self.waiters
+        if not waiters[id_].wanted if id_ in waiters else len(waiters) < JOB_WAITERS_MAX:
+            # It must join the list, or standing takes would get every job.
+            must_ask = self.available or any(other.host for other in waiters.values())
+            return 0 if must_ask else None, 0
         if not self.available:
             return None, 0
-        if waiter not in waiters and len(waiters) < JOB_WAITERS_MAX:
-            return 0, 0
-        wanted = position = 0
-        for other, (count, _) in waiters.items():
-            if other == waiter:
+        wanted = position = mark = 0
+        for other_id, other in waiters.items():
+            if other_id == id_:
                 break
-            wanted, position = wanted + count, position + 1
-        if wanted < self.available:
-            return 0, 0
-        return TURN_S * log2(1 + position), next(iter(waiters.values()))[1]
+            if other.wanted:
+                wanted, position, mark = wanted + other.wanted, position + 1, mark or other.revision
+        return (0, 0) if wanted < self.available else (TURN_S * log2(1 + position), mark)
 
     def set_turn(self, group: Group, priority: int, *, is_in: bool) -> None:
         """Take a group out of a ring, and add it at the end if `is_in`."""

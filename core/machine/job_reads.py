@@ -8,6 +8,7 @@ from typing import Any
 from quorate.core.machine import job_records as records
 from quorate.core.machine.job_commands import Cursor
 from quorate.core.machine.job_index import HEAD_READ_ROWS
+from quorate.core.machine.job_queue import Waiter
 from quorate.core.machine.job_rows import PRIORITIES, JobRow, Rules, unset_options
 from quorate.core.machine.job_table import JobTable
 from quorate.core.machine.store import JOBS, Store, prefix_stop
@@ -129,6 +130,11 @@ class JobReads:
         """
         found = self._table.queue(queue).stages.get(stage)
         return (None, 0) if found is None else found.turn_of(waiter)
+
+    def waiters(self, queue: str, stage: int) -> Mapping[int, Waiter]:
+        """Return a stage's waiting list. The mapping changes as entries are applied."""
+        found = self._table.queue(queue).stages.get(stage)
+        return {} if found is None else found.waiters
 
     def changed(self, index: int) -> Mapping[str, list[str]]:
         """Return the queues that the last entry, `index`, changed, with the jobs that it ended."""

@@ -197,12 +197,18 @@ class JobRow(NamedTuple):
     def expired(self, rules: Rules, now_ms: int) -> JobRow:
         """Return the job after its take ran out."""
         if self.is_unconfirmed:
-            return self.delayed(0, now_ms)
+            # A worker starts an offered job before it confirms it, so the job may have killed it.
+            is_offer = self.process and not self.deaths
+            return (self._replace(deaths=1) if is_offer else self).delayed(0, now_ms)
         # Another job, or at a first death any other work, may have killed the process.
         if self.is_shared or (not self.deaths and rules.tries > 1):
             rules = rules._replace(tries=rules.tries + EXTRA_ATTEMPTS_MAX)
         why = f"{EXPIRED} for {self.ttl_ms / 1000:g} s"
-        return self._replace(deaths=self.deaths + 1).failed(why, rules, now_ms)
+        # A second death shows that the job was started by the worker that did not confirm it.
+        row = (
+            self._noted(why)._replace(failures=self.deaths) if self.deaths > self.failures else self
+        )
+        return row._replace(deaths=self.deaths + 1).failed(why, rules, now_ms)
 
     def refunded(self) -> JobRow | None:
         """Undo `expired` for a take that never reached its worker. None if it did not expire."""

@@ -3,11 +3,15 @@
 A command touches only the table `jobs`, and has one revision, which is also the fencing token of
 the jobs that it takes. It emits no events, and its result names jobs but never holds their values.
 The exception is a job that leaves the outbox, whose row is deleted like any other key.
+
+A put offers its jobs to the standing takes at the front of the waiting list. A waiter may be dead,
+so an offered job is running but unconfirmed. The waiter's next take confirms the offer if it has
+received it, and otherwise releases the jobs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from quorate.core.machine import job_migration
@@ -19,13 +23,20 @@ from quorate.core.machine.job_commands import (
     OUTBOX,
     OVERDUE,
     REPEATED,
+    Report,
     Take,
     outbox_key,
 )
 from quorate.core.machine.job_due import DueJobs
-from quorate.core.machine.job_queue import Queue
+from quorate.core.machine.job_queue import Queue, Stage, Waiter
 from quorate.core.machine.job_records import RECORD, decode, inline_value
-from quorate.core.machine.job_rows import RESULTS, JobRow, make_row, unset_options
+from quorate.core.machine.job_rows import (
+    RESULTS,
+    SUSPECT_AFTER_DEATHS,
+    JobRow,
+    make_row,
+    unset_options,
+)
 from quorate.core.machine.job_table import Found, JobTable, refundable_prefix
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
@@ -73,6 +84,8 @@ class Jobs:
         room = queue.rules.jobs_max - queue.depth - queue.failed
         at_us, rest = max(queue.last_us, now_ms * 1000 - 1), (*_NEW_FIELDS, revision)
         known: list[int] = []
+        stage = queue.stages.get(0)
+        may_offer = stage is not None and not stage.available  # older jobs go first
         for position, (id_, value, options) in enumerate(jobs):
             if table.find(queue, id_) is not None:
                 known.append(position)
@@ -85,6 +98,7 @@ class Jobs:
                 row = make_row((_NORMAL, at_us, *rest))
             else:
                 priority, delay_ms, expires_in_ms, key, carried = options
+                may_offer = may_offer and not expires_in_ms  # it could expire at a dead waiter
                 due_ms, expires_ms = (ms and now_ms + ms for ms in (delay_ms, expires_in_ms))
                 row = JobRow(
                     *(priority, at_us, carried, "waiting", due_ms),
@@ -94,10 +108,40 @@ class Jobs:
                 )
             table.write(queue, id_, None, row, value)
         queue.last_us = at_us
+        # A job needs an attempt to spare, because a crash before the confirmation is counted late.
+        if stage and may_offer and queue.rules.of_stage(0).tries > SUSPECT_AFTER_DEATHS:
+            self._offer(queue, stage, now_ms)
         table.end()
         if known and table.version() >= KNOWN_JOBS_VERSION:
             return [revision, refused, known]
         return [revision, refused]
+
+    def _offer(self, queue: Queue, stage: Stage, now_ms: int) -> None:
+        """Hand the ready jobs to the waiters in turn, up to one that must ask for them itself."""
+        for id_, waiter in list(stage.waiters.items()):
+            if not waiter.wanted:
+                if not self._unconfirmed(queue, waiter):
+                    del stage.waiters[id_]
+                continue
+            if not waiter.host or waiter.offered:
+                return
+            take = Take(*waiter.take, confirm=CONFIRM_ALL)
+            if offered := self._take_next(queue, stage, take, now_ms):
+                wanted = waiter.wanted - len(offered)
+                stage.wait(id_, Waiter(wanted, self._fx.revision, waiter.host, (), offered))
+            if len(offered) < waiter.wanted:
+                return
+
+    def _unconfirmed(self, queue: Queue, waiter: Waiter) -> list[str]:
+        """Return the jobs that are still on offer to a waiter."""
+        running = self._table.running
+        return [
+            id_
+            for id_ in waiter.offered
+            if (row := running.get((queue.name, id_)))
+            and row.token == waiter.revision
+            and row.is_unconfirmed
+        ]
 
     def deliver(self, command: list[Any]) -> Result:
         """[revision]"""
@@ -117,10 +161,19 @@ class Jobs:
 
     def exchange(self, command: list[Any]) -> Result:
         """[revision, the positions of the reports that came too late, the IDs that were taken]"""
-        _, _, name, now_ms, reports, take = command
+        _, _, name, now_ms, reports, take, *host = command
         table = self._table
-        revision, queue, lost = table.begin(), table.open(name, now_ms), list[int]()
-        rules = queue.rules
+        revision, queue = table.begin(), table.open(name, now_ms)
+        lost = self._report(queue, reports, now_ms)
+        taken = [] if take is None else self._take(queue, Take(*take), now_ms, *host)
+        table.end()
+        if (size_bytes := sum(map(len, taken))) > UNCOUNTED_RESULT_BYTES_MAX:
+            self._fx.carried_bytes += size_bytes
+        return [revision, lost, taken]
+
+    def _report(self, queue: Queue, reports: Sequence[Report], now_ms: int) -> list[int]:
+        """Apply reports, and return the positions of those that came too late."""
+        table, rules, revision, lost = self._table, queue.rules, self._fx.revision, list[int]()
         for position, (id_, token, verb, said) in enumerate(reports):
             found = table.find(queue, id_)
             if found is not None and (row := found[0]).accepts(token, verb):
@@ -133,14 +186,12 @@ class Jobs:
                 verb in RESULTS and not (found and token in found[0].accepted)
             ):
                 lost.append(position)
-        taken = [] if take is None else self._take(queue, Take(*take), now_ms)
-        table.end()
-        if (size_bytes := sum(map(len, taken))) > UNCOUNTED_RESULT_BYTES_MAX:
-            self._fx.carried_bytes += size_bytes
-        return [revision, lost, taken]
+        return lost
 
-    def _take(self, queue: Queue, take: Take, now_ms: int) -> list[str]:
+    def _take(self, queue: Queue, take: Take, now_ms: int, host: str = "") -> list[str]:
         table = self._table
+        if host and take.taker not in table.barred:  # a late copy does not know the newer offers
+            self._end_offer(queue, take, now_ms)
         if take.declared and take.count:
             self._restore(queue, take.declared)
         found = table.find(queue, take.id) if take.id else None
@@ -153,8 +204,26 @@ class Jobs:
             return []
         if take.id:
             return [take.id] if found and self._take_named(queue, found, take, now_ms) else []
-        stage, taken, missed = queue.stage(take.stage), list[str](), 0
-        count = take.count
+        stage = queue.stage(take.stage)
+        taken = self._take_next(queue, stage, take, now_ms)
+        if take.waiter:
+            wanted = take.count - len(taken)
+            rest = (take.stage, wanted, take.ttl_ms, take.taker, take.process) if host else ()
+            waiter = Waiter(wanted, self._fx.revision, host, rest)
+            stage.wait(take.waiter, waiter, is_overdue=take.mode == OVERDUE)
+        return taken
+
+    def _end_offer(self, queue: Queue, take: Take, now_ms: int) -> None:
+        """Confirm the jobs on offer to a waiter if it has received them, or else release them."""
+        waiter = queue.stage(take.stage).waiters.get(take.waiter)
+        if waiter is not None and (ids := self._unconfirmed(queue, waiter)):
+            verb = "extend" if take.revision >= waiter.revision else "release"
+            self._report(queue, [(id_, waiter.revision, verb, None) for id_ in ids], now_ms)
+        if take.mode == REPEATED:  # the waiter cannot know whether its take stands
+            queue.stage(take.stage).waiters.pop(take.waiter, None)
+
+    def _take_next(self, queue: Queue, stage: Stage, take: Take, now_ms: int) -> list[str]:
+        table, count, taken, missed = self._table, take.count, list[str](), 0
         counts_by_key = queue.rules.key_limit > 0 and table.version() >= KEY_ORDER_VERSION
         while len(taken) < count and missed < JOBS_SWEPT_MAX:
             if (next_id := queue.pick(stage, counts_by_key=counts_by_key)) is None:
@@ -166,9 +235,6 @@ class Jobs:
                 taken.append(id_)
             else:
                 missed += 1
-        if take.waiter:
-            is_overdue = take.mode == OVERDUE
-            stage.wait(take.waiter, count - len(taken), self._fx.revision, is_overdue=is_overdue)
         return taken
 
     def _take_named(self, queue: Queue, found: Found, take: Take, now_ms: int) -> bool:

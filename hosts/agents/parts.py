@@ -201,7 +201,7 @@ class Parts:
         self.run_index = RunIndex(world.group)
         self.runs = Runs(world, self.runs_here, self.schedules, self.directory, self.run_index)
         self.calls.runs = self.runs
-        self.jobs = Jobs(world.group)
+        self.jobs = Jobs(world.group, world.is_up)
         self.jobs_maintenance = Maintenance(world, self.jobs)
         self.job_outbox = JobOutbox(world, self.jobs)
         self.admissions = Admissions(world)

@@ -1,7 +1,8 @@
 """Gets jobs for the idle workers of one stage, and sends the reports of those that have finished.
 
 One request is in flight at a time. It carries all reports and asks for a job for each idle worker.
-Without reports, the feed asks only when it is its turn, so idle processes do not compete.
+Without reports, the feed asks only when it is its turn, so idle processes do not compete. If its
+terms accept offers, its turn can bring the jobs themselves, which its next request confirms.
 
 Invariant: a job that was taken reaches a worker or is handed back, also after a cancellation.
 """
@@ -19,11 +20,13 @@ from quorate.core.machine import job_commands
 from quorate.core.machine.job_commands import Take
 from quorate.core.machine.job_rows import DECLINED_MAX_S
 from quorate.hosts.queues.isolation import Isolation, Place
-from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source, size_of
+from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source, Turn, size_of
 
 T = TypeVar("T")
 LAST_CALL_S: Final = 1.0
-HEAD_START_S: Final = 0.1
+CONFIRM_S: Final = 0.1
+"""How long the confirmation of an offer waits for a report with which it can share a command."""
+HEAD_START_S: Final = 0.25
 """How long a feed whose worker could not read a job leaves new jobs to other processes."""
 
 
@@ -67,13 +70,19 @@ class Feed:
         self._has_ended = False
         self._is_listed = False
         """Whether the queue expects this feed to ask when its turn comes."""
+        self._confirming: asyncio.TimerHandle | None = None
+        """Set from an offer until the next request."""
+        self._is_confirmation_due = False
         self._head_start_until = 0.0
+        self._renew_waiter()
         self._task = self._loop.create_task(self._run(), name=f"queue {queue}")
         self._task.add_done_callback(self._end)  # in case it is cancelled before it starts
 
     async def next(self) -> Shown | None:
         """Wait for a job. Return None if this process may not start jobs now."""
         mine: asyncio.Future[Shown | None] = self._loop.create_future()
+        if not self._waiting:
+            self.wake()
         self._waiting[mine] = None
         try:
             return await mine
@@ -106,12 +115,14 @@ class Feed:
     async def _run(self) -> None:
         try:
             while self._unsent or self._wanted() or self._is_listed:
-                if self._unsent:
+                if self._unsent or self._is_confirmation_due:
                     await self._send_reports()
-                elif not self._waiting:
+                elif not self._waiting and not self._confirming:
                     await self._leave_list()
-                elif (mode := await self._wait_turn()) is not None and not self._unsent:
-                    await self._workers.spawn(self._exchange([], mode))
+                elif isinstance(turn := await self._wait_turn(), list):
+                    self._accept(turn)
+                elif turn is not None and not self._unsent:
+                    await self._workers.spawn(self._exchange([], turn))
         except Exception as error:
             self._fail(error)
         finally:
@@ -149,11 +160,13 @@ class Feed:
             self._waiting.clear()
         return min(len(self._waiting), job_commands.JOBS_MAX)
 
-    async def _wait_turn(self) -> int | None:
-        """Return the mode of the take when it is time to ask, or None after `wake`."""
+    async def _wait_turn(self) -> Turn | None:
+        """Wait for this feed's turn. Return None after `wake`."""
         source, terms = self._workers.source, self._terms
-        turn = asyncio.ensure_future(source.turn(self._queue, terms.stage, terms.waiter))
         woken = self._woken = self._loop.create_future()
+        if not self._waiting:
+            return await woken
+        turn = asyncio.ensure_future(source.turn(self._queue, terms.stage, terms.waiter))
         turn.add_done_callback(lambda _: woken.done() or woken.set_result(None))
         try:
             if not turn.done():
@@ -162,15 +175,32 @@ class Feed:
             is_done = not turn.cancel()
         if not is_done:
             return None
-        mode = turn.result()
-        if self._loop.time() < self._head_start_until:
+        result = turn.result()
+        if isinstance(result, int) and self._loop.time() < self._head_start_until:
             await asyncio.sleep(HEAD_START_S)
-        return mode
+        return result
+
+    def _accept(self, jobs: list[Shown]) -> None:
+        """Start offered jobs at once. Their confirmation follows."""
+        self._terms, self._is_listed = self._terms._replace(revision=jobs[0]["token"]), True
+        self._confirming = self._loop.call_later(CONFIRM_S, self._on_confirmation_due)
+        self._wanted()
+        self._hand_out(jobs, self._workers.isolation.enter(is_suspect=False))
+
+    def _on_confirmation_due(self) -> None:
+        self._is_confirmation_due = True
+        self.wake()
+
+    def _renew_waiter(self) -> None:
+        """Change the waiter's ID, so that a late request under the last one releases no offer."""
+        if self._terms.accepts_offers:
+            self._terms = self._terms.with_offers(self._workers.new_id())
 
     async def _leave_list(self) -> None:
         """Spare the others the wait for this feed's turn."""
         self._is_listed = False
         take = self._terms._replace(count=0, taker=self._workers.new_id())
+        self._renew_waiter()
         with suppress(QuorateError):
             await self._workers.send(CALL_S, self._queue, [], take)
 
@@ -199,6 +229,9 @@ class Feed:
         # A worker's next job starts only after its last report, so that a crash cannot blame both.
         workers, count = self._workers, 0 if sent and self._unsent else self._wanted()
         take = self._terms._replace(count=count, taker=workers.new_id(), mode=mode)
+        if self._confirming is not None:
+            self._confirming.cancel()
+            self._confirming, self._is_confirmation_due = None, False
         # The jobs are this process's from their take on, so a suspect must wait for them.
         coming = workers.isolation.enter(is_suspect=False) if take.process else None
         try:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
 from quorate.core.errors import JobLost, NotCommitted, NotFound, QuorateError, Refused, UsageError
 from quorate.core.machine import job_commands
-from quorate.core.machine.commands import JOBS_VERSION
+from quorate.core.machine.commands import JOBS_VERSION, OFFERS_VERSION
 from quorate.core.machine.job_checks import check_carried
 from quorate.core.machine.job_commands import OUTBOX, Cursor, NewJob, Options, Take, outbox_key
 from quorate.core.machine.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
@@ -22,6 +22,7 @@ from quorate.core.pages import Budget
 from quorate.hosts.model.stored import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.batches import Batches
+from quorate.hosts.queues.offers import Offers
 from quorate.hosts.queues.old_workers import OldWorkers
 from quorate.hosts.queues.old_writes import JobsMoved, OldWrites
 from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, size_of
@@ -49,19 +50,18 @@ NotAdded = Shown | Literal["full"]
 class Jobs:
     """The job operations of one host. The `left_s` argument of a method is its timeout."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: Group, is_up: Callable[[str], bool]) -> None:
         self._group = group
         self._new = Writes(group)
         self._old = OldWrites(group)
-        self._waits = Waits(
-            group, lambda queue, stage, waiter: self.writes.turn(queue, stage, waiter)
-        )
+        self._offers = Offers(group, is_up)
+        self._waits = Waits(group, self._ask_turn, self._offers)
         self._is_switched = False
         """Whether the waiting callers have been told that the job commands are in use."""
         self._puts = Batches(group.own_loop, self._send_puts)
         self._reports = Batches(group.own_loop, self._send_reports)
         self._gathered: dict[str, Any] | None = None
-        self.turn = self._waits.turn
+        self.turn: Callable[[str, int, int], Awaitable[Any]] = self._waits.turn
         self.workers = Workers(group, self, group.suspects)
         self.old_workers = OldWorkers(group, self.workers)
 
@@ -135,7 +135,7 @@ class Jobs:
 
     def on_stalled(self) -> None:
         """Let the workers wait while the host is stalled, and continue when it has recovered."""
-        self._waits.on_everything_changed()
+        self._waits.on_stalled()
 
     def stop(self, failure: QuorateError | None) -> None:
         """End all waits. The group must stop in the same iteration of the event loop."""
@@ -189,6 +189,7 @@ class Jobs:
         for _, given in puts:
             if given and given is not last:
                 declared, last = declared | unset_options(given, declared), given
+        self._offers.withdraw_unreachable(queue)
         refused, known = await self._write(
             left_s, lambda by, s: by.put(s, queue, jobs, declared or None)
         )
@@ -207,9 +208,32 @@ class Jobs:
 
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
         """Move jobs from the outbox into their queue, as far as it has room."""
+        self._offers.withdraw_unreachable(queue)
         await self._write(left_s, lambda writes, s: writes.deliver(s, queue, jobs))
 
     # --- taking and finishing ---------------------------------------------------------------------
+
+    def _ask_turn(self, queue: str, stage: int, id_: int) -> tuple[float | None, Any]:
+        """See `waits.AskTurn`."""
+        stored = self._group.machine.jobs
+        waiter = stored.waiters(queue, stage).get(id_)
+        if waiter is None or not waiter.host:
+            return self.writes.turn(queue, stage, id_)
+        if waiter.host != self._offers.host:  # the client has come from another host
+            return 0, job_commands.FIRST
+        if not waiter.offered or not self._offers.claim(id_, waiter):
+            return stored.turn(queue, stage, id_)
+        on, now_ms = stored.rules(queue).of_stage(stage).on, self._group.time.now_ms()
+        # A host that is catching up does not know whether an old offer has expired since.
+        jobs = [
+            self._shown(queue, job, *found) | {"on": on}
+            for job in waiter.offered
+            if (found := stored.get(queue, job))
+            and (row := found[0]).status == "running"
+            and row.token == waiter.revision
+            and now_ms < row.renewed_ms + row.ttl_ms / 3
+        ]
+        return 0, jobs or job_commands.FIRST
 
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
@@ -220,7 +244,16 @@ class Jobs:
             Unavailable: Repeat the call with the take's mode `REPEATED`, because it may have
                 succeeded.
         """
-        if self._group.stalled and reports and take and take.mode != job_commands.REPEATED:
+        host = ""
+        if take and take.accepts_offers and self._group.versions.may_use(OFFERS_VERSION):
+            host = self._offers.host
+            self._offers.on_present(take.waiter)
+        if (
+            self._group.stalled
+            and (reports or host)
+            and take
+            and take.mode != job_commands.REPEATED
+        ):
             take = take._replace(count=0)
 
         async def write(writes: Writes, left_s: float) -> Sequence[str]:
@@ -231,7 +264,7 @@ class Jobs:
                 ids = self._old.unsure[take.taker]
                 named: list[Report] = [(id_, 0, "extend", None) for id_ in ids]
                 await writes.exchange(left_s, queue, named, None)
-            return (await writes.exchange(left_s, queue, reports, sent))[1]
+            return (await writes.exchange(left_s, queue, reports, sent, host))[1]
 
         ids = await self._write(left_s, write)
         if take is None or not ids:

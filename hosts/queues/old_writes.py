@@ -127,7 +127,12 @@ class OldWrites(Writes):
         return counted(machine, queue, "left") + machine.jobs.rules(queue).jobs_max
 
     async def exchange(
-        self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
+        self,
+        left_s: float,
+        queue: str,
+        reports: Sequence[Report],
+        take: Take | None,
+        host: str = "",
     ) -> tuple[Sequence[int], Sequence[str]]:
         commands.validate(job_commands.exchange(queue, 0, reports, take))
         left = self._deadline(left_s)

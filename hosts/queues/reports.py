@@ -19,6 +19,8 @@ Hosts of this release add the key, if any, and the `on` of the job's `Rules`. Fo
 has died before they add deaths, is_suspect and revision."""
 Report = tuple[str, int, Verb, Any]
 """The job's ID, its token, the verb, and what comes with the verb."""
+Turn = int | list[Shown]
+"""The mode of the take that a waiter should send, or the jobs that a put has offered to it."""
 ITEM_BYTES: Final = 2400
 """An upper bound on the size of a report without its result."""
 
@@ -38,7 +40,7 @@ class How(NamedTuple):
 class Source(Protocol):
     """The part of `Jobs` that workers use, on this host or through a client."""
 
-    def turn(self, queue: str, stage: int, waiter: int) -> Awaitable[int]: ...
+    def turn(self, queue: str, stage: int, waiter: int) -> Awaitable[Turn]: ...
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> list[Shown]: ...

@@ -13,18 +13,21 @@ from typing import TYPE_CHECKING, Any
 from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, Stopped
 from quorate.core.machine import job_commands
+from quorate.hosts.queues.offers import Offers
+from quorate.hosts.queues.reports import Turn
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
 
 AskTurn = Callable[[str, int, int], tuple[float | None, Any]]
-"""(queue, stage, waiter) -> (seconds to wait or None, a mark that changes with every take)"""
+"""(queue, stage, waiter) -> (seconds to wait or None, a mark that changes with every take). After
+0 seconds, the second item is the `Turn` instead."""
 
 
 @dataclass(eq=False, slots=True)
 class _Turn:
     asked: tuple[str, int, int]
-    future: asyncio.Future[int]
+    future: asyncio.Future[Turn]
     mark: Any = None
     timer: Timer | None = None
 
@@ -37,8 +40,8 @@ class _Turn:
 class Waits:
     """The waiting callers of one host."""
 
-    def __init__(self, group: Group, ask_turn: AskTurn) -> None:
-        self._group, self._ask_turn = group, ask_turn
+    def __init__(self, group: Group, ask_turn: AskTurn, offers: Offers) -> None:
+        self._group, self._ask_turn, self._offers = group, ask_turn, offers
         self._ends: dict[tuple[str, str], list[asyncio.Future[None]]] = {}
         self._turns: dict[str, dict[_Turn, None]] = {}
 
@@ -58,9 +61,10 @@ class Waits:
                 del self._ends[key]
             raise
 
-    def turn(self, queue: str, stage: int, waiter: int) -> asyncio.Future[int]:
-        """Return a future for the mode of the take that `waiter` should send. Raises `Stopped`."""
+    def turn(self, queue: str, stage: int, waiter: int) -> asyncio.Future[Turn]:
+        """Return a future for the next `Turn` of `waiter`. Raises `Stopped`."""
         self._group.check_running()
+        self._offers.on_present(waiter)
         turn = _Turn((queue, stage, waiter), self._group.own_loop.create_future())
         self._check(turn)
         if not turn.future.done():
@@ -74,6 +78,8 @@ class Waits:
         del turns[turn]
         if not turns:
             del self._turns[turn.asked[0]]
+        if turn.future.cancelled() and not self._group.stopped:
+            self._offers.on_absent(*turn.asked)
 
     def _check(self, turn: _Turn) -> None:
         if turn.future.done():
@@ -83,7 +89,7 @@ class Waits:
             return
         wait_s, mark = self._ask_turn(*turn.asked)
         if wait_s == 0:
-            turn.future.set_result(job_commands.FIRST)
+            turn.future.set_result(mark)
         elif wait_s is None:
             turn.stop_timer()
         elif turn.timer is None or mark != turn.mark:
@@ -111,6 +117,13 @@ class Waits:
         for queue, id_ in self._ends:
             changed.setdefault(queue, []).append(id_)
         self.on_changed(changed)
+
+    def on_stalled(self) -> None:
+        if self._group.stalled:
+            for turns in self._turns.values():
+                for turn in turns:
+                    self._offers.withdraw(*turn.asked)
+        self.on_everything_changed()
 
     def stop(self, failure: QuorateError | None) -> None:
         for turns in self._turns.values():

@@ -162,7 +162,7 @@ class Worker:
     async def _serve(self, number: int, stage: Stage) -> None:
         me, workers, queue = asyncio.current_task(), self._workers, self._home.name
         assert me is not None
-        terms = workers.terms(number, self._limits.ttl_s)
+        terms = workers.terms(number, self._limits.ttl_s).with_offers(0)
         alone_s = max(ALONE_S, self._limits.timeout_s or 0)
         reported: asyncio.Future[None] | None = None
         try:

@@ -80,10 +80,15 @@ class Writes:
         await self._propose(left_s, command, COMMAND_BYTES + sum(map(size_of_job, jobs)))
 
     async def exchange(
-        self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
+        self,
+        left_s: float,
+        queue: str,
+        reports: Sequence[Report],
+        take: Take | None,
+        host: str = "",
     ) -> tuple[Sequence[int], Sequence[str]]:
         """Return the positions of the reports that came too late, and the IDs of the jobs taken."""
-        command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take)
+        command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take, host)
         size_bytes = _size_of_command(take.declared if take else None) + sum(map(size_of, reports))
         large = {
             at: said
@@ -103,7 +108,7 @@ class Writes:
                     (one[0], 0, "extend", None) if at in large else one
                     for at, one in enumerate(reports)
                 ]
-                return await self.exchange(left_s, queue, rest, take)
+                return await self.exchange(left_s, queue, rest, take, host)
             _, lost, taken = results.raise_for(answer, "a job")
         late: set[int] = set(lost)
         self.reported.update(report[2] for at, report in enumerate(reports) if at not in late)

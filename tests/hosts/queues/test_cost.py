@@ -37,22 +37,28 @@ async def working(hosts, concurrency):
             for name, host in cluster.hosts.items()
         }
         await (await cluster.hosts["a"].queue("q").put(0))
+        done.clear()
         await pause(1)
         with patch.object(Writes, "_propose", autospec=True, side_effect=Writes._propose) as sent:
-            yield cluster, done, sent
-        for worker in workers.values():
-            worker.cancel()
-        await asyncio.gather(*workers.values(), return_exceptions=True)
+            try:
+                yield cluster, done, sent
+            finally:
+                for worker in workers.values():
+                    worker.cancel()
+                await asyncio.gather(*workers.values(), return_exceptions=True)
 
 
-@pytest.mark.parametrize("hosts", [1, 7])
-def test_a_job_is_three_commands_and_idle_hosts_take_turns(hosts):
+@pytest.mark.parametrize(("hosts", "concurrency"), [(1, 1), (3, 4), (5, 1)])
+def test_a_job_is_two_entries_and_idle_hosts_take_turns(hosts, concurrency):
     async def scenario():
-        async with working(hosts, 4) as (cluster, done, sent):
-            for number in range(2 * hosts):
-                assert await (await cluster.hosts["a"].queue("q").put(number)) == number
-            assert sent.call_count == 3 * 2 * hosts
-            assert len(done) == hosts and max(done.values()) <= 3
+        async with working(hosts, concurrency) as (cluster, done, sent):
+            leader = await cluster.leader()
+            before = leader.machine.applied_index
+            for number, host in enumerate([*cluster.hosts.values()] * 4):
+                assert await (await host.queue("q").put(number)) == number
+            assert sent.call_count == 2 * 4 * hosts
+            assert leader.machine.applied_index - before <= 2 * 4 * hosts + 1  # a tick of the time
+            assert done == dict.fromkeys(cluster.hosts, 4)
 
     run_scenario(scenario())
 
@@ -86,15 +92,18 @@ def test_waiting_workers_and_callers_do_nothing():
     run_scenario(scenario())
 
 
-def test_a_dead_idle_host_delays_one_job_and_costs_no_attempt():
+def test_a_frozen_idle_host_delays_one_called_job_and_costs_no_attempt():
     async def scenario():
         async with working(3, 1) as (cluster, _, _):
             leader, delays = await cluster.leader(), []
-            await cluster.kill(next(name for name in cluster.hosts if name != leader.id))
+            await (await leader.queue("q", retry=1).put(0))  # such a queue makes no offers
+            frozen = cluster.world.machines[max(set(cluster.hosts) - {leader.id})]
+            frozen.pause()
             for number in range(6):
                 began = now()
                 await (await leader.queue("q").put(number))
                 delays.append(now() - began)
+            frozen.resume()
             assert max(delays) < 0.5 and sum(delay > 0.09 for delay in delays) == 1
             assert (await leader.queue("q").describe())["failures_total"] == 0
 
