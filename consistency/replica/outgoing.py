@@ -12,6 +12,7 @@ number of hosts. A peer that sends a probe is waiting for something, and is exem
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -34,6 +35,7 @@ NOTICE_WAIT_S = 0.01
 """How long notices wait when their rate limit is reached."""
 ROUTED_RECORDS_MAX = 256
 """A longer backlog of records, as after a restart, is pushed to all peers without being split."""
+_position = attrgetter("position")
 
 
 @dataclass(slots=True)
@@ -85,9 +87,11 @@ def message(kind: str, **parts: Any) -> dict[str, Any]:
     return {"type": "st", "k": kind, **parts}
 
 
-def _notice(first: OwnRecord, last: OwnRecord, stamp_max: int) -> tuple[OwnRecord, bytes]:
-    """Return a record that spans `first` to `last`, and its body without updates."""
-    batch = batches.Batch(last.actor, first.prev, last.upto, stamp_max, [])
+def _span(
+    first: OwnRecord, last: OwnRecord, stamp_max: int, updates: list[batches.Update]
+) -> tuple[OwnRecord, bytes]:
+    """Return a record that spans `first` to `last`, and its body with only these updates."""
+    batch = batches.Batch(last.actor, first.prev, last.upto, stamp_max, updates)
     return last._replace(prev=first.prev), batches.encode_batch(batch)
 
 
@@ -113,6 +117,11 @@ class Outgoing:
         """Log position up to which `Peer.needed` accounts for the records."""
         self._notices, self._notices_at = float(config.notices_burst), now()
         """The notices that may be sent, and the time at which that was computed."""
+        self._scan_at = 0.0
+        """While the limit holds notices back, when `pump` next visits all peers."""
+        self._urgent: dict[str, Peer] = {}
+        """The peers that it visits until then: those that are hurried or lack updates."""
+        self._rescanning: dict[str, Peer] = {}
         self.rescan_fields: Callable[[], dict[str, Any]] = dict
         """Returns further fields for the message that ends a rescan."""
         self._times_ms = times_ms
@@ -150,7 +159,7 @@ class Outgoing:
         peer.last_notified = self._now()
         peer.sent = 0
         peer.needed = self._log.own[-1].position if self._log.own else 0
-        peer.hold_until = 0.0
+        peer.hold_until, self._urgent[peer.host] = 0.0, peer
         for record in self._log.own:
             if record.upto > peer.came(record.actor):
                 break
@@ -177,7 +186,7 @@ class Outgoing:
         peer = self.peers.get(host)
         if peer is None or self.routes is None:
             return False
-        peer.hurried_until = self._now() + HURRY_S
+        peer.hurried_until, self._urgent[host] = self._now() + HURRY_S, peer
         return peer.sent < self._routed
 
     def pump(self, synced_position: int) -> bool:
@@ -196,7 +205,8 @@ class Outgoing:
         now, routed = self._now(), self._routed
         silent_since = now - self._config.silence_s
         waiting: list[Peer] = []
-        for peer in self.peers.values():
+        scans_all, urgent, self._urgent = now >= self._scan_at, self._urgent, {}
+        for peer in (self.peers if scans_all else urgent).values():
             if not peer.greeted:
                 continue
             if (
@@ -204,10 +214,14 @@ class Outgoing:
                 or now < peer.hurried_until
                 or (peer.last_notified < silent_since and peer.unacked)
             ):
+                self._urgent[peer.host] = peer
                 self._pump(peer, synced_position)
             elif peer.sent < routed:
                 waiting.append(peer)
+        if not scans_all:
+            return True
         if waiting and not self._send_notices(waiting, synced_position):
+            self._scan_at = now + 0.9 * NOTICE_WAIT_S  # the caller's timer may be a little early
             return True
         self.routes.clear()
         return False
@@ -226,7 +240,7 @@ class Outgoing:
                 hosts = routes.add(record.position, self._body(record)).bodies
             for host in hosts:
                 if (peer := self.peers.get(host)) is not None:
-                    peer.needed = max(peer.needed, record.position)
+                    peer.needed, self._urgent[host] = max(peer.needed, record.position), peer
             self._routed = record.position
 
     def _send_notices(self, waiting: list[Peer], synced_position: int) -> bool:
@@ -307,27 +321,38 @@ class Outgoing:
     def _unsent(self, peer: Peer) -> Iterator[tuple[OwnRecord, bytes | None]]:
         """Yield the records after the peer's cursor, with their bodies if they have a route.
 
-        Consecutive records without updates for the peer are joined into one notice.
+        Consecutive records without updates for the peer are joined with the next one that has any,
+        or else into one notice.
         """
         kept = {} if self.routes is None else self.routes.kept
         first = last = None
         stamp_max = 0
         for record in islice(self._log.own, self._first_after(peer.sent), None):
             route = kept.get(record.position)
-            empty = route is not None and peer.host not in route.bodies
             if (
                 first
                 and last
-                and not (empty and record.actor == last.actor and record.prev == last.upto)
+                and not (route and record.actor == last.actor and record.prev == last.upto)
             ):
-                yield _notice(first, last, stamp_max)
+                yield _span(first, last, stamp_max, [])
                 first, stamp_max = None, 0
-            if route is None or not empty:
-                yield record, route and route.bodies[peer.host]
-            else:
-                first, last, stamp_max = first or record, record, max(stamp_max, route.stamp_max)
+            if route is None:
+                yield record, None
+                continue
+            if route.stamp_max > stamp_max:
+                stamp_max = route.stamp_max
+            if peer.host not in route.bodies:
+                first, last = first or record, record
+                continue
+            body = route.bodies[peer.host]
+            yield (
+                _span(first, record, stamp_max, batches.updates_of(body))
+                if first
+                else (record, body)
+            )
+            first, stamp_max = None, 0
         if first and last:
-            yield _notice(first, last, stamp_max)
+            yield _span(first, last, stamp_max, [])
 
     def _has(self, peer: Peer, actor: int, records: list[OwnRecord]) -> int:
         """Return the actor's last sequence number that the peer has or is being sent."""
@@ -348,13 +373,7 @@ class Outgoing:
 
     def _first_after(self, position: int) -> int:
         """Return the index in `log.own` of the first record after `position`."""
-        own = self._log.own
-        if not own or not position or own[0].position > position:
-            return 0
-        at = len(own)
-        while at and own[at - 1].position > position:
-            at -= 1
-        return at
+        return bisect_right(self._log.own, position, key=_position) if position else 0
 
     def body_for(self, host: str, record: OwnRecord) -> bytes:
         """Return the record's bytes, without the updates of keys that the peer does not own."""
@@ -377,13 +396,15 @@ class Outgoing:
         peer, own = self.peer(host), self._log.own
         if peer.rescan is None or peer.rescan[0] != epoch:
             first, last = (own[0].position, own[-1].position) if own else (1, 0)
-            peer.rescan = (epoch, first, last)
+            peer.rescan, self._rescanning[host] = (epoch, first, last), peer
 
     def pump_rescans(self, synced_position: int) -> bool:
         """Send the next message of each rescan. Return True if there is more to send."""
         more = False
-        for peer in self.peers.values():
-            if peer.rescan is not None and peer.greeted:
+        for peer in list(self._rescanning.values()):
+            if peer.rescan is None:
+                del self._rescanning[peer.host]
+            elif peer.greeted:
                 more |= self._pump_rescan(peer, peer.rescan, synced_position)
         return more
 

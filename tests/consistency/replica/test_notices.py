@@ -57,7 +57,7 @@ def test_an_update_costs_the_same_with_any_number_of_hosts(
 ) -> None:
     pushes, decoded = work_per_update(count, monkeypatch)
     assert pushes < 5  # three owners, and a share of the notices
-    assert decoded < 9  # once by the writer, an update and a notice by each owner, and that share
+    assert decoded < 6  # once by the writer and by each owner, and that share
 
 
 def test_the_count_finds_notices_without_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
