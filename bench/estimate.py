@@ -12,8 +12,8 @@ START_S = 3.0
 """Time to start and stop three processes."""
 LOADS = 5
 CASES = 20
-HEADLINE_WINDOWS = 21
-SIMULATED_S_PER_HOST = 1.0
+HEADLINE_WINDOWS = 16
+SIMULATED_S_PER_HOST = 1.5
 WINDOWS_ELSEWHERE = 12
 """The number of windows assumed for a benchmark that has no formula here."""
 AGENT_CASES = 10
@@ -47,7 +47,7 @@ def seconds_of(plan: Plan, question: str, systems: int) -> float:
     window_s = plan.seconds + plan.warmup_s
     each_s = systems * plan.repetitions
     sums = {
-        "headline": plan.repetitions * (4 * START_S + HEADLINE_WINDOWS * (plan.seconds + 0.5)),
+        "headline": 4 * START_S + plan.repetitions * HEADLINE_WINDOWS * window_s,
         "waiting": 2 * (START_S + 7 * min(1.0, plan.seconds)) + max(plan.simulated_hosts) / 2,
         "scaling": sum(plan.simulated_hosts) * SIMULATED_S_PER_HOST,
         "writes": each_s * (START_S + LOADS * window_s),
@@ -70,7 +70,7 @@ def seconds_of(plan: Plan, question: str, systems: int) -> float:
         "agents_calls": each_s * (START_S + AGENT_CASES * window_s),
         "agents_state": each_s * (START_S + AGENT_CASES * window_s),
         "agents_runs": each_s * (START_S + AGENT_CASES * window_s),
-        "langgraph": systems * (2 * START_S + 2 * plan.repetitions * plan.seconds),
+        "langgraph": systems * (2 * START_S + 2 * plan.pairs * plan.burst_s),
         "agents_delivery": plan.repetitions * (START_S + DELIVERY_CASES * window_s),
     }
     return sums.get(question, START_S + WINDOWS_ELSEWHERE * window_s)

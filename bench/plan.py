@@ -1,11 +1,14 @@
 """The durations and sizes of a benchmark run.
 
-Published results use `FULL`. `QUICK` checks that everything runs and gives rough numbers.
+`FULL` is the default, and `PUBLISHED` is shorter. `QUICK` checks that everything runs and gives
+rough numbers.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+
+BURST_MAX_S = 0.4
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +60,12 @@ class Plan:
     idle_clients: int
     sleeping_runs: int
     simulated_hosts: tuple[int, ...]
+    simulated_with_learners: tuple[int, int]
+    """One more simulated cluster: its hosts, and how many of them are learners."""
+    simulated_group_hosts_max: int
+    """The largest simulated cluster that also runs the operations of the Raft group."""
     simulated_rounds: int
-    """How many operations each caller of a simulated host performs in a row."""
+    """The number of bursts of each simulated cluster."""
     slow_peers: bool
     """Whether to include peers that take half a minute to start."""
 
@@ -66,6 +73,16 @@ class Plan:
     def brief(self) -> dict[str, float]:
         """The window and warm-up of a short load, as command fields."""
         return {"seconds": self.brief_s, "warmup_s": min(self.warmup_s, self.brief_s / 2)}
+
+    @property
+    def pairs(self) -> int:
+        """The number of rounds in a paired comparison."""
+        return 3 * self.repetitions
+
+    @property
+    def burst_s(self) -> float:
+        """The window of one side in one such round."""
+        return min(self.seconds, BURST_MAX_S)
 
     def changed(self, *, seconds: float | None, repetitions: int | None) -> Plan:
         """Return this plan with the command line's overrides."""
@@ -119,8 +136,20 @@ FULL = Plan(
     idle_clients=500,
     sleeping_runs=10_000,
     simulated_hosts=(3, 9, 27, 64),
+    simulated_with_learners=(27, 22),
+    simulated_group_hosts_max=64,
     simulated_rounds=5,
     slow_peers=True,
+)
+PUBLISHED = replace(
+    FULL,
+    mode="published",
+    seconds=1.0,
+    kills=10,
+    agent_kills=2,
+    agent_drains=0,
+    overload_factors=(2, 10),
+    simulated_group_hosts_max=27,
 )
 QUICK = Plan(
     mode="quick",
@@ -158,6 +187,8 @@ QUICK = Plan(
     idle_clients=20,
     sleeping_runs=200,
     simulated_hosts=(3, 5),
+    simulated_with_learners=(5, 2),
+    simulated_group_hosts_max=5,
     simulated_rounds=1,
     slow_peers=False,
 )

@@ -11,6 +11,7 @@ import contextlib
 import dataclasses
 import os
 import random
+import selectors
 import shutil
 import signal
 import subprocess
@@ -104,6 +105,11 @@ def until_interrupted(
         return runner.run(main())
 
 
+def precise_loop() -> asyncio.AbstractEventLoop:
+    """Return an event loop for relays, whose delays epoll would round up to whole milliseconds."""
+    return asyncio.SelectorEventLoop(selectors.SelectSelector())
+
+
 def exit_code(result: dict[str, Any]) -> int:
     """Return 130 if the run was interrupted, 1 if a benchmark failed, and otherwise 0."""
     return INTERRUPTED if result["interrupted"] else 1 if result["failed"] else 0
@@ -127,12 +133,14 @@ def _possible(
 
 async def _ask_all(context: Context, asks: Mapping[str, Ask], result: dict[str, Any]) -> None:
     for question, ask in asks.items():
+        began = time.monotonic()
         try:
             async with asyncio.timeout(QUESTION_WITHIN_S):
                 await ask(context)
         except Exception as error:
             result["failed"][question] = f"{type(error).__name__}: {error}"
             context.say(f"{question} FAILED: {type(error).__name__}: {error}")
+        result.setdefault("seconds_each", {})[question] = round(time.monotonic() - began)
 
 
 async def _systems_here(

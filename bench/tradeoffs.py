@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import argparse
-import asyncio
 import dataclasses
 import functools
 import math
-import selectors
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
@@ -19,7 +17,7 @@ from quorate.bench.questions.tradeoffs import Settings, ask
 from quorate.bench.report import tradeoffs as report
 from quorate.bench.report.blocks import as_text
 from quorate.bench.report.document import was_busy
-from quorate.bench.runner import QUESTION_WITHIN_S, exit_code, run, until_interrupted
+from quorate.bench.runner import QUESTION_WITHIN_S, exit_code, precise_loop, run, until_interrupted
 
 NAME = "tradeoffs"
 
@@ -123,10 +121,7 @@ def main(options: argparse.Namespace, say: Callable[[str], None]) -> int:
         say=say,
         asks={NAME: functools.partial(ask, settings)},
     )
-    # The relays run on this loop, and epoll would round their delays up to whole milliseconds.
-    result = until_interrupted(
-        running, lambda: asyncio.SelectorEventLoop(selectors.SelectSelector())
-    )
+    result = until_interrupted(running, precise_loop)
     if NAME in result["results"]:
         _show(result, options.out, say, as_json=options.json)
     elif result["interrupted"]:

@@ -14,9 +14,10 @@ from typing import Final
 ALIASES: Final = {
     "quorate.bench.agent_profile": "quorate.bench.tools.agent_profile",
     "quorate.bench.backup": "quorate.bench.tools.backup",
-    "quorate.bench.front_page": "quorate.bench.report.page",
-    "quorate.bench.page": "quorate.bench.report.page",
+    "quorate.bench.front_page": "quorate.bench.report.publish",
+    "quorate.bench.page": "quorate.bench.report.publish",
     "quorate.bench.profile": "quorate.bench.tools.profile",
+    "quorate.bench.report.page": "quorate.bench.report.publish",
     "quorate.bench.store_profile": "quorate.bench.tools.store_profile",
     "quorate.bench.wire": "quorate.bench.tools.wire",
     "quorate.chaos.lab.client": "quorate.chaos.live.lab.client",

@@ -1,31 +1,29 @@
-"""`make bench-guard`: a performance regression check for writes, jobs and steps.
+"""`make bench-guard`: a performance regression check for writes, jobs, steps and tasks.
 
-Counts and CPU ratios are compared with a file of expected values. Each one is held, broken or
+Counts are compared with a file of expected values. Each one is held, broken or
 unknown. Counts are unknown on a Python version that the file lacks, and unknown is not a pass. The
 exit code is 0 if all held, 1 if any is broken, and otherwise 3 if any is unknown.
 
 After an intended change, update the file with `python -m quorate.bench.guard --renew`. To
-test the guard itself, `--plant python` adds 20% more steps per write, and `--plant c` 20% more time
-in C.
+test the guard itself, `--plant python` adds 20% more steps per write.
 """
 
 from __future__ import annotations
 
 import argparse
+import asyncio
 import json
 import math
 import sys
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from statistics import median
 from typing import Any, Literal, cast
 
+from quorate.bench.guard import tasks
 from quorate.bench.guard.count import count, python_version
 from quorate.bench.guard.operations import count_operations
-from quorate.bench.guard.ratios import ratios
 from quorate.bench.report.blocks import Table
 from quorate.bench.report.columns import small
 from quorate.bench.results_file import NotWritten, WrongResult, put_in_place
@@ -36,11 +34,8 @@ STEPS_LIMIT_PERCENT = 3.0
 """Steps and calls are deterministic. This margin allows for small code changes."""
 COUNTS_LIMIT_PERCENT = 1.0
 """The margin for encodes, tasks, frames, bytes and commits."""
-RATIO_LIMIT_PERCENT = 15.0
-RATIO_TRIES = 3
-"""A ratio above its limit is measured again, because noise only adds time."""
-RENEW_RUNS = 5
-"""The expected ratio is a median, because one lucky measurement would cause false alarms."""
+TASK_LIMIT_PERCENT = 20.0
+"""The margin for counts from real processes. It is less than one more call or entry."""
 INJECTED_PERCENT = 20.0
 STEPS_PER_SPIN = 3
 INJECTED_ON = "steps of the interpreter, 64 at once"
@@ -64,8 +59,8 @@ class Finding:
 
 def limit_percent(name: str) -> float:
     """Return how far a metric may rise, in percent."""
-    if name.startswith("processor time"):
-        return RATIO_LIMIT_PERCENT
+    if name.endswith(tasks.NAME):
+        return TASK_LIMIT_PERCENT
     is_steps = name.startswith(("steps", "calls"))
     return STEPS_LIMIT_PERCENT if is_steps else COUNTS_LIMIT_PERCENT
 
@@ -118,23 +113,6 @@ def table(findings: list[Finding]) -> Table:
     )
 
 
-def least(
-    measure: Callable[[], dict[str, float]], expected: Mapping[str, float]
-) -> dict[str, float]:
-    """Return the minimum of up to `RATIO_TRIES` measurements.
-
-    Stop as soon as the limits hold. A measurement that times out is ignored.
-    """
-    best: dict[str, float] = {}
-    for _ in range(RATIO_TRIES):
-        with suppress(TimeoutError):
-            for name, value in measure().items():
-                best[name] = min(value, best.get(name, math.inf))
-        if exit_code(evaluate(expected, best)) == 0:
-            break
-    return best
-
-
 def read(path: Path) -> dict[str, Any]:
     """Read the file of expected values. Raises `WrongResult`."""
     try:
@@ -147,19 +125,13 @@ def read(path: Path) -> dict[str, Any]:
     return cast(dict[str, Any], found)
 
 
-def renewed(
-    before: dict[str, Any] | None,
-    version: str,
-    counts: dict[str, float],
-    measured: dict[str, float],
-) -> str:
+def renewed(before: dict[str, Any] | None, version: str, counts: dict[str, float]) -> str:
     """Return the new file contents, keeping the counts of other Python versions."""
     kept: dict[str, dict[str, float]] = {} if before is None else before["counts"]
     document: dict[str, Any] = {
         "schema": SCHEMA,
         "command": "python -m quorate.bench.guard --renew",
         "counts": dict(sorted({**kept, version: counts}.items())),
-        "ratios": measured,
     }
     return json.dumps(document, indent=1) + "\n"
 
@@ -175,21 +147,23 @@ def spin(steps: float) -> Callable[[], object]:
     return burn
 
 
+def count_all(extra: Callable[[], object] | None = None) -> dict[str, float]:
+    """Return every count. `extra` runs with each strong write, to inject a slowdown."""
+    return count(extra) | count_operations() | asyncio.run(tasks.count_task())
+
+
 def main(arguments: list[str] | None = None) -> int:
     """Run the guard; returns the exit code, 2 for a file of expectations that cannot be used."""
     parser = argparse.ArgumentParser("python -m quorate.bench.guard")
     parser.add_argument("--renew", action="store_true", help="save the results as expected values")
-    parser.add_argument("--plant", choices=("python", "c"), help="self-test: slow writes down")
+    parser.add_argument("--plant", choices=("python",), help="self-test: slow writes down")
     parser.add_argument("--expected", type=Path, default=EXPECTED, metavar="FILE")
     options = parser.parse_args(arguments)
     began, version = time.monotonic(), python_version()
     try:
         before = read(options.expected) if options.expected.exists() or not options.renew else None
         if options.renew:
-            runs = [ratios() for _ in range(RENEW_RUNS)]
-            measured = {name: median(run[name] for run in runs) for name in runs[0]}
-            counts = count() | count_operations()
-            put_in_place(options.expected, renewed(before, version, counts, measured))
+            put_in_place(options.expected, renewed(before, version, count_all()))
             print(f"{options.expected} is renewed for {version}")
             return 0
     except (WrongResult, NotWritten) as error:
@@ -197,12 +171,8 @@ def main(arguments: list[str] | None = None) -> int:
         return 2
     assert before is not None
     expected: dict[str, float] = before["counts"].get(version, {})
-    wanted: dict[str, float] = before["ratios"]
     more = expected.get(INJECTED_ON, 0.0) * INJECTED_PERCENT / 100
-    counts = count(spin(more) if options.plant == "python" else None) | count_operations()
-    findings = evaluate(expected, counts)
-    extra_percent = INJECTED_PERCENT if options.plant == "c" else 0.0
-    findings += evaluate(wanted, least(lambda: ratios(extra_percent), wanted))
+    findings = evaluate(expected, count_all(spin(more) if options.plant else None))
     print(table(findings).text())
     code = exit_code(findings)
     text = {

@@ -1,7 +1,7 @@
 """Counts the interpreter steps, calls, encodes, frames and commits of one strong write.
 
 The counts are deterministic for a given Python and code, even on a busy machine. They exclude work
-in C (cbor2, hashes, copies), which `guard_ratios` measures.
+in C (cbor2, hashes, copies), which `tools.commits` covers.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ def count_operation(operation: str) -> dict[str, float]:
             perform(cluster, operation, callers_max, 2)
         for callers, rounds in SHAPES:
             cluster.advance(SETTLE_S)
-            before, commands = cluster.usage(), cluster.commands()
+            before, commands, entries = cluster.usage(), cluster.commands(), cluster.entries()
             with Steps() as steps:
                 perform(cluster, operation, callers, rounds)
                 cluster.advance(TAIL_S)
@@ -48,6 +48,7 @@ def count_operation(operation: str) -> dict[str, float]:
                 "messages": sum(usage.messages for usage in used),
                 "bytes on the wire": sum(usage.sent_bytes for usage in used),
                 "Raft commands": cluster.commands() - commands,
+                "Raft entries": cluster.entries() - entries,
             }
             for name, total in sums.items():
                 per_operation = round(total / (callers * rounds), 3)

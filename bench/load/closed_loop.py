@@ -33,6 +33,8 @@ class Load:
     """The last error's text."""
     calls: int = 0
     """The calls of a closed loop, including those before and after the window."""
+    cpu_s: float = 0.0
+    """The CPU time of all `calls`, if the harness measured it."""
 
     @property
     def ops_per_s(self) -> float:

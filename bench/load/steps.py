@@ -40,4 +40,5 @@ async def whole_runs(
                 return
 
     await asyncio.gather(*map(call, range(callers)))
-    return Load(STEPS * len(samples), 0, (clock_ns() - began) / 1e9, Histogram.of(samples))
+    steps = STEPS * len(samples)
+    return Load(steps, 0, (clock_ns() - began) / 1e9, Histogram.of(samples), calls=steps)

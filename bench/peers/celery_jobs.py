@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+import time
 from collections import deque
 from importlib import import_module
 from typing import Any
@@ -38,14 +39,15 @@ async def ready(command: Command) -> None:
     """Wait until `workers` workers answer."""
     while len(await asyncio.to_thread(app.control.ping, timeout=PING_S)) < command["workers"]:
         pass
+    nothing.delay("").get(timeout=CALL_TIMEOUT_S)
 
 
 async def load(command: Command) -> dict[str, Any]:
     """Run a closed loop of jobs.
 
     Celery's client blocks, and a thread per caller would cost more than the jobs do. The callers
-    therefore share one thread: in turn, each waits for its job and submits the next. The first
-    jobs are submitted before the window, which would otherwise begin with a time without results.
+    therefore share one thread: in turn, each waits for its job and submits the next. The rate
+    covers all jobs from the first submission to the last result, so a short load defers no work.
     """
     value = os.urandom(command["value_bytes"] // 2).hex()
 
@@ -56,12 +58,13 @@ async def load(command: Command) -> dict[str, Any]:
         finally:
             sent.append(nothing.delay(value))
 
-    nothing.delay(value).get(timeout=CALL_TIMEOUT_S)
+    began = time.monotonic()
     sent = deque(nothing.delay(value) for _ in range(command["in_flight"]))
-    window = {name: command[name] for name in ("in_flight", "warmup_s", "seconds")}
-    measured = await closed_loop(job, **window)
+    measured = await closed_loop(job, in_flight=len(sent), warmup_s=0, seconds=command["seconds"])
     for result in sent:
         result.get(timeout=CALL_TIMEOUT_S)
+    measured.ops = measured.calls = measured.calls + len(sent)
+    measured.window_s = time.monotonic() - began
     return measured.to_json()
 
 

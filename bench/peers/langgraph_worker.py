@@ -6,18 +6,22 @@ Run by the harness, in a separate Python: `langgraph_worker.py SETTINGS_AS_JSON`
 
 from __future__ import annotations
 
+import asyncio
 import json
 import operator
 import os
 import sys
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Annotated, Any, TypedDict
 from uuid import uuid4
 
 import uvloop
 
 import quorate
+import quorate.sync
 from quorate.bench.load.steps import STEPS, whole_runs
+from quorate.bench.workers.host import HostCommands
 from quorate.chaos.process.worker import Command, serve
 
 POOL_CONNECTIONS = 16
@@ -28,8 +32,12 @@ class State(TypedDict):
     log: Annotated[list[bytes], operator.add]
 
 
-async def step(state: State) -> State:
+def step(state: State) -> State:
     return {"log": [os.urandom(100)]}
+
+
+async def async_step(state: State) -> State:
+    return step(state)
 
 
 async def open_saver(stack: AsyncExitStack, settings: dict[str, Any], cluster: Any) -> Any:
@@ -59,30 +67,46 @@ async def open_saver(stack: AsyncExitStack, settings: dict[str, Any], cluster: A
     return saver
 
 
-async def main(stack: AsyncExitStack, settings: dict[str, Any]) -> None:
+def compiled(node: Any, saver: Any) -> Any:
     from langgraph.graph import START, StateGraph
 
+    builder = StateGraph(State).add_sequence([(f"step{n}", node) for n in range(STEPS)])
+    return builder.add_edge(START, "step0").compile(saver)
+
+
+def new_thread() -> Any:
+    return {"configurable": {"thread_id": str(uuid4())}}
+
+
+async def main(stack: AsyncExitStack, settings: dict[str, Any]) -> None:
     cluster: Any = None
     if "host" in settings:
         cluster = quorate.Host(settings["host"].pop("id"), **settings["host"])
         await cluster.start()
     elif "connect" in settings:
         cluster = await stack.enter_async_context(quorate.connect(settings["connect"]))
-    builder = StateGraph(State).add_sequence([(f"step{n}", step) for n in range(STEPS)])
-    graph = builder.add_edge(START, "step0").compile(await open_saver(stack, settings, cluster))
-
-    async def run(caller: int) -> None:
-        config: Any = {"configurable": {"thread_id": str(uuid4())}}
-        await graph.ainvoke({"log": []}, config, durability="sync")
+    graph = compiled(async_step, await open_saver(stack, settings, cluster))
 
     async def graph_load(command: Command) -> dict[str, Any]:
+        invoke = graph.ainvoke
+        if command["blocking"]:
+            client = await asyncio.to_thread(
+                stack.enter_context, quorate.sync.connect(settings["connect"])
+            )
+            blocking = compiled(step, await open_saver(stack, settings, client))
+            invoke = partial(asyncio.to_thread, blocking.invoke)
+
+        def run(caller: int) -> Any:
+            return invoke({"log": []}, new_thread(), durability="sync")
+
         return (await whole_runs(run, command["threads"], command["seconds"])).to_json()
 
     async def leader(command: Command) -> str:
         await cluster.ready(READY_S)
         return cluster.status()["leader"]
 
-    await serve({"graph_load": graph_load, "leader": leader})
+    totals = HostCommands(cluster).totals
+    await serve({"graph_load": graph_load, "leader": leader, "totals": totals})
 
 
 async def until_stopped() -> None:

@@ -4,6 +4,9 @@ A waited write is a SET followed by `WAIT` on the same connection. It is acknowl
 required replicas have it in memory. `WAIT` blocks its connection, so writes that arrive meanwhile
 share the next `WAIT`, as in a group commit. A read of a missing key is an error.
 
+A waited job uses `WAITAOF` in the same way, after its `XADD` and after its `XACK`. That waits until
+the required replicas have synced the write to disk.
+
 Run by the harness: `python -m quorate.bench.peers.redis_load`.
 """
 
@@ -12,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, cast
 
 from quorate.bench.load.closed_loop import closed_loop
 from quorate.bench.peers.resp import Connection, RespError, connect
@@ -27,19 +30,23 @@ KEPT = (b"MAXLEN", b"~", b"100000")
 
 
 class Waited:
-    """Writes on one connection that are acknowledged when `replicas` have them in memory."""
+    """Writes on one connection that are acknowledged when `replicas` have them.
 
-    def __init__(self, connection: Connection, replicas: int) -> None:
+    They must have them in memory, or with `synced` on disk.
+    """
+
+    def __init__(self, connection: Connection, replicas: int, *, synced: bool = False) -> None:
         self._connection = connection
-        self._wait = (b"WAIT", b"%d" % replicas, b"%d" % WAIT_TIMEOUT_MS)
+        wait = (b"WAITAOF", b"1") if synced else (b"WAIT",)
+        self._wait = (*wait, b"%d" % replicas, b"%d" % WAIT_TIMEOUT_MS)
         self._replicas = replicas
-        self._queued: list[tuple[bytes, bytes, asyncio.Future[None]]] = []
+        self._queued: list[tuple[tuple[bytes, ...], asyncio.Future[Any]]] = []
         self._task: asyncio.Task[None] | None = None
 
-    def put(self, key: bytes, value: bytes) -> asyncio.Future[None]:
+    def send(self, *words: bytes) -> asyncio.Future[Any]:
         """Queue a write for the next group. It raises `RespError`, `ConnectionError`."""
-        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._queued.append((key, value, done))
+        done: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        self._queued.append((words, done))
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._groups())
         return done
@@ -47,16 +54,16 @@ class Waited:
     async def _groups(self) -> None:
         while self._queued:
             group, self._queued = self._queued, []
-            answers = [self._connection.send(b"SET", key, value) for key, value, _ in group]
+            answers = [self._connection.send(*words) for words, _ in group]
             waited = self._connection.send(*self._wait)
             said = await asyncio.gather(*answers, waited, return_exceptions=True)
             short = _short(said[-1], self._replicas)
-            for (_, _, done), answer in zip(group, said, strict=False):
+            for (_, done), answer in zip(group, said, strict=False):
                 error = answer if isinstance(answer, BaseException) else short
                 if done.done():
                     continue
                 if error is None:
-                    done.set_result(None)
+                    done.set_result(answer)
                 else:
                     done.set_exception(error)
 
@@ -65,6 +72,8 @@ def _short(answer: object, replicas: int) -> BaseException | None:
     """Return the error for a reply to `WAIT`, if any. `WAIT` reports a count instead of failing."""
     if isinstance(answer, BaseException):
         return answer
+    if isinstance(answer, list):  # WAITAOF counts the primary first
+        answer = cast("list[object]", answer)[-1]
     if isinstance(answer, int) and answer >= replicas:
         return None
     return RespError(f"{answer} of {replicas} replicas within {WAIT_TIMEOUT_MS} ms")
@@ -109,22 +118,23 @@ def operation(
     value = os.urandom(command["value_bytes"])
     if command["op"] == "publish":
         return lambda n: connections[n % over].send(b"XADD", b"topic", *KEPT, b"*", b"v", value)
-    if command["op"] == "job":
-        return lambda n: _job(connections[n % over], value)
-    if not command["replicas"]:
-        return lambda n: connections[n % over].send(b"SET", keys[n % count], value)
-    waited = [Waited(connection, command["replicas"]) for connection in connections]
-    return lambda n: waited[n % over].put(keys[n % count], value)
+    is_job, replicas = command["op"] == "job", command["replicas"]
+    writers = [Waited(one, replicas, synced=is_job) if replicas else one for one in connections]
+    if not is_job:
+        return lambda n: writers[n % over].send(b"SET", keys[n % count], value)
+    if replicas and over > 1:  # a wait blocks its connection, so the reads get their own
+        return lambda n: _job(writers[1 + n % (over - 1)], connections[0], value)
+    return lambda n: _job(writers[n % over], connections[n % over], value)
 
 
-async def _job(connection: Connection, value: bytes) -> None:
+async def _job(writer: Connection | Waited, reader: Connection, value: bytes) -> None:
     """Enqueue a job, read a job and acknowledge it."""
-    await connection.send(b"XADD", JOBS, *KEPT, b"*", b"v", value)
-    taken: Any = await connection.send(
+    await writer.send(b"XADD", JOBS, *KEPT, b"*", b"v", value)
+    taken: Any = await reader.send(
         b"XREADGROUP", b"GROUP", GROUP, b"one", b"COUNT", b"1", b"STREAMS", JOBS, b">"
     )
     ((_, ((id_, _),)),) = taken
-    if await connection.send(b"XACK", JOBS, GROUP, id_) != 1:
+    if await writer.send(b"XACK", JOBS, GROUP, id_) != 1:
         raise LookupError("no such job")
 
 

@@ -1,7 +1,6 @@
-"""Plots of loads: latencies, throughput and peers. See also `more_pictures`.
+"""Plots of single benchmarks: growth, delays, partition, staleness, paced, overload and sizes.
 
-Each function returns a figure, or None if the result has no data for it. Every axis shows its unit,
-and is logarithmic if the values span several powers of ten.
+Each function returns a figure, or None if the result has no data for it.
 """
 
 from __future__ import annotations
@@ -10,148 +9,213 @@ import math
 from typing import Any
 
 from matplotlib.figure import Figure
-from matplotlib.ticker import FixedLocator, FuncFormatter
 
 from quorate.bench.plots import data, style
 
 Found = dict[str, Any]
-ROW_INCHES = 0.34
-CASES_MAX = 40
 
 
-def percentiles(found: Found) -> Figure | None:
-    """Plot each system's latency by percentile, at the lowest and highest concurrency."""
-    panels: list[tuple[str, list[tuple[str, data.Points]]]] = []
-    for of_panel, measured in data.panels(found):
-        rows = [row for row in measured if row.get("where") == "leader"]
-        numbers = sorted({row["in_flight"] for row in rows})
-        for in_flight in dict.fromkeys(numbers[:1] + numbers[-1:]):
-            series = [
-                (row["system"], data.percentiles(row))
-                for row in rows
-                if row["in_flight"] == in_flight
-            ]
-            series = [(name, points) for name, points in series if points]
-            if series:
-                panels.append((f"{of_panel}, {in_flight:,} in flight", series))
-    if not panels:
+def _rows(found: Found, question: str, key: str = "rows") -> list[dict[str, Any]]:
+    asked: dict[str, Any] = found.get(question, {})
+    return list(asked.get(key, ()))
+
+
+def growth(found: Found) -> Figure | None:
+    """Plot the cost per operation and the memory per item against the number of items."""
+    rows = _rows(found, "growth")
+    costs = data.lines(rows, ("thing", "op"), "items", "cpu_us_per_op")
+    memory = data.lines(rows, ("thing",), "items", "bytes_host_max")
+    memory = {name: [(x, y) for x, y in points if y > 0] for name, points in memory.items()}
+    if not costs:
         return None
-    rows_of_panels = math.ceil(len(panels) / 2)
-    columns = min(2, len(panels))
-    made, axes = style.figure(rows_of_panels, columns, 0.8 + 2.9 * rows_of_panels)
-    everybody = list(dict.fromkeys(name for _, series in panels for name, _ in series))
-    for one, (title, series) in zip(axes, panels, strict=False):
-        for name, points in series:
-            look = style.look_of(name, everybody)
-            one.plot(
-                [_tail(percent) for percent, _ in points],
-                [ms for _, ms in points],
-                color=look.colour,
-                marker=look.mark,
-                ls=look.dashes,
-                ms=5,
-                label=name,
-            )
-        _percent_axis(one)
-        one.set_title(title)
-        style.scaled(one.yaxis, "latency, ms (log)")
-    for one in axes[len(panels) :]:
-        one.set_visible(False)
-    style.legend_below(made, axes[: len(panels)])
+    made, axes = style.figure(1, 2, 4.4)
+    style.lines(axes[0], costs, style.looks(costs))
+    style.lines(axes[1], memory, style.looks(memory))
+    axes[0].set_title("Cost of an operation")
+    axes[1].set_title("Memory per item")
+    style.scaled(axes[0].yaxis, "CPU us, all hosts (log)")
+    style.scaled(axes[1].yaxis, "bytes on the fullest host", log=False)
+    axes[1].set_ylim(bottom=0)
+    for one in axes:
+        style.scaled(one.xaxis, "items (log)")
+    axes[1].legend(fontsize=8)
+    style.legend_below(made, axes[:1], 3)
     return made
 
 
-def _tail(percent: float) -> float:
-    """Map a percentile to an axis on which each additional nine is one step."""
-    return -math.log10(1 - percent / 100)
-
-
-def _percent(tail: float, _: object = None) -> str:
-    """Invert `_tail` for the axis labels."""
-    return f"{100 * (1 - 10**-tail):.4g}"
-
-
-def _percent_axis(axes: Any) -> None:
-    shown = (1, 50, 90, 99, 99.9, 99.99)
-    axes.xaxis.set_major_locator(FixedLocator([_tail(percent) for percent in shown]))
-    axes.xaxis.set_major_formatter(FuncFormatter(_percent))
-    axes.set_xlabel("percentile")
-
-
-def spans(found: Found) -> Figure | None:
-    """Plot the range from p50 to p99 for each case of the level and agent benchmarks."""
-    rows = [
-        (f"{case}", system, p50, p99)
-        for question in ("levels", "agents_calls", "agents_state")
-        for case, system, p50, p99 in data.spans(found, question)
-    ]
+def hosts(found: Found) -> Figure | None:
+    """Plot strong writes against the number of hosts."""
+    rows = _rows(found, "growth", "hosts")
     if not rows:
         return None
-    cases = list(dict.fromkeys(case for case, _, _, _ in rows))
-    systems = list(dict.fromkeys(system for _, system, _, _ in rows))
-    made, (axes,) = style.figure(1, 1, 1.4 + ROW_INCHES * len(cases))
-    told: set[str] = set()
-    for case, system, p50, p99 in rows:
-        beside = sorted({s for c, s, _, _ in rows if c == case}, key=systems.index)
-        place = len(cases) - cases.index(case) - 1
-        place += 0.22 * ((len(beside) - 1) / 2 - beside.index(system))
-        look = style.look_of(system, systems)
-        axes.plot([p50, p99], [place] * 2, color=look.colour, lw=2, alpha=0.5)
-        axes.plot(p99, place, "|", color=look.colour, ms=7, mew=2)
-        label = None if system in told else system
-        told.add(system)
-        axes.plot(p50, place, look.mark, color=look.colour, ms=6, label=label, ls="")
-    axes.set_yticks(range(len(cases)), cases[::-1])
-    axes.set_ylim(-0.7, len(cases) - 0.3)
-    style.scaled(axes.xaxis, "latency, ms (log): mark p50, bar to p99")
-    style.legend_below(made, [axes])
-    return made
-
-
-def throughput(found: Found) -> Figure | None:
-    """Plot throughput on the leader against the number of calls in flight."""
-    panels = [
-        (title, series)
-        for title, rows in data.panels(found)
-        if (series := data.over_in_flight(rows))
-    ]
-    if not panels:
-        return None
-    columns = min(2, len(panels))
-    rows_of_panels = math.ceil(len(panels) / columns)
-    made, axes = style.figure(rows_of_panels, columns, 1.0 + 2.9 * rows_of_panels, sharey=True)
-    everybody = list(dict.fromkeys(name for _, series in panels for name in series))
-    for one, (title, series) in zip(axes, panels, strict=False):
-        style.lines(one, series, {name: style.look_of(name, everybody) for name in everybody})
-        style.scaled(one.xaxis, "in flight (log)")
+    named = [{**row, "hosts": row["voters"] + row["learners"], "kind": _kind(row)} for row in rows]
+    made, axes = style.figure(1, 2, 3.6)
+    for one, figure, divide, label in (
+        (axes[0], "one_p50_us", 1000.0, "p50 of one client, ms"),
+        (axes[1], "ops_per_s", 1.0, "per s, 256 in flight"),
+    ):
+        series = data.lines(named, ("kind",), "hosts", figure, divide)
+        style.lines(one, series, style.looks(series))
+        style.scaled(one.xaxis, "hosts", log=False)
         style.ticks_where_measured(one.xaxis, series)
-        one.set_title(title)
-        style.scaled(one.yaxis, "per s (log)")
-    for one in axes[len(panels) :]:
-        one.set_visible(False)
-    style.legend_below(made, axes[: len(panels)])
+        style.scaled(one.yaxis, label, log=False)
+        one.set_ylim(bottom=0)
+    style.legend_below(made, axes[:1])
     return made
 
 
-def peers(found: Found) -> Figure | None:
-    """Plot quorate's throughput divided by each peer's. Right of the line, quorate is faster."""
-    every = data.ratios(found)
-    if not every:
+def _kind(row: dict[str, Any]) -> str:
+    return "three voters and learners" if row["learners"] else "voters"
+
+
+def delays(found: Found) -> Figure | None:
+    """Plot single-client p50 latency against the link delay."""
+    rows = [row for row in _rows(found, "delays") if row["in_flight"] <= 1]
+    series = data.lines(rows, ("call", "where"), "one_way_ms", "p50_us", 1000)
+    if not series:
         return None
-    cases = list(dict.fromkeys(row.case for row in every))[:CASES_MAX]
-    rows = [row for row in every if row.case in cases]
-    names = list(dict.fromkeys(row.peer for row in rows))
-    made, (axes,) = style.figure(1, 1, 1.5 + ROW_INCHES * len(cases))
-    told: set[str] = set()
-    for row in rows:
-        look = style.look_of(row.peer, names)
-        place = len(cases) - cases.index(row.case) - 1
-        label = None if row.peer in told else f"vs. {row.peer}"
-        told.add(row.peer)
-        axes.plot(row.rate, place, look.mark, color=look.colour, ms=8, label=label, ls="")
-    axes.axvline(1, color=style.INK, lw=1.2)
-    axes.set_yticks(range(len(cases)), cases[::-1])
-    axes.set_ylim(-0.7, len(cases) - 0.3)
-    style.scaled(axes.xaxis, "quorate / peer throughput (log; above 1: quorate is faster)")
+    made, (axes,) = style.figure(1, 1, 5.0)
+    style.lines(axes, series, style.looks(series))
+    style.scaled(axes.yaxis, "p50 of one client, ms (log)")
+    axes.set_xscale("symlog", linthresh=1)
+    furthest = max(x for points in series.values() for x, _ in points)
+    axes.set_xlim(-0.2, furthest * 1.3 + 0.2)
+    style.scaled(axes.xaxis, "delay of each link, ms one way", log=False)
+    style.ticks_where_measured(axes.xaxis, series)
     style.legend_below(made, [axes], 3)
+    return made
+
+
+def partition(found: Found) -> Figure | None:
+    """Plot the share of successful calls on each side of a network partition."""
+    rows = _rows(found, "partition")
+    if not rows:
+        return None
+    calls = list(dict.fromkeys(row["call"] for row in rows))
+    cuts = list(dict.fromkeys(row["cut"] for row in rows))
+    made, axes = style.figure(1, len(cuts), 1.6 + 0.42 * len(calls), sharey=True)
+    for one, cut in zip(axes, cuts, strict=True):
+        for n, side in enumerate(("minority", "majority")):
+            look = style.look(n)
+            some = [row for row in rows if (row["cut"], row["side"]) == (cut, side)]
+            places = [len(calls) - 1 - calls.index(row["call"]) + 0.2 * (0.5 - n) for row in some]
+            answered = [row["answered_percent"] for row in some]
+            one.plot(answered, places, look.mark, color=look.colour, label=side, ls="", ms=8)
+        one.set_xlim(-4, 104)
+        one.set_title(f"The {cut} is isolated")
+        one.set_xlabel("% of the calls answered in time")
+    axes[0].set_yticks(range(len(calls)), calls[::-1])
+    style.legend_below(made, axes[:1])
+    return made
+
+
+def staleness(found: Found) -> Figure | None:
+    """Plot how often reads were stale, and by how much."""
+    rows = _rows(found, "staleness")
+    if not rows:
+        return None
+    names = [f"{row['written']} writes, {row['read']} reads" for row in rows]
+    made, axes = style.figure(1, 3, 1.6 + 0.42 * len(rows), sharey=True)
+    look = style.look(0)
+    for one, figure, label in (
+        (axes[0], "stale_percent", "% of the reads stale"),
+        (axes[1], "stale_p99_ms", "ms behind, p99"),
+        (axes[2], "versions_p99", "versions behind, p99"),
+    ):
+        values = [0.0 if row[figure] != row[figure] else row[figure] for row in rows]
+        places = list(range(len(rows)))[::-1]
+        one.barh(places, values, 0.55, color=look.colour, alpha=0.8)
+        for place, value in zip(places, values, strict=True):
+            text = style.plain(float(f"{value:.3g}"))
+            one.annotate(text, (value, place), (3, 0), textcoords="offset points", va="center")
+        one.set_xlim(0, max([*values, 1e-9]) * 1.35)
+        one.set_xlabel(label)
+    axes[0].set_yticks(range(len(rows)), names[::-1])
+    return made
+
+
+def paced(found: Found) -> Figure | None:
+    """p50 and p99 at fixed rates, counted from when a call was due."""
+    rows = _rows(found, "paced")
+    if not rows:
+        return None
+    made, axes = style.figure(1, 2, 4.2, sharey=True)
+    for one, figure in zip(axes, ("p50_us", "p99_us"), strict=True):
+        series = data.lines(rows, ("call",), "percent", figure, 1000)
+        style.lines(one, series, style.looks(series))
+        one.set_title(figure.removesuffix("_us"))
+        style.scaled(one.xaxis, "% of closed-loop throughput", log=False)
+        style.ticks_where_measured(one.xaxis, series)
+    style.scaled(axes[0].yaxis, "latency from when it was due, ms (log)")
+    style.legend_below(made, axes[:1], 3)
+    return made
+
+
+def overload(found: Found) -> Figure | None:
+    """Plot goodput and the p99 latency of successful calls against the offered load."""
+    rows = _rows(found, "overload")
+    if not rows:
+        return None
+    goodput = data.lines(rows, ("operation",), "offered_ratio", "goodput_percent")
+    latency = data.lines(rows, ("operation",), "offered_ratio", "p99_us", 1000)
+    made, axes = style.figure(1, 2, 3.8, sharex=True)
+    for panel, series in zip(axes, (goodput, latency), strict=True):
+        style.lines(panel, series, style.looks(goodput))
+        style.scaled(panel.xaxis, "offered load, times the capacity (log)")
+        panel.set_xticks(sorted({row["factor"] for row in rows}))
+    style.scaled(axes[0].yaxis, "goodput, % of the capacity", log=False)
+    style.scaled(axes[1].yaxis, "p99 of successful calls, ms (log)")
+    axes[0].set_ylim(bottom=0)
+    style.legend_below(made, axes[:1])
+    return made
+
+
+def sizes(found: Found) -> Figure | None:
+    """Plot single-client p50 latency and concurrent throughput against the value size."""
+    rows = _rows(found, "sizes")
+    one_client = [row for row in rows if row["in_flight"] <= 1]
+    most = {
+        (row["op"], row["value_bytes"]): row for row in sorted(rows, key=lambda r: r["in_flight"])
+    }
+    alone = data.lines(one_client, ("op",), "value_bytes", "p50_us", 1000)
+    if not alone:
+        return None
+    many = data.lines(list(most.values()), ("op",), "value_bytes", "mb_per_s")
+    made, axes = style.figure(1, 2, 4.2)
+    style.lines(axes[0], alone, style.looks(alone))
+    style.lines(axes[1], many, style.looks(alone))
+    style.scaled(axes[0].yaxis, "p50 of one client, ms (log)")
+    style.scaled(axes[1].yaxis, "MB/s, concurrent clients (log)")
+    for one in axes:
+        style.scaled(one.xaxis, "value size, bytes (log)")
+    style.legend_below(made, axes[:1])
+    return made
+
+
+def times(found: Found) -> Figure | None:
+    """Plot every failover, transfer, heal and move time as a point, so outliers stay visible."""
+    listed: list[tuple[str, list[float]]] = []
+    for name, question, figure, divide in (
+        ("failover after kill -9", "failover", "ms", 1000.0),
+        ("leadership transfer", "transfer", "until_write_ms", 1000.0),
+        ("convergence after a partition", "heal", "s", 1.0),
+    ):
+        values = found.get(question, {}).get(figure, {}).get("values", [])
+        if values:
+            listed.append((name, [value / divide for value in values]))
+    for row in found.get("agents_moves", ()):
+        values = [value / 1000 for value in row["pause_ms"]["values"]]
+        if values:
+            listed.append((f"agent move, 1 MB ({row['where']})", values))
+    if not listed:
+        return None
+    made, (axes,) = style.figure(1, 1, 1.3 + 0.5 * len(listed))
+    for n, (_, values) in enumerate(reversed(listed)):
+        look = style.look(0)
+        spread = [n + 0.28 * math.sin(2.4 * k) for k in range(len(values))]
+        axes.plot(values, spread, look.mark, color=look.colour, alpha=0.45, ls="", ms=5)
+        middle = sorted(values)[len(values) // 2]
+        axes.plot(middle, n, "|", color=style.INK, ms=18, mew=2)
+    axes.set_yticks(range(len(listed)), [name for name, _ in reversed(listed)])
+    style.scaled(axes.xaxis, "seconds (log); one point per trial, bar at the median")
     return made

@@ -51,12 +51,6 @@ DASHES: tuple[Any, ...] = (
 )
 _MPL: Any = matplotlib
 """Typed as Any, because matplotlib's types reject a plain dict of settings."""
-KNOWN = (
-    *("quorate", "pysyncobj", "etcd", "casty", "ray", "pysyncobj-unbatched", "redis", "redis-wait"),
-    *("etcd-python", "quorate, HTTP", "py-lmdb"),
-)
-"""Systems with a fixed colour, by position in `COLOURS`."""
-SAME_AS = {"quorate, inside": "quorate"}
 WIDTH_INCHES = 8.0
 PNG_DOTS_PER_INCH = 160
 SETTINGS: dict[str, Any] = {
@@ -94,15 +88,6 @@ class Look:
 def look(n: int) -> Look:
     """The look of the n-th series."""
     return Look(COLOURS[n % len(COLOURS)], MARKS[n % len(MARKS)], DASHES[n % len(DASHES)])
-
-
-def look_of(system: str, others: Sequence[str] = ()) -> Look:
-    """Return a system's style. An unknown system is styled by its position in `others`."""
-    system = SAME_AS.get(system, system)
-    if system in KNOWN:
-        return look(KNOWN.index(system))
-    strangers = [other for other in others if other not in KNOWN]
-    return look(6 + (strangers.index(system) if system in strangers else 0))
 
 
 def figure(rows: int, columns: int, height_inches: float, **more: Any) -> tuple[Figure, list[Any]]:

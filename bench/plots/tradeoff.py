@@ -43,6 +43,8 @@ class Cells(NamedTuple):
     columns: dict[str, str]
     format: Callable[[float], str]
     colour: Callable[[float], str]
+    unknown: str = text.NO_ANSWER
+    """What a cell without a figure shows in the result of `tradeoffs`."""
 
 
 def _availability_colour(percent: float) -> str:
@@ -51,6 +53,10 @@ def _availability_colour(percent: float) -> str:
 
 def _staleness_colour(ms: float) -> str:
     return GOOD if ms == 0 else FAIR if ms < NOTICEABLE_MS else BAD
+
+
+def _loss_colour(percent: float) -> str:
+    return BAD if percent else GOOD
 
 
 CELLS = (
@@ -69,6 +75,13 @@ CELLS = (
         },
         text.duration,
         _staleness_colour,
+    ),
+    Cells(
+        "After a partition",
+        {"updates\nlost": "lost_percent", "updates in\nconflict": "conflict_percent"},
+        text.share,
+        _loss_colour,
+        "-",
     ),
 )
 
@@ -164,7 +177,7 @@ class _Sheet:
                 known = not math.isnan(value)
                 colour = cells.colour(value) if known else style.GRID
                 self._box(self.x + 0.02, top + 0.04, width - 0.04, ROW_INCHES - 0.06, colour)
-                words = text.NO_ANSWER if complete and not known else cells.format(value)
+                words = cells.unknown if complete and not known else cells.format(value)
                 self._write(middle, top + ROW_INCHES / 2 + 0.01, words, 9.5, ha="center")
             self.x += width
         if columns:

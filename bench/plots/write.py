@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from matplotlib.figure import Figure
 
-from quorate.bench.plots import more_pictures, pictures, style, tradeoff
+from quorate.bench.plots import pictures, style, tradeoff
 from quorate.bench.plots.page import Shown, page
 from quorate.bench.report.blocks import Block, Heading, Prose, as_markdown
 from quorate.bench.report.document import report
@@ -31,29 +31,18 @@ class Picture(NamedTuple):
 
 PICTURES = (
     Picture("tradeoff", "What each guarantee costs", tradeoff.picture, "levels"),
-    Picture("latencies", "Latency of each case", pictures.spans, "levels, agents_calls"),
-    Picture("percentiles", "Latency by percentile", pictures.percentiles, "writes, reads, clients"),
-    Picture(
-        "throughput", "Throughput by concurrency", pictures.throughput, "writes, reads, clients"
-    ),
-    Picture(
-        "peers",
-        "Throughput relative to other systems",
-        pictures.peers,
-        "writes, reads, agents_calls, levels",
-    ),
-    Picture("delays", "With a delay on every link", more_pictures.delays, "delays"),
-    Picture("partition", "During a network partition", more_pictures.partition, "partition"),
-    Picture("staleness", "How stale reads are", more_pictures.staleness, "staleness"),
-    Picture("paced", "At a fixed rate", more_pictures.paced, "paced"),
-    Picture("overload", "Under overload", more_pictures.overload, "overload"),
-    Picture("growth", "Cost by number of items", more_pictures.growth, "growth"),
-    Picture("hosts", "Strong writes by number of hosts", more_pictures.hosts, "growth"),
-    Picture("sizes", "Cost by value size", more_pictures.sizes, "sizes"),
+    Picture("delays", "With a delay on every link", pictures.delays, "delays"),
+    Picture("partition", "During a network partition", pictures.partition, "partition"),
+    Picture("staleness", "How stale reads are", pictures.staleness, "staleness"),
+    Picture("paced", "At a fixed rate", pictures.paced, "paced"),
+    Picture("overload", "Under overload", pictures.overload, "overload"),
+    Picture("growth", "Cost by number of items", pictures.growth, "growth"),
+    Picture("hosts", "Strong writes by number of hosts", pictures.hosts, "growth"),
+    Picture("sizes", "Cost by value size", pictures.sizes, "sizes"),
     Picture(
         "times",
         "Recovery and move times",
-        more_pictures.times,
+        pictures.times,
         "failover, transfer, heal, agents_moves",
     ),
 )

@@ -47,7 +47,7 @@ async def ask(context: Context) -> None:
     window = {"warmup_s": plan.warmup_s, "seconds": plan.seconds}
     for _ in range(plan.repetitions):
         for kind in context.patient_with(context.agent_systems):
-            async with context.unless_lost(kind), context.running_agents(kind) as system:
+            async with context.unless_lost(kind), context.running(kind) as system:
                 made = await system.make("echo")
                 for case in CASES:
                     names = names_of(case, made)

@@ -29,7 +29,7 @@ async def ask(context: Context) -> None:
     kills: list[dict[str, Any]] = []
     drains: list[dict[str, Any]] = []
     for kind in context.patient_with(context.agent_systems):
-        async with context.unless_lost(kind), context.running_agents(kind) as system:
+        async with context.unless_lost(kind), context.running(kind) as system:
             rounds: list[dict[str, Any]] = []
             for number in range(context.plan.agent_kills):
                 rounds.append(await _kill(context, system, number))

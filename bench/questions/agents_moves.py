@@ -26,7 +26,7 @@ async def ask(context: Context) -> None:
     for kind in context.agent_systems:
         if not kind.moves:
             continue
-        async with context.unless_lost(kind), context.running_agents(kind) as system:
+        async with context.unless_lost(kind), context.running(kind) as system:
             for where in ("store", "memory"):
                 found.append(await _one(context, system, where))
                 context.found["agents_moves"] = list(found)

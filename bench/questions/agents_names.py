@@ -26,7 +26,7 @@ async def ask(context: Context) -> None:
     """Once for every system."""
     found: list[dict[str, Any]] = []
     for kind in context.patient_with(context.agent_systems):
-        async with context.unless_lost(kind), context.running_agents(kind) as system:
+        async with context.unless_lost(kind), context.running(kind) as system:
             found.append(await _one(context, system))
             context.found["agents_names"] = list(found)
 

@@ -31,7 +31,7 @@ async def ask(context: Context) -> None:
     plan = context.plan
     for _ in range(plan.repetitions):
         for kind in context.patient_with(context.agent_systems, "steps"):
-            async with context.unless_lost(kind), context.running_agents(kind) as system:
+            async with context.unless_lost(kind), context.running(kind) as system:
                 if isinstance(system, AgentGroup):
                     await system.make("stepper", CALLERS[MANY] // len(system.hosts))
                 for case in (case for case in CASES if case.op in kind.ops):

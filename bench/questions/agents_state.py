@@ -54,7 +54,7 @@ async def ask_cases(context: Context, question: str, cases: tuple[Case, ...]) ->
             here = [case for case in cases if case.op in kind.ops]
             if all(case.op == "ask" for case in here):  # `agents_calls` has those
                 continue
-            async with context.unless_lost(kind), context.running_agents(kind) as system:
+            async with context.unless_lost(kind), context.running(kind) as system:
                 made = await system.make("echo", AGENTS_PER_HOST)
                 stores = any(case.op == "stored" for case in here)
                 stored = await system.make("stored", AGENTS_PER_HOST) if stores else made

@@ -8,22 +8,21 @@ from __future__ import annotations
 
 import random
 import shutil
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from quorate.bench.machine import disk
+from quorate.bench.paired import Figure
 from quorate.bench.plan import Plan
 from quorate.bench.systems import RaftGroup, System
 from quorate.bench.systems.agent_system import AgentSystem
-from quorate.bench.systems.growth_group import GrowthGroup
-from quorate.bench.systems.processes import HOSTS
-from quorate.bench.systems.store_group import StoreGroup
 from quorate.chaos.process.errors import ChildFailed
 
 SYNC_PROBE_S = 0.2
+Kind = TypeVar("Kind", bound=System | AgentSystem)
 
 
 class DidNotStart(ChildFailed):
@@ -55,6 +54,11 @@ class Context:
     def distinct(self) -> list[type[System]]:
         """The systems that are not variants of another system."""
         return [kind for kind in self.systems if not kind.variant]
+
+    @property
+    def figures(self) -> dict[str, Figure]:
+        """The paired ratios and the counts so far, by their keys in `report.targets`."""
+        return self.found.setdefault("figures", {})
 
     def patient_with(
         self, kinds: list[type[AgentSystem]], op: str = "ask"
@@ -95,11 +99,11 @@ class Context:
                 self.agent_systems = [each for each in self.agent_systems if each is not kind]
 
     @asynccontextmanager
-    async def running(self, kind: type[System]) -> AsyncGenerator[System]:
+    async def running(self, make: Callable[[], Kind]) -> AsyncGenerator[Kind]:
         """Start a system in an empty folder. Afterwards, stop it and remove its data."""
-        async with self.fresh_folder(kind.name) as folder:
+        system = make()
+        async with self.fresh_folder(system.name) as folder:
             self.sync_us.append(disk(folder, SYNC_PROBE_S)["fdatasync_4k_p50_us"])
-            system = kind()
             try:
                 await _start(system, folder)
                 yield system
@@ -107,49 +111,16 @@ class Context:
                 await system.stop()
 
     @asynccontextmanager
-    async def running_agents(self, kind: type[AgentSystem]) -> AsyncGenerator[AgentSystem]:
-        """Like `running`, for an agent system."""
-        async with self.fresh_folder(kind.name) as folder:
-            self.sync_us.append(disk(folder, SYNC_PROBE_S)["fdatasync_4k_p50_us"])
-            system = kind()
-            try:
-                await _start(system, folder)
-                yield system
-            finally:
-                await system.stop()
-
-    @asynccontextmanager
-    async def group(self) -> AsyncGenerator[RaftGroup]:
-        """Run a quorate group of three hosts."""
-        async with self.running(RaftGroup) as system:
-            assert isinstance(system, RaftGroup)
-            yield system
-
-    @asynccontextmanager
-    async def store_group(
-        self, hosts: tuple[str, ...] = HOSTS, *, relayed: bool = False
-    ) -> AsyncGenerator[StoreGroup]:
-        """Run quorate hosts for the store benchmarks."""
-        async with self.fresh_folder("stores") as folder:
-            self.sync_us.append(disk(folder, SYNC_PROBE_S)["fdatasync_4k_p50_us"])
-            group = StoreGroup(hosts, relayed=relayed)
-            try:
-                await group.start(folder)
-                yield group
-            finally:
-                await group.stop()
-
-    @asynccontextmanager
-    async def growth_group(self, hosts: tuple[str, ...] = HOSTS) -> AsyncGenerator[GrowthGroup]:
-        """Run quorate hosts for the growth benchmarks."""
-        async with self.fresh_folder("growth") as folder:
-            self.sync_us.append(disk(folder, SYNC_PROBE_S)["fdatasync_4k_p50_us"])
-            group = GrowthGroup(hosts)
-            try:
-                await group.start(folder)
-                yield group
-            finally:
-                await group.stop()
+    async def running_together(
+        self, kinds: Iterable[type[Kind]]
+    ) -> AsyncGenerator[dict[str, Kind]]:
+        """Run several systems at once, and yield those that started, by name."""
+        systems: dict[str, Kind] = {}
+        async with AsyncExitStack() as stack:
+            for kind in list(kinds):
+                async with self.unless_lost(kind):
+                    systems[kind.name] = await stack.enter_async_context(self.running(kind))
+            yield systems
 
 
 async def _start(system: System | AgentSystem, folder: Path) -> None:

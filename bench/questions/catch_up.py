@@ -33,7 +33,7 @@ async def ask(context: Context) -> None:
             f"{free_bytes / 1e9:.1f} GB are free, {DISK_FACTOR * wanted_bytes / 1e9:.1f} GB are "
             "needed: name another folder with --data"
         )
-    async with context.group() as group:
+    async with context.running(RaftGroup) as group:
         context.found["catch_up"] = await _one(context, group, wanted_bytes)
 
 

@@ -1,30 +1,38 @@
-"""Measures Celery's tasks per second on quorate, and on Redis with `appendfsync always`."""
+"""Compares Celery's tasks per second on quorate, and on Redis with `appendfsync always`."""
 
 from __future__ import annotations
 
-from typing import Any, Final
+from functools import partial
+from typing import Final
 
+from quorate.bench import paired
 from quorate.bench.load.closed_loop import summary_of
 from quorate.bench.questions.base import Context
 from quorate.bench.systems.base import Work
+from quorate.bench.systems.celery import Celery, CeleryOnQuorate
 
-CALLERS: Final = (1, 192)
-WARMUP_S: Final = 0.4
+RATIOS: Final = {1: "task_vs_redis", 192: "tasks_vs_redis"}
+"""The key of the ratio, by the number of tasks in flight."""
 
 
 async def ask(context: Context) -> None:
-    """Start each system once, and measure it `repetitions` times with each number of callers."""
+    """Alternate between the back ends with each number of callers, and count a task's work."""
     plan = context.plan
-    rows: list[dict[str, Any]] = []
-    for kind in [kind for kind in context.systems if "celery" in kind.only_for]:
-        async with context.unless_lost(kind), context.running(kind) as system:
-            for callers in CALLERS:
-                share = 0.5 if callers == 1 else 1.0  # a median latency needs fewer samples
-                warmup_s = min(plan.warmup_s, WARMUP_S) * share
-                work = Work("job", callers, "leader", plan.seconds * share, warmup_s)
-                loads = [await system.load(work) for _ in range(plan.repetitions)]
-                rates = ", ".join(f"{load.ops_per_s:,.0f}/s" for load in loads)
-                context.say(f"celery: {kind.name}, {callers}: {rates}")
-                named = {"system": kind.name, "case": "task", "in_flight": callers}
-                rows.append(named | summary_of(loads))
-                context.found["celery"] = rows
+    kinds = (kind for kind in context.systems if "celery" in kind.only_for)
+    async with context.running_together(kinds) as systems:
+        for callers, key in RATIOS.items():
+            work = Work("job", callers, "leader", plan.burst_s, 0.0)
+            sides = {name: partial(system.load, work) for name, system in systems.items()}
+            loads = await paired.alternate(sides, plan.pairs)
+            for name, each in loads.items():
+                row = {"system": name, "case": "task", "in_flight": callers} | summary_of(each)
+                context.found.setdefault("celery", []).append(row)
+                context.say(f"celery: {name}, {callers}: {row['ops_per_s']:,.0f}/s")
+            if len(loads) == 2:
+                ours, theirs = loads[CeleryOnQuorate.name], loads[Celery.name]
+                context.figures[key] = paired.ratio(paired.rates(ours), paired.rates(theirs))
+        if isinstance(group := systems.get(CeleryOnQuorate.name), CeleryOnQuorate):
+            work = Work("job", 1, "leader", plan.seconds, 0.0)
+            counts = await group.counted(await group.leader(), partial(group.load, work))
+            context.figures["task_client_calls"] = {"value": counts["client_calls"]}
+            context.figures["task_entries"] = {"value": counts["entries"]}

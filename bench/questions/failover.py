@@ -22,7 +22,7 @@ PHASE_S = 0.3
 async def ask(context: Context) -> None:
     """Kill the leader again and again."""
     times_ms: list[float] = []
-    async with context.group() as group:
+    async with context.running(RaftGroup) as group:
         for _ in range(context.plan.kills):
             times_ms.append(await _one(group, context.rng.random() * PHASE_S))
             context.say(f"failover {len(times_ms)}/{context.plan.kills}: {times_ms[-1]:.0f} ms")

@@ -12,6 +12,7 @@ memory is skipped and reported.
 from __future__ import annotations
 
 import math
+from functools import partial
 from typing import Any, NamedTuple
 
 import psutil
@@ -55,7 +56,7 @@ async def ask(context: Context) -> None:
     for voters in context.plan.growth_voters:
         await _hosts(context, found, voters)
     for thing in THINGS:
-        async with context.growth_group() as group:
+        async with context.running(GrowthGroup) as group:
             await grow(context, group, thing, found)
 
 
@@ -65,7 +66,7 @@ async def ask(context: Context) -> None:
 async def _hosts(context: Context, found: dict[str, Any], voters: int) -> None:
     """Measure a group with `voters` voters. The group of three also adds learners."""
     learners = context.plan.growth_learners if voters == 3 else ()
-    async with context.growth_group(tuple("abcdefghi"[:voters])) as group:
+    async with context.running(partial(GrowthGroup, tuple("abcdefghi"[:voters]))) as group:
         await group.prepare(agents=False)
         for more in (0, *learners):
             while len(group.learners) < more:

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import time
+from functools import partial
 
 from quorate.bench.questions.base import Context
 from quorate.bench.report.figures import summary
+from quorate.bench.systems.store_group import StoreGroup
 
 KEYS = 2_000
 VALUE_BYTES = 100
@@ -22,7 +24,7 @@ WRITES = 1_000
 async def ask(context: Context) -> None:
     """Partition and heal repeatedly, isolating a different host each time."""
     times_s: list[float] = []
-    async with context.store_group(relayed=True) as group:
+    async with context.running(partial(StoreGroup, relayed=True)) as group:
         assert group.links is not None
         await group.open(KEYS, VALUE_BYTES)
         for n in range(context.plan.heals):

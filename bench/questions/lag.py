@@ -15,6 +15,7 @@ from quorate.bench.load.histogram import merged
 from quorate.bench.questions.base import Context
 from quorate.bench.questions.levels import KEYS, VALUE_BYTES
 from quorate.bench.systems.processes import LOAD_GRACE_S
+from quorate.bench.systems.store_group import StoreGroup
 
 PROBE_EVERY = 20
 
@@ -26,7 +27,7 @@ async def ask(context: Context) -> None:
     missed = late = 0
     plan = context.plan
     for _ in range(plan.repetitions):
-        async with context.store_group() as group:
+        async with context.running(StoreGroup) as group:
             await group.open(KEYS, VALUE_BYTES)
             await group.all("lag_watch", warmup_s=plan.warmup_s)
             rows = await asyncio.gather(

@@ -90,7 +90,7 @@ async def ask(context: Context) -> None:
     loads: dict[tuple[str, str], list[Load]] = {}
     more: dict[str, dict[str, list[float]]] = {}
     for _ in range(context.plan.repetitions):
-        async with context.store_group() as group:
+        async with context.running(StoreGroup) as group:
             await group.open(KEYS, VALUE_BYTES)
             cost = await group.all("generator", seconds=min(0.3, context.plan.seconds))
             for case in CASES:

@@ -17,8 +17,8 @@ from quorate.bench.systems.processes import load_timeout_s
 IN_FLIGHT = {"kv.put": 256, "agent call": 16}
 """The calls in each closed loop: enough to leave no idle time, and far from missing a deadline."""
 LINK_KB_PER_S = 2_500
-WINDOW_RATIO = 2.5
-"""The window relative to the plan's. In a full run, it is as long as the default deadline."""
+WINDOW_RATIO = 0.5
+"""The window relative to the warm-up. In a full run, it is as long as the default deadline."""
 
 
 class OverloadGroup(ProbeGroup):
@@ -50,11 +50,12 @@ async def ask(context: Context) -> None:
 async def _load(context: Context, operation: str, warmup_s: float, **fields: float) -> Any:
     """Run one load from a follower of a new cluster, so that it inherits no backlog."""
     async with context.running(OverloadGroup) as group:
-        assert isinstance(group, OverloadGroup) and group.delays is not None
+        assert group.delays is not None
         await group.delays.limit_bandwidth(LINK_KB_PER_S)
         leader = await group.leader()
         caller, agent_host = (host for host in group.hosts if host != leader)
-        window = {"warmup_s": warmup_s, "seconds": WINDOW_RATIO * context.plan.seconds}
+        seconds = max(context.plan.seconds, WINDOW_RATIO * context.plan.overload_warmup_s)
+        window = {"warmup_s": warmup_s, "seconds": seconds}
         command = {"operation": operation, "agent_host": agent_host, "window": window, **fields}
         return await group.call(caller, "overload", timeout_s=load_timeout_s(window), **command)
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.bench.load.closed_loop import Load
-from quorate.bench.machine import disk
-from quorate.bench.questions.base import SYNC_PROBE_S, Context
+from quorate.bench.questions.base import Context
 from quorate.bench.systems.probe_group import ProbeGroup
 from quorate.bench.systems.processes import LOAD_GRACE_S
 
@@ -46,15 +46,9 @@ async def probe_group(
     context: Context, *, keys: int = KEYS, value_bytes: int = VALUE_BYTES, **options: Any
 ) -> AsyncGenerator[ProbeGroup]:
     """Run a `ProbeGroup` with these options. Its stores are open, and every host has every key."""
-    async with context.fresh_folder("probes") as folder:
-        context.sync_us.append(disk(folder, SYNC_PROBE_S)["fdatasync_4k_p50_us"])
-        group = ProbeGroup(**options)
-        try:
-            await group.start(folder)
-            await group.open(keys, value_bytes, replicas=len(group.hosts))
-            yield group
-        finally:
-            await group.stop()
+    async with context.running(partial(ProbeGroup, **options)) as group:
+        await group.open(keys, value_bytes, replicas=len(group.hosts))
+        yield group
 
 
 async def closed(

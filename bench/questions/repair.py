@@ -8,6 +8,7 @@ meanwhile, including heartbeats.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from quorate.bench.questions.base import Context
@@ -22,7 +23,7 @@ LOAD_WITHIN_S = 1800.0
 async def ask(context: Context) -> None:
     """Load, make different, repair."""
     keys, differing = context.plan.repair_keys, context.plan.repair_differing
-    async with context.store_group(("a", "b")) as group:
+    async with context.running(partial(StoreGroup, ("a", "b"))) as group:
         await group.open(0, len(TEXT))
         fields: dict[str, Any] = {"actor": WRITER, "text": TEXT, "timeout_s": LOAD_WITHIN_S}
         await group.all("load_states", first=0, count=keys, step=1, generation=0, **fields)

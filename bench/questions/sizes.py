@@ -44,7 +44,7 @@ async def ask(context: Context) -> None:
     """Measure every size, with one caller for latency and many for throughput."""
     found: dict[str, Any] = {"rows": [], "limit_bytes": VALUE_BYTES_MAX, "not_asked": []}
     context.found["sizes"] = found
-    async with context.growth_group() as group:
+    async with context.running(GrowthGroup) as group:
         await group.prepare(agents=False)
         for size in context.plan.value_sizes:
             if size + CODED_BYTES_MAX > VALUE_BYTES_MAX:

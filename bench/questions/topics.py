@@ -42,7 +42,6 @@ async def ask(context: Context) -> None:
 
     for _ in range(plan.repetitions):
         async with context.running(TopicGroup) as group:
-            assert isinstance(group, TopicGroup)
             for case, level in OURS.items():
                 for in_flight in IN_FLIGHT:
                     work = Work("put", in_flight, "spread", plan.seconds, plan.warmup_s)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import string
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import asdict, dataclass
@@ -22,6 +22,7 @@ from quorate.bench.questions.base import Context
 from quorate.bench.questions.levels import MANY
 from quorate.bench.questions.probes import KEYS, probe_group
 from quorate.bench.questions.staleness import Case, reading, writing
+from quorate.bench.report.lookup import divided
 from quorate.bench.systems.probe_group import ProbeGroup
 from quorate.bench.systems.store_group import COVER_WITHIN_S
 
@@ -36,6 +37,8 @@ WRITES_PER_S, READS_PER_S = 100.0, 173.0
 """The rates at which staleness is measured. They share no factor, so reads meet every phase."""
 PARTITION_RATE_RATIO = 0.1
 """The share of these rates and limits during a partition, when all levels run together."""
+CONTENDED_KEYS = 20
+"""How many keys of each write level both sides of a partition update, once each."""
 SIDES = ("majority", "minority")
 
 
@@ -63,6 +66,7 @@ LEVELS = (
     Level("bounded read", "get", "bounded", Case("eventual", "bounded")),
     Level("local read", "get", "local", Case("eventual", "local")),
 )
+WRITE_LEVELS = tuple(level.level for level in LEVELS if level.op == "put")
 CASES = tuple(dict.fromkeys(level.stale for level in LEVELS))
 
 
@@ -148,6 +152,8 @@ class _Run:
         """By call and side."""
         self._ages: defaultdict[tuple[Case, str], Ages] = defaultdict(Ages)
         """By case and the reader's side, which is "" without a partition."""
+        self._updates: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        """The contended updates that were acknowledged, lost and in conflict, by write level."""
 
     async def loads(self, level: Level) -> None:
         """Run one caller on a follower, and then many callers on all hosts."""
@@ -196,8 +202,14 @@ class _Run:
         readers = {"majority": majority[-1], "minority": minority[-1]}
         watched = [(side, case, writer) for side in SIDES for case in CASES for writer in writers]
         seconds, per_s = settings.partition_s, PARTITION_RATE_RATIO * READS_PER_S
+        contended = {
+            f"contended/{n}/{level}/{number}": level
+            for level in WRITE_LEVELS
+            for number in range(CONTENDED_KEYS)
+        }
         async with self._writers(n, writers) as written, partition.partitioned(group, minority):
-            trials, reads = await asyncio.gather(
+            added, trials, reads = await asyncio.gather(
+                group.all("add_one", writers, levels=contended, within_s=partition.WITHIN_S),
                 partition.call_every_level(
                     group,
                     minority,
@@ -215,11 +227,23 @@ class _Run:
                 ),
             )
         await group.even()
+        await self._count_updates(contended, Counter(key for keys in added for key in keys))
         for side, call, one in trials:
             self._trials[call, side].append(one)
         for (side, case, writer), seen in zip(watched, reads, strict=True):
             found = ages(written[_key(n, writer, case.written)], seen)
             self._ages[case, side] = self._ages[case, side].merge(found)
+
+    async def _count_updates(self, levels: dict[str, str], acknowledged: Counter[str]) -> None:
+        """Compare the contended keys, after a partition, with the updates that were promised."""
+        sums = await self._group.call(self._group.hosts[0], "sums", levels=levels)
+        in_conflict = {key for keys in await self._group.all("conflicts") for key in keys}
+        for key, count in acknowledged.items():
+            self._updates[levels[key]].update(
+                acknowledged=count,
+                lost=max(0, count - sums[key]),  # an update that timed out may count too
+                conflict=count if key in in_conflict else 0,
+            )
 
     @asynccontextmanager
     async def _writers(
@@ -230,7 +254,7 @@ class _Run:
         written: dict[str, list[Written]] = {}
         async with AsyncExitStack() as stack:
             for host in hosts:
-                for level in (one.level for one in LEVELS if one.op == "put"):
+                for level in WRITE_LEVELS:
                     key = _key(n, host, level)
                     written[key] = await stack.enter_async_context(
                         writing(self._group, host, key, level, per_s, padded=True)
@@ -270,6 +294,12 @@ class _Run:
             row[f"in_{side}_percent"] = 100 * trial.share
             row[f"in_{side}_errors"] = {kind: one.count for kind, one in trial.errors.items()}
             row[f"stale_{side}_ms"] = self._ages[level.stale, side].stale.percentile(100) / 1e6
+        if level.op == "put":
+            updates = self._updates[level.level]
+            row["acknowledged_updates"] = acknowledged = updates["acknowledged"]
+            for what in ("lost", "conflict"):
+                row[f"{what}_updates"] = updates[what]
+                row[f"{what}_percent"] = 100 * divided(updates[what], acknowledged)
         return row
 
 

@@ -21,7 +21,7 @@ async def ask(context: Context) -> None:
     """Transfer leadership repeatedly."""
     until_write_ms: list[float] = []
     call_ms: list[float] = []
-    async with context.group() as group:
+    async with context.running(RaftGroup) as group:
         for n in range(context.plan.transfers):
             write, call = await _one(group, n)
             until_write_ms.append(write)

@@ -38,7 +38,6 @@ async def ask(context: Context) -> None:
         context.say(f"waiting: {name}, {count:,}: {value:.1f}")
 
     async with context.running(WaitingGroup) as group:
-        assert isinstance(group, WaitingGroup)
         leader = await group.leader()
         command = python_command("quorate.bench.workers.idle_clients")
         clients = await Child.start("clients", command, log=group.folder / "clients.stderr")
@@ -49,7 +48,6 @@ async def ask(context: Context) -> None:
         finally:
             await clients.kill()
     async with context.running(WaitingGroup) as group:
-        assert isinstance(group, WaitingGroup)
         leader = await group.leader()
         await group.call(leader, "start_naps", count=plan.sleeping_runs, timeout_s=SETUP_TIMEOUT_S)
         record("runs", plan.sleeping_runs, await _core_percent(context, group, leader))

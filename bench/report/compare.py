@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from quorate.bench.report.blocks import Block, Lines, Table
 from quorate.bench.report.columns import number
 from quorate.bench.report.lookup import at
-from quorate.bench.report.targets import verdicts
+from quorate.bench.report.targets import TARGETS
 
 SAME = ("cpu", "cores", "kernel", "python", "filesystem", "libraries")
 WITHIN = "~"
@@ -43,6 +43,7 @@ RATE, P50, P99 = (
 LOAD = (RATE, P50, P99)
 COST = Figure("cpu_us_per_op", "CPU us", 1)
 PARTS = (
+    Part("main operations", "headline", ("system", "case", "in_flight"), (RATE, P50, COST)),
     Part("writes", "writes", ("system", "in_flight", "where"), LOAD),
     Part("reads", "reads", ("system", "in_flight", "where"), LOAD),
     Part("levels", "levels.rows", ("system", "case"), (RATE, P50, P99, COST)),
@@ -108,16 +109,16 @@ def compare(before: dict[str, Any], after: dict[str, Any]) -> list[Block]:
         for key in SAME
         if before["machine"][key] != after["machine"][key]
     ]
-    now = {verdict.name: verdict for verdict in verdicts(after["results"])}
-    targets = [
-        (old.name, *_pair(old.measured, new.measured, 2), new.verdict)
-        for old in verdicts(before["results"])
-        if (new := now.get(old.name))
+    old, new = (result["results"].get("figures", {}) for result in (before, after))
+    figures = [
+        (target.title, *_pair(old[key]["value"], new[key]["value"], 2))
+        for key, target in TARGETS.items()
+        if key in old and key in new
     ]
     return [
         Lines(differences),
         *(_compared(part, before["results"], after["results"]) for part in PARTS),
-        Table(("target", "before", "now", "ratio", "verdict"), targets),
+        Table(("figure", "before", "now", "ratio"), figures),
         Lines([f"{WITHIN} the repetitions of both runs overlap"]),
     ]
 

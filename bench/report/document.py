@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.bench.report.blocks import Block, Lines, Table
+from quorate.bench.report.blocks import Block, Lines
 from quorate.bench.report.sections import sections
-from quorate.bench.report.targets import verdicts
+from quorate.bench.report.targets import targets_table
 
 LOAD_QUIET_RATIO = 0.25
 """The load average per core up to which a machine counts as idle."""
@@ -22,8 +22,7 @@ def report(result: dict[str, Any]) -> list[Block]:
     ]
     if result["interrupted"]:
         blocks.append(Lines(["INTERRUPTED: the run stopped early, so this report is incomplete."]))
-    rows = [verdict.cells() for verdict in verdicts(result["results"])]
-    return [*blocks, Table(("target", "required", "measured", "verdict"), rows)]
+    return [*blocks, targets_table(result["results"].get("figures", {}))]
 
 
 def was_busy(machine: dict[str, Any]) -> bool:

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 from quorate.bench.report.blocks import Block, Row, Table
-from quorate.bench.report.columns import number, small
-from quorate.bench.report.lookup import OURS, Results, find, metric
-from quorate.bench.report.targets import COST_TARGETS, verdicts
+from quorate.bench.report.columns import number, small, whole
+from quorate.bench.report.lookup import OURS, matching, metric
 
-PEER_NAMES = {"etcd": "etcd", "redis": "Redis", "celery": "Celery"}
+PEER_NAMES = {"etcd": "etcd", "redis": "Redis", "redis-waitaof": "Redis with `WAITAOF`"}
 ROLES = {"leader": "leader", "follower": "a follower", "total": "all hosts"}
+WAITING = {
+    "clients": "Share of a core (%) of a host with {:,} idle clients",
+    "runs": "Share of a core (%) of a host with {:,} sleeping runs",
+    "leader": "Share of a core (%) of the idle leader of {} simulated hosts",
+    "workers": "Raft commands per job, with idle workers on {} simulated hosts",
+}
 
 
 def rate(row: Row) -> str:
@@ -26,49 +31,45 @@ def latency(row: Row) -> str:
     return f"{small(row['p50_us'] / 1000)} ms" if row else "-"
 
 
-def operations_table(runs: Mapping[str, list[Row]]) -> Table:
-    """Return the loads of `headline`, with a column for each run.
+def operations_blocks(rows: list[Row]) -> Iterator[Block]:
+    """Yield the loads of `headline`, quorate's first."""
 
-    `runs` maps a column's heading to the rows of a run. The CPU time is that of the first run.
-    """
-    first = next(iter(runs.values()))
-    cells: list[list[str]] = []
-    for row in first:
-        system, case, callers = row["system"], row["case"], row["in_flight"]
-        same = [find(rows, system=system, case=case, in_flight=callers) for rows in runs.values()]
-        cells.append(
-            [
-                case if system == OURS else f"{PEER_NAMES[system]}: {case}",
-                number(callers),
-                number(metric(row, "cpu_us_per_op")),
-                *map(latency if callers == 1 else rate, same),
-            ]
-        )
-    heads = [head or "p50 of one caller, or throughput" for head in runs]
-    return Table(["Operation", "Callers", "CPU (us)", *heads], cells)
+    def name(row: Row) -> str:
+        system = row["system"]
+        return row["case"] if system == OURS else f"{PEER_NAMES.get(system, system)}: {row['case']}"
+
+    def figure(row: Row) -> str:
+        return latency(row) if row["in_flight"] == 1 else rate(row)
+
+    yield Table.of(
+        sorted(rows, key=lambda row: (row["system"] != OURS, name(row).lower(), row["in_flight"])),
+        ("Operation", name),
+        whole("Callers", "in_flight"),
+        ("p50 or throughput", figure),
+        whole("CPU (us)", "cpu_us_per_op"),
+    )
 
 
-def targets_table(runs: Mapping[str, Results]) -> Table:
-    """Return the `COST_TARGETS` that any run measured. `runs` maps a column's heading to a run."""
-    rows: list[list[str]] = []
-    for target in COST_TARGETS:
-        each = [next(iter(verdicts(results, [target])), None) for results in runs.values()]
-        if measured := next(filter(None, each), None):
-            cells = [", ".join(one.cells()[2:]) if one else "-" for one in each]
-            rows.append([target.name, measured.target, *cells])
-    return Table(["Figure", "Target", *runs], rows)
+def waiting_blocks(found: Row) -> Iterator[Block]:
+    """Yield the result of `waiting`."""
+    cells = [(WAITING[key].format(row["count"]), small(row["value"])) for key, row in found.items()]
+    yield Table(("Figure", "Measured"), cells)
+
+
+def _cluster(row: Row) -> str:
+    hosts, learners = row["hosts"], row.get("learners")
+    return f"{hosts - learners} voters, {learners} learners" if learners else f"{hosts} hosts"
 
 
 def scaling_tables(rows: list[Row]) -> Iterator[Block]:
-    """Yield the CPU time and the bytes per operation, with a column for each cluster size."""
-    sizes = list(dict.fromkeys(row["hosts"] for row in rows))
-    operations = list(dict.fromkeys(row["operation"] for row in rows))
+    """Yield the CPU time and the bytes per operation, with a column for each cluster."""
+    clusters = list(dict.fromkeys(map(_cluster, rows)))
     for corner, field in (("CPU time (us)", "cpu_us"), ("Bytes sent", "bytes")):
         cells: list[list[str]] = []
-        for operation in operations:
-            each = [find(rows, operation=operation, hosts=hosts) for hosts in sizes]
+        for operation in dict.fromkeys(row["operation"] for row in rows):
+            each = {_cluster(row): row for row in matching(rows, operation=operation)}
             for role, title in ROLES.items():
-                figures = (metric(row, f"{role}_{field}") for row in each)
+                figures = (metric(each.get(cluster), f"{role}_{field}") for cluster in clusters)
                 shown = (number(value, 1 if value < 100 else 0) for value in figures)
                 cells.append([f"{operation}: {title}", *shown])
-        yield Table([f"{corner} per operation", *(f"{hosts} hosts" for hosts in sizes)], cells)
+        yield Table([f"{corner} per operation", *clusters], cells)

@@ -28,7 +28,7 @@ from quorate.bench.report.columns import (
     whole,
 )
 from quorate.bench.report.figures import spread_percent
-from quorate.bench.report.headline import operations_table, scaling_tables
+from quorate.bench.report.headline import operations_blocks, scaling_tables, waiting_blocks
 from quorate.bench.report.lookup import (
     OURS,
     Results,
@@ -64,7 +64,8 @@ def sections(found: Results, systems: Systems) -> list[Block]:
     ]
     failover = found.get("agents_failover", {})
     return [
-        *section("headline", "Main operations", lambda rows: iter([operations_table({"": rows})])),
+        *section("headline", "Main operations", operations_blocks),
+        *section("waiting", "The cost of waiting", waiting_blocks),
         *section("scaling", "Cost per operation by number of simulated hosts", scaling_tables),
         *section("writes", "Writes of 100 bytes", lambda rows: _loads(rows, systems)),
         *section("reads", "Linearizable reads", lambda rows: _loads(rows, systems)),

@@ -8,6 +8,7 @@ from typing import Any
 
 from quorate.bench.report.blocks import Block, Lines, Row, Table
 from quorate.bench.report.columns import number
+from quorate.bench.report.lookup import metric
 
 LINE_CHARACTERS = 100
 NO_ANSWER = "fails"
@@ -63,6 +64,8 @@ def table(found: dict[str, Any]) -> Table:
         ("Stale", lambda row: staleness(row["stale_p99_ms"])),
         ("Stale, majority", lambda row: staleness(row["stale_majority_ms"])),
         ("Stale, minority", lambda row: staleness(row["stale_minority_ms"])),
+        ("Lost", lambda row: share(metric(row, "lost_percent"))),
+        ("In conflict", lambda row: share(metric(row, "conflict_percent"))),
     )
 
 
@@ -78,6 +81,9 @@ def blocks(found: dict[str, Any]) -> list[Block]:
         "Stale: how long a newer value had been acknowledged when a read began; p99 normally, and "
         "the maximum on each side of the partition. A write's row shows local reads of such "
         f'writes. "{NO_ANSWER}" means that no read succeeded.',
+        "Lost, In conflict: both sides of the partition add 1 to the same keys. The share of the "
+        "acknowledged updates that the values lack afterwards, and the share whose key is on a "
+        "conflict feed.",
         *(_errors(row) for row in found["rows"] if row["errors"]),
     )
     lines = [

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from quorate.bench.simulated import costs
 from quorate.chaos.process.worker import Handler, serve
 
+BURSTS = costs.Bursts()
 MEASUREMENTS: tuple[Callable[..., Any], ...] = (
-    costs.scaling,
-    costs.idle_leader_percent,
-    costs.commands_per_job,
+    *(BURSTS.start, BURSTS.prepare, BURSTS.burst),
+    *(costs.idle_leader_percent, costs.commands_per_job, costs.commit_wait_ms),
 )
+THREAD = ThreadPoolExecutor(1)
+"""A simulation has its own event loops, so it needs its own thread."""
 
 
 def _handler(measure: Callable[..., Any]) -> Handler:
-    # A simulation has its own event loops, so it needs its own thread.
-    return lambda command: asyncio.to_thread(measure, **command["arguments"])
+    return lambda command: asyncio.wrap_future(THREAD.submit(measure, **command["arguments"]))
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 import quorate
+from quorate.chaos.virtual.learners import admit, configure
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.network import Weather
 from quorate.chaos.virtual.world import World
@@ -39,9 +40,12 @@ class Usage(NamedTuple):
 
 
 class MeteredCluster:
-    """`count` simulated voters. Create one with `metered_cluster`."""
+    """`count` simulated hosts, of which the last `learners` do not vote.
 
-    def __init__(self, count: int) -> None:
+    Create one with `metered_cluster`.
+    """
+
+    def __init__(self, count: int, learners: int = 0) -> None:
         weather = Weather(
             delay_min_s=HOP_S, delay_max_s=HOP_S, spike_probability=0, bytes_per_s=1e9
         )
@@ -50,6 +54,7 @@ class MeteredCluster:
         world.machines = {
             name: world.add_machine(name, peers=peers, timeout_s=WITHIN_S) for name in peers
         }
+        self._learners = configure(world, learners)
         self.ids = list(peers)
         self._cpu_s = dict.fromkeys(peers, 0.0)
         self._metering = False
@@ -69,6 +74,8 @@ class MeteredCluster:
             machine.start()
             self._meter(machine)
         self._advance_until(lambda: self.world.leader() is not None)
+        for learner in self._learners:
+            admit(self.world, learner)
         self.on_hosts(join)
 
     def _meter(self, machine: Machine) -> None:
@@ -147,6 +154,10 @@ class MeteredCluster:
         """Return the work of each host since `usage` returned `before`."""
         return {each: now.minus(before[each]) for each, now in self.usage().items()}
 
+    def entries(self) -> int:
+        """Return the number of entries that have been appended to the Raft log so far."""
+        return self.host(self.leader).status()["last_index"]
+
     def commands(self) -> int:
         """Return the number of Raft commands that all hosts have submitted so far."""
         groups = (self.host(each).statistics()["group"] for each in self.ids)
@@ -155,10 +166,10 @@ class MeteredCluster:
 
 @contextmanager
 def metered_cluster(
-    count: int, classes: Iterable[type[quorate.Agent]]
+    count: int, classes: Iterable[type[quorate.Agent]], learners: int = 0
 ) -> Generator[MeteredCluster]:
     """Run a simulated cluster of `count` hosts, which have these agent classes registered."""
-    cluster = MeteredCluster(count)
+    cluster = MeteredCluster(count, learners)
     with cluster.world.isolated():
         try:
             cluster.start(tuple(classes))

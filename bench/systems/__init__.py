@@ -14,13 +14,13 @@ from quorate.bench.systems.langgraph import KINDS as LANGGRAPH
 from quorate.bench.systems.pysyncobj import PySyncObj, PySyncObjUnbatched
 from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.systems.ray import Ray
-from quorate.bench.systems.redis import Redis, RedisWait
+from quorate.bench.systems.redis import Redis, RedisWait, RedisWaitAof
 
 SYSTEMS: dict[str, type[System]] = {
     system.name: system
     for system in (
         *(RaftGroup, PySyncObj, PySyncObjUnbatched, Etcd, EtcdPython),
-        *(Redis, RedisWait, Celery, CeleryOnQuorate),
+        *(Redis, RedisWait, RedisWaitAof, Celery, CeleryOnQuorate),
     )
 }
 """The key-value and queue systems as the report lists them, quorate first."""

@@ -17,7 +17,6 @@ from quorate.bench.systems.agent_system import AgentSystem
 PEER = peer_python.Peer("casty", ("casty==0.30.2", "uvloop>=0.21,<1"), ("3.13", "3.12"))
 WORKER = Path(__file__).parent.parent / "peers" / "casty_worker.py"
 START_TIMEOUT_S = 30.0
-LEAVE_TIMEOUT_S = 40.0
 
 
 class Casty(AgentSystem):

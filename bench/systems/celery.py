@@ -25,8 +25,6 @@ PEER = peer_python.Peer("celery", ("celery[redis]==5.7.0",), ("3.11", "3.12", "3
 PROGRAM = Path(__file__).parent.parent / "peers" / "celery_jobs.py"
 CALLERS = tuple(f"caller-{host}" for host in HOSTS)
 START_TIMEOUT_S = 120.0
-LONGER_FACTOR = 2
-"""Under load a job takes most of a second, so the usual window would hold too few of them."""
 SETUP = {
     "workers": "three processes, solo pool, late acknowledgement, prefetch of 64 each",
     "load": "three processes that share the callers: delay(), then get()",
@@ -46,10 +44,7 @@ class _Application(System):
         await self.all("ready", CALLERS, workers=len(HOSTS), timeout_s=START_TIMEOUT_S)
 
     async def load(self, work: Work) -> Load:
-        fields = work.fields()
-        if work.in_flight > 1:
-            fields |= {name: LONGER_FACTOR * fields[name] for name in ("seconds", "warmup_s")}
-        return together(await self._shared_load("load", CALLERS[: work.in_flight], fields))
+        return together(await self._shared_load("load", CALLERS[: work.in_flight], work.fields()))
 
 
 class Celery(_Application, Redis):
@@ -58,7 +53,7 @@ class Celery(_Application, Redis):
     name = "celery"
     variant = True
     outside = False
-    only_for = ("headline", "celery")
+    only_for = ("celery",)
 
     @classmethod
     def check(cls) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load
-from quorate.bench.systems.processes import run_load, shares
+from quorate.bench.systems.processes import HOSTS, run_load, shares
 from quorate.bench.systems.raft_group import START_TIMEOUT_S
 from quorate.bench.systems.store_group import StoreGroup
 from quorate.bench.workers.growth import ASKED
@@ -22,7 +22,7 @@ class GrowthGroup(StoreGroup):
     command_set: ClassVar[str] = "growth:GrowthCommands"
     command_timeout_s = 900.0
 
-    def __init__(self, hosts: tuple[str, ...]) -> None:
+    def __init__(self, hosts: tuple[str, ...] = HOSTS) -> None:
         super().__init__(hosts)
         self.learners: list[str] = []
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -60,16 +61,18 @@ class LangGraph(AgentSystem):
         command = [str(peer_python.interpreter(PEER)), str(WORKER), json.dumps(settings)]
         await self._start_worker(name, command, timeout_s=START_TIMEOUT_S)
 
-    async def load_graphs(self, threads: int, seconds: float) -> Load:
-        """Run this many graphs at a time."""
+    async def load_graphs(self, threads: int, seconds: float, *, blocking: bool = False) -> Load:
+        """Run this many graphs at a time. With `blocking`, a client uses the synchronous API."""
+        before = await self.cpu()
         answer = await self.call(
             self._runs_graphs,
             "graph_load",
             threads=threads,
             seconds=seconds,
+            blocking=blocking,
             timeout_s=seconds + self.command_timeout_s,
         )
-        return Load.from_json(answer)
+        return replace(Load.from_json(answer), cpu_s=await self.cpu() - before)
 
     async def cpu(self) -> float:
         return sum(cpu_s(child.pid) for child in self.children.values())
@@ -82,8 +85,10 @@ class LangGraphEmbedded(LangGraph):
     title = "quorate, on the leader of three hosts"
     durable = RaftGroup.durable
     hosts = RaftGroup.hosts
+    leader = ""
 
-    async def _start_hosts(self) -> list[str]:
+    async def _start_hosts(self) -> str:
+        """Start the hosts, and return the leader's admin address."""
         peers, admins = self._free_addresses(), self._free_addresses()
 
         async def start(host: str) -> None:
@@ -91,21 +96,21 @@ class LangGraphEmbedded(LangGraph):
             await self._start_process(host, host={"id": host, "peers": peers, **own})
 
         await asyncio.gather(*map(start, self.hosts))
-        self._runs_graphs = (await self.all("leader"))[0]
-        return list(admins.values())
+        self.leader = self._runs_graphs = (await self.all("leader"))[0]
+        return admins[self.leader]
 
     async def _start(self) -> None:
         await self._start_hosts()
 
 
 class LangGraphClient(LangGraphEmbedded):
-    """Three hosts, and a client process that runs the graphs."""
+    """Three hosts, and a client of their leader that runs the graphs."""
 
     name = "langgraph-client"
-    title = "quorate, as a client of three hosts"
+    title = "quorate, as a client of that leader"
 
     async def _start(self) -> None:
-        await self._start_process("graph", connect=",".join(await self._start_hosts()))
+        await self._start_process("graph", connect=await self._start_hosts())
         self._runs_graphs = "graph"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -112,6 +112,16 @@ class Processes(ABC):
         """Send the same command to several hosts concurrently, by default to all."""
         chosen = self.hosts if hosts is None else hosts
         return await self.each(do, {host: {} for host in chosen}, **fields)
+
+    async def counted(self, leader: str, run: Callable[[], Awaitable[Load]]) -> dict[str, float]:
+        """Run a load on quorate hosts, and return its `entries` and `client_calls` per call.
+
+        They are rounded to one decimal, below which the background work of the hosts shows.
+        """
+        before = await self.call(leader, "totals")
+        load = await run()
+        after = await self.call(leader, "totals")
+        return {name: round((after[name] - before[name]) / load.calls, 1) for name in after}
 
     async def _shared_load(
         self,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from pathlib import Path
 from typing import Any, ClassVar
 
 from quorate.bench.systems.base import LEADER_POLL_S, System
@@ -25,6 +26,9 @@ class RaftGroup(System):
     synced = True
     command_set: ClassVar[str] = "host:HostCommands"
     """The class in `bench/workers` whose commands the hosts accept."""
+
+    checkout: Path | None = None
+    """Another source tree of quorate, in which the hosts run."""
 
     def __init__(self, hosts: tuple[str, ...] = HOSTS) -> None:
         super().__init__()
@@ -58,7 +62,8 @@ class RaftGroup(System):
             **self.more_settings(host),
         }
         command = [*python_command("quorate.bench.workers"), self.command_set, json.dumps(settings)]
-        return await self._start_worker(host, command, timeout_s=10 * START_TIMEOUT_S)
+        timeout_s = 10 * START_TIMEOUT_S
+        return await self._start_worker(host, command, timeout_s=timeout_s, checkout=self.checkout)
 
     def more_settings(self, host: str) -> dict[str, Any]:
         """Return additional settings for a host."""

@@ -120,6 +120,17 @@ class RedisWait(Redis):
     replicas_waited = 1
 
 
+class RedisWaitAof(Redis):
+    """A job waits with `WAITAOF` until a replica has synced it. This needs Redis 7.2."""
+
+    name = "redis-waitaof"
+    variant = True
+    outside = False
+    only_for = ("headline",)
+    durable = "synced to the disks of the primary and of one replica (WAITAOF 1 1)"
+    replicas_waited = 1
+
+
 SETTINGS = {
     "appendonly": "yes",
     "appendfsync": "always",

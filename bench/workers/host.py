@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import cProfile
 import json
 import os
 import time
@@ -21,6 +22,7 @@ FLOOD_MAX_S = 600.0
 CALL_TIMEOUT_S = 10.0
 PROBE_INTERVAL_S = 0.005
 FILL_IN_FLIGHT = 16
+CLIENTS_MAX = 100
 
 
 class HostCommands:
@@ -35,10 +37,13 @@ class HostCommands:
         "fill",
         "flood",
         "profile",
+        "totals",
+        "count_calls",
     )
 
     def __init__(self, host: quorate.Host) -> None:
         self.host = host
+        self._profiler: cProfile.Profile | None = None
 
     async def ready(self, command: Command) -> Any:
         """Wait until the host serves; answers the moment on the system's monotonic clock."""
@@ -58,6 +63,22 @@ class HostCommands:
             "failure",
         )
         return {key: status.get(key) for key in keys}
+
+    async def totals(self, command: Command) -> dict[str, int]:
+        """Return the entries of the Raft log and the calls of the connected clients so far."""
+        clients, _ = await self.host.survey.presence.clients(("", 0), CLIENTS_MAX, CALL_TIMEOUT_S)
+        calls = sum(client["calls_total"] for client in clients)
+        return {"entries": self.host.status()["last_index"], "client_calls": calls}
+
+    async def count_calls(self, command: Command) -> int:
+        """Start counting the Python calls on the event loop, or stop and return their number."""
+        if self._profiler is None:
+            self._profiler = cProfile.Profile(builtins=False)
+            self._profiler.enable()
+            return 0
+        profiler, self._profiler = self._profiler, None
+        profiler.disable()
+        return sum(function.callcount for function in profiler.getstats())
 
     async def load(self, command: Command) -> dict[str, Any]:
         """A closed loop of `put` or of linearizable `get`."""

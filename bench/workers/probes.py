@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any, ClassVar
 
 import quorate
@@ -45,6 +46,7 @@ class ProbeCommands(StoreCommands):
     commands: ClassVar[tuple[str, ...]] = (
         *("pace", "trials", "write_versions", "versions_begun"),
         *("stop_versions", "read_versions", "counted", "fill_strong"),
+        *("add_one", "sums", "conflicts"),
     )
 
     def __init__(self, host: quorate.Host) -> None:
@@ -119,6 +121,43 @@ class ProbeCommands(StoreCommands):
             )
         )
         return {name: one.to_json() for name, one in zip(calls, found, strict=True)}
+
+    async def add_one(self, command: Command) -> list[str]:
+        """Add 1 to each key of `levels` at its level. Return the keys that were acknowledged."""
+        await self.open_session()
+        acknowledged: list[str] = []
+
+        async def add(key: str, level: Any) -> None:
+            options: dict[str, Any] = {"timeout": command["within_s"]}
+            if level == "session":
+                options["session"] = self._session
+            with suppress(quorate.Unavailable):
+                if level == "crdt":
+                    await self.store.pn_counter(key).increment(**options)
+                else:
+                    await self.store.update(
+                        key, lambda n: n + 1, default=0, consistency=level, **options
+                    )
+                acknowledged.append(key)
+
+        await asyncio.gather(*(add(key, level) for key, level in command["levels"].items()))
+        return acknowledged
+
+    async def sums(self, command: Command) -> dict[str, int]:
+        """Return the value of each key that `add_one` updated."""
+
+        async def read(key: str, level: str) -> int:
+            if level == "crdt":
+                return await self.store.pn_counter(key).value()
+            fresh = "linearizable" if level == "strong" else "local"
+            return await self.store.get(key, default=0, level=fresh, timeout=CALL_TIMEOUT_S)
+
+        return {key: await read(key, level) for key, level in command["levels"].items()}
+
+    async def conflicts(self, command: Command) -> list[str]:
+        """Return the keys on this host's conflict feed."""
+        await self.flush(command)
+        return [conflict.key async for conflict in self.store.conflicts(follow=False)]
 
     # --- versions ---------------------------------------------------------------------------------
 

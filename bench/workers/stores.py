@@ -48,7 +48,7 @@ class StoreCommands(HostCommands):
 
     commands: ClassVar[tuple[str, ...]] = (
         *("open", "store_load", "generator", "positions", "wait_covers", "content", "lag_watch"),
-        *("lag_load", "lags", "load_states", "repair", "roots", "wire", "values", "flush"),
+        *("lag_load", "lags", "load_states", "repair", "wire", "values", "flush"),
     )
 
     _session: Any = None
@@ -270,10 +270,6 @@ class StoreCommands(HostCommands):
             "buckets_differing": report.buckets_differing,
             "rounds": report.rounds,
         }
-
-    async def roots(self, command: Command) -> list[str]:
-        """The digest of the store, without settling first: what an exchange would compare."""
-        return [f"{self.host.stores.replica.tree(STORE).root():x}"]
 
     async def wire(self, command: Command) -> dict[str, int]:
         """Return the bytes exchanged with other hosts, including framing."""

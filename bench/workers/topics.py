@@ -65,7 +65,6 @@ class TopicCommands(HostCommands):
         async def job(n: int) -> None:
             await (await queue.put(value, timeout=CALL_TIMEOUT_S))
 
-        await job(0)
         return (await closed_loop(job, **_window(command))).to_json()
 
     async def placed(self, command: Command) -> float:

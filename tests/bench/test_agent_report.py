@@ -1,17 +1,13 @@
-"""The agent figures in the report and the manual, and which targets a run covers."""
+"""The agent figures in the report."""
 
 from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.questions import agents_calls, agents_state
 from quorate.bench.report.figures import summary
-from quorate.bench.report.page import parts, placed
-from quorate.bench.report.targets import verdicts
 from tests.bench.test_report import lines_of
 
 SYSTEMS: dict[str, Any] = {
@@ -96,79 +92,6 @@ def found(**more: Any) -> dict[str, Any]:
     }
 
 
-def verdict_of(results: dict[str, Any]) -> dict[str, str]:
-    return {
-        verdict.name: verdict.verdict
-        for verdict in verdicts(results)
-        if ", vs. " not in verdict.name
-    }
-
-
-AGENT_TARGETS = {
-    "local ask, p50",
-    "local asks, 200 callers, many agents",
-    "local asks, 200 callers, one agent",
-    "remote ask, p50",
-    "remote asks, 200 callers over three processes",
-    "turns with strong state",
-    "100 000 named agents started",
-    "memory of a passive agent on a host",
-    "look-ups of a name",
-    "pause of a move with 1 MB of state, p99",
-    "agents answer after kill -9 of their host, p99",
-    "strong updates lost by kills",
-    "failed calls during a drain",
-}
-
-
-def test_every_target_of_agents_is_answered_by_a_full_run() -> None:
-    evaluated = verdict_of(found())
-    assert set(evaluated) == AGENT_TARGETS
-    assert {evaluated[name] for name in AGENT_TARGETS} == {"reached"}
-
-
-@pytest.mark.parametrize(
-    ("question", "row", "change", "missed"),
-    [
-        ("agents_names", 0, {"started_s": 61.0}, "100 000 named agents started"),
-        (
-            "agents_names",
-            0,
-            {"passive_bytes_host_max": 3500.0},
-            "memory of a passive agent on a host",
-        ),
-        (
-            "agents_moves",
-            1,
-            {"pause_ms": summary([51.0])},
-            "pause of a move with 1 MB of state, p99",
-        ),
-    ],
-)
-def test_a_figure_beyond_its_bound_is_missed(
-    question: str, row: int, change: dict[str, Any], missed: str
-) -> None:
-    results = found()
-    results[question][row] |= change
-    assert {name for name, verdict in verdict_of(results).items() if verdict == "missed"} == {
-        missed
-    }
-
-
-def test_an_agent_that_never_came_back_misses_the_target() -> None:
-    evaluated = verdict_of(found(missing=1))
-    assert evaluated["agents answer after kill -9 of their host, p99"] == "missed"
-    assert verdict_of(found(lost=1))["strong updates lost by kills"] == "missed"
-
-
-def test_a_run_with_few_agents_does_not_answer_for_many() -> None:
-    small = found(agents=600)
-    small["agents_names"] = [names(3_000)]
-    evaluated = verdict_of(small)
-    assert "agents answer after kill -9 of their host, p99" not in evaluated
-    assert "look-ups of a name" not in evaluated
-
-
 def test_the_report_compares_and_says_what_is_not_comparable() -> None:
     lines = lines_of(found(), SYSTEMS)
     row = next(
@@ -182,24 +105,3 @@ def test_the_report_compares_and_says_what_is_not_comparable() -> None:
     assert any("6,000 agents in all: each answers again" in line for line in lines)
     assert "casty, moves: none can be ordered to move" in lines
     assert lines_of({}, SYSTEMS) == []
-
-
-def test_the_page_gets_a_column_for_each_peer_that_was_measured() -> None:
-    result = {
-        "command": "python -m quorate.bench run --only agents",
-        "machine": {"cores": 2, "load_average": 0.1},
-        "load_average_after": 2.0,
-        "systems": SYSTEMS,
-        "results": found(),
-    }
-    made = parts(result, "bench/results/agents.json")
-    assert set(made) == {"AGENTS"}
-    text = made["AGENTS"]
-    assert "| agents, three processes | quorate | casty 0.30.2 |" in text
-    assert "| remote ask, one caller | 25.0 us | 100 us |" in text
-    assert "| failover after kill -9 of the host, p99 | 1.90 s (1,000 agents, 0 lost) | - |" in text
-    assert "1,000 agents under load takes 2.00 s, with 0 failed calls" in text
-    page = "a\n<!-- AGENTS: begin (x) -->\nold\n<!-- AGENTS: end -->\nb"
-    assert "old" not in placed(page, text, "AGENTS")
-    with pytest.raises(ValueError, match="no part AGENTS"):
-        placed("<!-- STORES: begin -->\n<!-- STORES: end -->", text, "AGENTS")

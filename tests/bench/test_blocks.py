@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import re
 
-from quorate.bench import results_file
 from quorate.bench.report.blocks import Heading, Lines, Prose, Table, as_html, as_markdown, as_text
 from quorate.bench.report.document import report
 from quorate.bench.tools import profiler
 from tests.bench.test_report import result
-from tests.tidy.source import ROOT
 
 
 def test_a_table_has_the_same_cells_in_every_format() -> None:
@@ -27,7 +25,9 @@ def test_empty_blocks_are_omitted() -> None:
 
 
 def test_every_figure_of_a_whole_report_is_in_its_tables() -> None:
-    blocks = report(result())
+    run = result()
+    run["results"]["figures"] = {"job_entries": {"value": 2.0}}
+    blocks = report(run)
     assert {"25,000", "5,000"} <= set(re.findall(r"[\d,]{5,}", as_markdown(blocks)))
     assert as_html(blocks).count("<table>") == sum(isinstance(b, Table) for b in blocks) >= 3
 
@@ -38,12 +38,6 @@ def test_text_from_a_result_is_not_markup() -> None:
     assert as_html(blocks).count("&lt;b&gt;") == 5
     assert Table(("a",), [("b|c\nd",)]).markdown().endswith("| b\\|c d |")
     assert Lines(["```"]).markdown() == "````text\n```\n````"
-
-
-def test_the_published_report_matches_the_published_result() -> None:
-    folder = ROOT / "bench" / "results"
-    markdown = as_markdown(report(results_file.read(folder / "full.json")))
-    assert (folder / "full" / "full.md").read_text(encoding="utf-8").endswith(markdown + "\n")
 
 
 def test_a_profile_divides_cpu_time_by_the_samples() -> None:

@@ -161,7 +161,7 @@ def test_a_run_names_only_what_it_needs_and_does_so_before_it_measures(
     assert ([line.split()[0] for line in lines], last) == (missing, "measuring")
     assert all("install" in line for line in lines)
     assert ("etcd" in out + errors) == ("etcd" in missing)
-    assert "verdict" not in out
+    assert "Verdict" not in out
 
 
 @pytest.mark.parametrize(

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import random
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +14,7 @@ import pytest
 from quorate.bench.plan import FULL, QUICK, Plan
 from quorate.bench.questions import clients, growth, sizes
 from quorate.bench.questions.base import Context
-from quorate.bench.report.targets import cost_ratio, verdicts
+from quorate.bench.systems.growth_group import GrowthGroup
 from quorate.bench.systems.http_group import HttpGroup
 from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.workers.growth import item
@@ -44,40 +44,8 @@ def grown(*rows: dict[str, Any]) -> dict[str, Any]:
     return {"hosts": [], "rows": list(rows), "not_taken": ["1,000,000 agents: about 9 GB more"]}
 
 
-def verdict(found: dict[str, Any], what: str) -> str | None:
-    name = f"cost of an operation with 1 000 000 {what}, vs. 10 000"
-    return next((row.verdict for row in verdicts({"growth": found}) if row.name == name), None)
-
-
 def context(folder: Path, plan: Plan) -> Context:
     return Context(plan, [RaftGroup], [], folder, lambda _: None, random.Random(1))
-
-
-def test_the_worst_operation_of_a_thing_decides() -> None:
-    found = grown(
-        cost("keys", "strong write", 10_000, 10.0),
-        cost("keys", "strong write", 1_000_000, 11.0),
-        cost("keys", "linearizable read", 10_000, 4.0),
-        cost("keys", "linearizable read", 1_000_000, 5.0),
-        cost("names", "registration", 10_000, 10.0),
-        cost("names", "registration", 1_000_000, 9.0),
-        cost("agents", "ask", 10_000, 10.0),
-    )
-    assert cost_ratio(found, "keys", 1_000_000) == 1.25
-    assert verdict(found, "strong keys") == "missed"
-    assert verdict(found, "names") == "reached"
-    assert verdict(found, "agents") is None
-    assert verdict(found, "keys of a store") is None
-
-
-def test_a_size_without_its_base_or_with_a_cost_of_nothing_gives_no_ratio() -> None:
-    alone = grown(cost("keys", "strong write", 1_000_000, 11.0))
-    assert math.isnan(cost_ratio(alone, "keys", 1_000_000))
-    unknown = grown(
-        cost("keys", "strong write", 10_000, 10.0),
-        cost("keys", "strong write", 1_000_000, math.nan),
-    )
-    assert math.isnan(cost_ratio(unknown, "keys", 1_000_000))
 
 
 def test_the_report_shows_sizes_of_one_operation_below_each_other_and_what_was_left_out() -> None:
@@ -155,7 +123,7 @@ def test_tiny_groups_answer_all_of_growth_and_sizes_and_leave_nothing(tmp_path: 
     sized: dict[str, Any] = {"rows": [], "limit_bytes": 1 << 20, "not_asked": []}
 
     async def scenario() -> None:
-        async with run.growth_group(("a",)) as group:
+        async with run.running(partial(GrowthGroup, ("a",))) as group:
             for thing in growth.THINGS:
                 await growth.grow(run, group, thing, grew)
             await sizes.of_size(run, group, 1_000, sized)

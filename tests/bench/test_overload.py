@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import re
 import subprocess
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -17,13 +16,12 @@ from quorate.bench import results_file
 from quorate.bench.load.overload import offer
 from quorate.bench.load.paced import IN_FLIGHT_MAX_OPS
 from quorate.bench.plan import QUICK
-from quorate.bench.plots import more_pictures, style
+from quorate.bench.plots import pictures, style
 from quorate.bench.questions.overload import IN_FLIGHT, relative_to
 from quorate.bench.report.blocks import as_markdown
 from quorate.bench.report.sections import overload_blocks
 from quorate.chaos.virtual.cluster import run
 from tests.bench.test_smoke import ENV, bench, running_below
-from tests.tidy.source import ROOT
 
 
 def offered(operation: Callable[[int], Awaitable[object]], per_s: float) -> dict[str, Any]:
@@ -104,23 +102,11 @@ def test_the_table_shows_shares_and_a_dash_where_there_is_no_figure() -> None:
 
 
 def test_the_plot_uses_the_load_that_was_really_offered() -> None:
-    figure: Any = style.drawn(more_pictures.overload, results())
+    figure: Any = style.drawn(pictures.overload, results())
     goodput, latency = (axes.lines[0].get_xydata().tolist() for axes in figure.axes)
     assert goodput == [[0.475, 50], [1.9, 90], [9.5, 0]]
     assert latency == [[0.475, 2], [1.9, 4000]]
-    assert more_pictures.overload({"overload": {"missing": "no Toxiproxy", "rows": []}}) is None
-
-
-def test_the_plot_in_the_manual_shows_the_stored_result() -> None:
-    def texts(svg: str) -> list[str]:  # the rest of an SVG depends on the version of matplotlib
-        return re.findall(r">([^<>]+)</text>", svg)
-
-    stored, plot = ROOT / "bench/results/overload.json", ROOT / "docs/images/overload.svg"
-    assert stored.exists() == plot.exists(), "python -m quorate.bench.report.publish"
-    if stored.exists():
-        figure = style.drawn(more_pictures.overload, results_file.read(stored)["results"])
-        assert figure is not None
-        assert texts(plot.read_text(encoding="utf-8")) == texts(style.as_svg(figure, ""))
+    assert pictures.overload({"overload": {"missing": "no Toxiproxy", "rows": []}}) is None
 
 
 def test_a_tiny_run_measures_every_load_and_leaves_nothing(tmp_path: Path) -> None:

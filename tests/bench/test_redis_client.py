@@ -48,6 +48,8 @@ class FakeRedis:
                 return b"$-1\r\n" if found is None else b"$%d\r\n%s\r\n" % (len(found), found)
             case [b"WAIT", _, _]:
                 return b":%d\r\n" % self.replicas
+            case [b"WAITAOF", b"1", _, _]:
+                return b"*2\r\n:1\r\n:%d\r\n" % self.replicas
             case [b"INFO", _]:
                 text = b"# Replication\r\nslave0:ip=127.0.0.1,state=online\r\n"
                 return b"$%d\r\n%s\r\n" % (len(text), text)
@@ -137,8 +139,8 @@ def test_writes_that_come_while_one_waits_share_the_next_wait() -> None:
         fake = FakeRedis(replicas=1)
         async with connected(fake) as connection:
             waited = Waited(connection, 1)
-            await asyncio.gather(*(waited.put(b"k%d" % n, b"v") for n in range(50)))
-            await waited.put(b"last", b"v")
+            await asyncio.gather(*(waited.send(b"SET", b"k%d" % n, b"v") for n in range(50)))
+            await waited.send(b"SET", b"last", b"v")
         assert len(fake.data) == 51
         assert fake.commands.count(b"WAIT") == 2
         assert fake.commands[-1] == b"WAIT"
@@ -150,9 +152,19 @@ def test_a_write_that_no_replica_has_is_an_error_and_not_a_fast_success() -> Non
     async def scenario() -> None:
         async with connected(FakeRedis(replicas=0)) as connection:
             with pytest.raises(RespError, match="0 of 1 replicas"):
-                await Waited(connection, 1).put(b"k", b"v")
+                await Waited(connection, 1).send(b"SET", b"k", b"v")
 
     asyncio.run(scenario())
+
+
+def test_a_synced_write_needs_a_replica_and_not_only_the_primary() -> None:
+    async def write(replicas: int) -> object:
+        async with connected(FakeRedis(replicas)) as connection:
+            return await Waited(connection, 1, synced=True).send(b"SET", b"k", b"v")
+
+    assert asyncio.run(write(1)) == "OK"
+    with pytest.raises(RespError, match="0 of 1 replicas"):
+        asyncio.run(write(0))
 
 
 @pytest.mark.parametrize("replicas", [0, 1])

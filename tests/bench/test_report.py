@@ -19,9 +19,11 @@ from quorate.bench.report.blocks import as_text
 from quorate.bench.report.compare import PARTS, compare
 from quorate.bench.report.document import report
 from quorate.bench.report.sections import sections
-from quorate.bench.report.targets import TARGETS, verdicts
 from quorate.bench.systems.base import Work
 from tests.tidy.source import ROOT
+
+RELEASED = ROOT / "tests/bench/released_result.json"
+"""A result of every benchmark as release faa06acc wrote it, without the histograms."""
 
 
 def lines_of(found: dict[str, Any], systems: dict[str, Any] | None = None) -> list[str]:
@@ -115,44 +117,19 @@ def test_what_promises_less_says_so_beside_its_figures() -> None:
     assert "FAILED: redis a ended; it said: no room" in text
 
 
-def test_a_verdict_is_reached_or_missed_or_absent() -> None:
-    found = {verdict.name: verdict.verdict for verdict in verdicts(result()["results"])}
-    assert found["writes, 1 024 in flight on the leader"] == "reached"
-    assert found["writes, stretch goal"] == "missed"
-    assert found["failover after kill -9, p50"] == "reached"
-    assert found["failover after kill -9, p99"] == "missed"
-    assert found["idle host, resident memory"] == "reached"
-    assert "leadership transfer until the next write, worst" not in found
-
-
-def test_nothing_measured_reaches_nothing() -> None:
-    assert verdicts({}) == []
-    assert "verdict" not in as_text(report({**result(), "results": {}}))
-
-
-def test_a_full_run_measures_every_target() -> None:
-    full = results_file.read(ROOT / "bench" / "results" / "full.json")
-    assert [verdict.name for verdict in verdicts(full["results"])] == [t.name for t in TARGETS]
-
-
 def test_only_what_was_measured_is_reported_and_compared() -> None:
     partial = result()
     partial["results"]["restart"] = {"entries": 100_000, "replay_s": 0.1}
     text = as_text(report(partial))
-    assert "Restart with 100,000 entries: 0.10 s for a full replay\n" in text
+    assert "Restart with 100,000 entries: 0.10 s for a full replay" in text.splitlines()
     assert "not measured" not in text and "leadership transfer" not in text
-    del partial["results"]["failover"]
-    for pair in ((partial, result()), (result(), partial)):
+    del partial["results"]["writes"]
+    whole = result()
+    whole["results"]["figures"] = {"put_calls": {"value": 900}, "job_entries": {"value": 3}}
+    partial["results"]["figures"] = {"job_entries": {"value": 2}}
+    for pair in ((partial, whole), (whole, partial)):
         text = as_text(compare(*pair))
-        assert "idle host, CPU" in text and "failover" not in text
-
-
-def test_a_short_run_does_not_answer_for_a_million_entries_or_a_gigabyte() -> None:
-    found = {
-        "restart": {"entries": 100_000, "replay_s": 0.1, "restart_s": 0.1},
-        "catch_up": {"behind_bytes": 1_000_000, "elections": 0},
-    }
-    assert verdicts(found) == []
+        assert "Raft entries" in text and "Python calls" not in text and "writes" not in text
 
 
 def test_an_interrupted_or_failed_run_says_so() -> None:
@@ -211,19 +188,15 @@ def test_a_comparison_gives_ratios_and_names_another_machine() -> None:
 
 
 def test_every_question_with_rows_is_compared_and_what_may_be_chance_is_marked() -> None:
-    before = results_file.read(ROOT / "bench" / "results" / "full.json")
+    before = results_file.read(RELEASED)
     after = copy.deepcopy(before)
     for level in after["results"]["levels"]["rows"]:
         level["ops_per_s"] *= 3
         level["ops_per_s_each"] = [each * 3 for each in level["ops_per_s_each"]]
     lines = as_text(compare(before, after)).splitlines()
     heads = [line for line in lines if "  now" in line]
-    # The full run does not include the adapters.
-    titles = [
-        part.title for part in PARTS if part.path.split(".")[0] not in ("langgraph", "celery")
-    ]
-    assert [head.split("  ")[0] for head in heads[:-1]] == titles
-    tripled = next(line for line in lines if line.startswith("quorate, eventual"))
+    assert [head.split("  ")[0] for head in heads] == [part.title for part in PARTS]
+    tripled = next(line for line in lines if line.startswith("quorate, eventual writes"))
     assert "3.00  " in tripled and "3.00 ~" not in tripled and "1.00" in tripled
     same = next(line for line in lines if line.startswith("quorate, 1, leader"))
     assert "1.00 ~" in same

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
 import quorate
 from quorate.bench.guard import check as guard
 from quorate.bench.guard.operations import OPERATIONS, SHAPES
 from quorate.bench.simulated.cluster import metered_cluster
-from quorate.bench.simulated.costs import commands_per_job
+from quorate.bench.simulated.costs import Bursts, commands_per_job, commit_wait_ms
 from quorate.bench.simulated.loads import Subject, perform, start_agents
 
 
@@ -52,6 +54,20 @@ def test_a_failed_call_fails_the_measurement() -> None:
 
 def test_the_commands_of_a_job_are_the_same_in_every_run() -> None:
     assert commands_per_job(3) == commands_per_job(3) >= 1
+
+
+def test_learners_join_and_apply_every_job() -> None:
+    with closing(Bursts()) as bursts:
+        bursts.start(hosts=3, learners=2)
+        bursts.prepare("job", bursts=2)
+        first, last = bursts.burst(), bursts.burst()
+    for burst in (first, last):
+        assert burst["leader_bytes"] > 100  # the value goes to the learners
+        assert burst["follower_cpu_us"] > 0
+
+
+def test_the_wait_for_a_commit_is_at_most_that_for_its_notice() -> None:
+    assert 0 <= commit_wait_ms() <= 2
 
 
 def test_the_guard_has_a_baseline_for_every_operation() -> None:

@@ -14,7 +14,7 @@ import pytest
 
 import quorate
 from quorate.bench import results_file
-from quorate.bench.questions.headline import OURS
+from quorate.bench.questions.headline import OURS, ROUNDS
 from quorate.bench.questions.levels import ALONE, CASES
 from quorate.chaos.process.child import Child
 from quorate.chaos.process.errors import ChildFailed
@@ -60,7 +60,7 @@ def test_a_tiny_run_answers_and_leaves_nothing(tmp_path: Path) -> None:
         (1024, "spread"),
     ]
     assert all(row["ops_per_s"] > 0 and row["errors"] == 0 for row in rows), rows
-    assert "verdict" in done.stdout
+    assert "Writes of 100 bytes" in done.stdout
     assert list(data.iterdir()) == []
     assert running_below(data) == []
 
@@ -130,7 +130,11 @@ def test_a_tiny_run_of_the_main_operations_and_of_waiting_leaves_nothing(tmp_pat
     )
     assert done.returncode == 0, done.stdout + done.stderr
     results = results_file.read(out)["results"]
-    assert len(results["headline"]) == sum(len(case.callers) for case in OURS)
+    assert len(results["headline"]) == sum(
+        case.system == OURS for cases in ROUNDS for case in cases
+    )
+    assert results["figures"]["job_vs_write"]["value"] > 1
+    assert results["figures"]["job_entries"]["value"] >= 1
     assert set(results["waiting"]) == {"clients", "runs", "leader", "workers"}
     assert list(data.iterdir()) == []
     assert running_below(data) == []

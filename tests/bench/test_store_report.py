@@ -1,4 +1,4 @@
-"""The store figures in the report, and which targets a run covers."""
+"""The store figures in the report."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.questions.levels import ALONE, CASES, row
 from quorate.bench.report.figures import summary
-from quorate.bench.report.targets import verdicts
 from tests.bench.test_report import lines_of
 
 
@@ -39,10 +38,6 @@ def found() -> dict[str, Any]:
     }
 
 
-def verdict_of(results: dict[str, Any]) -> dict[str, str]:
-    return {verdict.name: verdict.verdict for verdict in verdicts(results)}
-
-
 def test_py_lmdb_stands_below_the_case_it_is_compared_with() -> None:
     lines = lines_of(found())
     at = next(n for n, line in enumerate(lines) if line.startswith("eventual writes"))
@@ -54,27 +49,6 @@ def test_py_lmdb_stands_below_the_case_it_is_compared_with() -> None:
 
 def test_every_comparison_names_one_of_our_cases() -> None:
     assert {alone.beside for alone in ALONE} <= {case.name for case in CASES}
-
-
-def test_the_targets_of_the_stores_are_checked() -> None:
-    found_now = verdict_of(found())
-    assert found_now["local reads, all hosts"] == "reached"
-    assert found_now["lag at 20 000 eventual writes/s, p99"] == "reached"
-    assert found_now["repair of 1 000 of 1 000 000 keys"] == "reached"
-    assert found_now["bytes sent by that repair"] == "reached"
-    assert found_now["convergence after a partition, worst"] == "missed"
-
-
-def test_a_lag_at_a_pace_that_was_not_kept_answers_nothing() -> None:
-    results = found()
-    results["lag"]["acknowledged_per_s"] = 12_000.0
-    assert "lag at 20 000 eventual writes/s, p99" not in verdict_of(results)
-
-
-def test_a_repair_of_fewer_keys_answers_nothing() -> None:
-    results = found()
-    results["repair"]["keys"] = 20_000
-    assert "bytes sent by that repair" not in verdict_of(results)
 
 
 def test_what_was_not_asked_is_not_told() -> None:

@@ -19,10 +19,10 @@ from quorate.bench.__main__ import main
 from quorate.bench.plots import style, tradeoff
 from quorate.bench.questions.tradeoffs import LEVELS, Settings
 from quorate.bench.report import tradeoffs as report
+from quorate.bench.report.publish import RESULT as STORED
 from tests.bench.test_smoke import ENV, running_below
 from tests.tidy.source import ROOT
 
-STORED = ROOT / "bench/results/tradeoffs.json"
 WITHOUT_MATPLOTLIB = (
     "import sys; sys.modules['matplotlib'] = None; "
     "from quorate.__main__ import main; sys.exit(main())"
@@ -42,6 +42,15 @@ def command(folder: Path, *options: str) -> list[str]:
 def assert_nothing_is_left(folder: Path) -> None:
     assert list((folder / "data").iterdir()) == []
     assert running_below(folder / "data") == []
+
+
+def assert_only_weak_registers_lose_updates(rows: dict[str, Any]) -> None:
+    for name in ("strong write", "CRDT increment"):
+        assert rows[name]["acknowledged_updates"] > 0
+        assert (rows[name]["lost_updates"], rows[name]["conflict_updates"]) == (0, 0)
+    for name in ("session write", "eventual write"):
+        assert 0 < rows[name]["lost_percent"] <= 50
+        assert rows[name]["conflict_updates"] == 2 * rows[name]["lost_updates"]
 
 
 @pytest.fixture
@@ -92,6 +101,7 @@ def test_a_run_without_matplotlib_shows_what_each_level_gives_up(
     assert not linearizable["stale_majority_ms"] > 0
     assert math.isnan(linearizable["stale_minority_ms"])
     assert rows["local read"]["stale_minority_ms"] > 0
+    assert_only_weak_registers_lose_updates(rows)
 
 
 def test_ctrl_c_stops_the_hosts_and_removes_their_data(tmp_path: Path) -> None:
@@ -179,7 +189,6 @@ def test_the_picture_in_the_manual_shows_the_stored_result() -> None:
 
 def test_the_stored_result_supports_what_the_manual_says_about_it() -> None:
     result = results_file.read(STORED)
-    assert result["command"] == "quorate bench tradeoffs"
     found = result["results"]["tradeoffs"]
     rows = {row["name"]: row for row in found["rows"]}
     assert [name for name, row in rows.items() if row["errors"]] == []
@@ -192,8 +201,16 @@ def test_the_stored_result_supports_what_the_manual_says_about_it() -> None:
                 found["partition_s"] * 1000 / 2
             )
     assert rows["linearizable read"]["stale_p99_ms"] == 0
+    assert_only_weak_registers_lose_updates(rows)
     assert 0 < rows["bounded read"]["in_majority_percent"] < 100
     assert rows["bounded read"]["stale_majority_ms"] > found["bound_ms"]
+
+
+def test_the_page_of_a_report_shows_lost_updates(tmp_path: Path) -> None:
+    assert main(["report", str(STORED), "--out", str(tmp_path)]) == 0
+    page = (tmp_path / "report.html").read_text(encoding="utf-8")
+    assert "<th>Lost</th><th>In conflict</th>" in page
+    assert "<td>50%</td><td>100%</td>" in page
 
 
 def test_the_manual_lists_every_option_with_its_default() -> None:

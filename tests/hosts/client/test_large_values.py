@@ -12,7 +12,7 @@ import pytest
 
 import quorate
 import quorate.sync
-from quorate.bench.tools.step_cost import export
+from quorate.bench.tools.commits import export
 from quorate.core.group import large
 from quorate.hosts.deploying.snapshot import snapshot_of
 from tests.core.group.coordination.test_large_values import big, use_every_call

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import quorate
-from quorate.bench.tools.step_cost import export
+from quorate.bench.tools.commits import export
 from quorate.hosts.admin.clients import handler
 from quorate.hosts.cli.main import main
 from tests.hosts.client.world import connected, scenario, until
