@@ -54,6 +54,7 @@ class Effects:
         "get",
         "get_many",
         "index",
+        "job_changes",
         "lease_changes",
         "parts",
         "revision",
@@ -85,6 +86,8 @@ class Effects:
         self.stamped: set[int] = set()
         """The revisions of the stamped records that the history omits."""
         self.lease_changes: list[LeaseChange] = []
+        self.job_changes: dict[str, list[str]] = {}
+        """The queues that were changed, each with the IDs of the jobs that ended."""
         self.agent_changes: list[AgentChange] = []
         self.agent_downs: list[AgentDown] = []
         self.agent_told: Sequence[str] = ()
@@ -102,6 +105,7 @@ class Effects:
         self.events = []
         self.stamped = set()
         self.lease_changes = []
+        self.job_changes = {}
         self.agent_changes = []
         self.agent_downs = []
         self.agent_told = ()

@@ -52,16 +52,22 @@ def _next_priority(picks: int, lines: Sequence[Line]) -> int:
 
 
 class Waiter(NamedTuple):
-    """An idle process in the waiting list. The fields from `host` on belong to a standing take."""
+    """An idle process in the waiting list. The fields after `host` matter only if it is set."""
 
-    wanted: int
+    asked: int
     revision: int
     """When it asked, or the token of the offered jobs."""
     host: str = ""
-    """The host process that delivers its offers."""
-    take: Sequence[Any] = ()
+    """If its take stands, the host process that delivers its offer."""
+    taker: int = 0
+    ttl_ms: int = 0
+    process: int = 0
     offered: Sequence[str] = ()
     """The jobs that a put has handed to it. It gets no more until its next take."""
+
+    @property
+    def wanted(self) -> int:
+        return self.asked - len(self.offered)
 
 
 class Group:
@@ -129,13 +135,13 @@ class Stage:
         return [self.available, self.picks, self.turn, [ring.count for ring in self.rings], waiters]
 
     def wait(self, id_: int, waiter: Waiter, *, is_overdue: bool = False) -> None:
-        """Move a waiter to the end of the list, or remove it if it neither wants nor has jobs."""
+        """Move a waiter to the end of the list, or remove it if it has asked for no job."""
         waiters = self.waiters
         if is_overdue and id_ in waiters:
             while (first := next(iter(waiters))) != id_:
                 del waiters[first]
         waiters.pop(id_, None)
-        if (waiter.wanted or waiter.offered) and len(waiters) < JOB_WAITERS_MAX:
+        if waiter.asked and len(waiters) < JOB_WAITERS_MAX:
             waiters[id_] = waiter
 
     def turn_of(self, id_: int) -> tuple[float | None, int]:
@@ -151,8 +157,8 @@ class Stage:
         for other_id, other in waiters.items():
             if other_id == id_:
                 break
-            if other.wanted:
-                wanted, position, mark = wanted + other.wanted, position + 1, mark or other.revision
+            if count := other.wanted:
+                wanted, position, mark = wanted + count, position + 1, mark or other.revision
         return (0, 0) if wanted < self.available else (TURN_S * log2(1 + position), mark)
 
     def set_turn(self, group: Group, priority: int, *, is_in: bool) -> None:

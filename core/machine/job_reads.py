@@ -136,11 +136,6 @@ class JobReads:
         found = self._table.queue(queue).stages.get(stage)
         return {} if found is None else found.waiters
 
-    def changed(self, index: int) -> Mapping[str, list[str]]:
-        """Return the queues that the last entry, `index`, changed, with the jobs that it ended."""
-        table = self._table
-        return table.changed if index == table.changed_index else {}
-
     def takes(self) -> Mapping[tuple[str, str], JobRow]:
         """Return the running jobs by queue and ID. The mapping changes as entries are applied."""
         return self._table.running

@@ -60,9 +60,6 @@ class JobTable:
         for key in self.index.keys(records.TAKEN):
             queue, _, id_ = key[1:].decode().partition("*")
             self.running[queue, id_] = decode(store.get(JOBS, RECORD + key[1:]) or b"")
-        self.changed: dict[str, list[str]] = {}
-        self.changed_index = 0
-        """The last entry with a job command, and for each of its queues the jobs that ended."""
         self.recent: dict[tuple[str, str], Found] = {}
         self._records: dict[bytes, bytes] = {}
         """The records that this command has written. They are in `recent`, and stored by `end`."""
@@ -77,20 +74,17 @@ class JobTable:
 
     def begin(self) -> int:
         """Start a command, and return its revision."""
-        fx = self._fx
         if not self.old.is_frozen:
             self.old.freeze()
-        if self.changed_index != fx.index:
-            self.changed_index, self.changed = fx.index, {}
         self._is_saved = False
-        return fx.next_revision()
+        return self._fx.next_revision()
 
     def open(self, name: str, used_ms: int = 0) -> Queue:
         """Return a queue that this command may change."""
         queue = self._queues.get(name) or self._load(name, is_opened=True)
         self._open[queue] = None
         queue.used_ms = max(queue.used_ms, used_ms)
-        self.changed.setdefault(name, [])
+        self._fx.job_changes.setdefault(name, [])
         return queue
 
     def end(self) -> None:
@@ -171,7 +165,8 @@ class JobTable:
 
     def queue(self, name: str) -> Queue:
         """Return a queue for reading, between commands. One that does not exist is empty."""
-        self._trim()
+        if name not in self._queues:
+            self._trim()
         return self._queues.get(name) or self._load(name, is_opened=False)
 
     def _load(self, name: str, *, is_opened: bool) -> Queue:
@@ -268,7 +263,7 @@ class JobTable:
             self._large.replace(_reference(inline), b"" if new is None else _reference(value))
         if new is None:
             queue.rows -= 1
-            self.changed[queue.name].append(id_)
+            self._fx.job_changes[queue.name].append(id_)
             self.recent.pop((queue.name, id_), None)
             self._records.pop(RECORD + job, None)
             fx.delete(JOBS, RECORD + job)
@@ -296,12 +291,12 @@ class JobTable:
             return
         if status == "done":
             queue.done_total += 1
-            self.changed[queue.name].append(id_)
+            self._fx.job_changes[queue.name].append(id_)
             self._finished.setdefault((queue.name, row.due_ms), []).append(id_)
             return
         if status == "failed":
             queue.failed += 1
-            self.changed[queue.name].append(id_)
+            self._fx.job_changes[queue.name].append(id_)
         else:
             queue.depth += 1
             if not row.due_ms:

@@ -11,7 +11,8 @@ received it, and otherwise releases the jobs.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
+from itertools import repeat
 from typing import Any, Final
 
 from quorate.core.machine import job_migration
@@ -28,15 +29,9 @@ from quorate.core.machine.job_commands import (
     outbox_key,
 )
 from quorate.core.machine.job_due import DueJobs
-from quorate.core.machine.job_queue import Queue, Stage, Waiter
+from quorate.core.machine.job_queue import Queue, Waiter
 from quorate.core.machine.job_records import RECORD, decode, inline_value
-from quorate.core.machine.job_rows import (
-    RESULTS,
-    SUSPECT_AFTER_DEATHS,
-    JobRow,
-    make_row,
-    unset_options,
-)
+from quorate.core.machine.job_rows import RESULTS, JobRow, make_row, unset_options
 from quorate.core.machine.job_table import Found, JobTable, refundable_prefix
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
@@ -47,6 +42,8 @@ Handler = Callable[[list[Any]], Result]
 
 UNCOUNTED_RESULT_BYTES_MAX: Final = 2048
 """A result with more bytes of IDs counts towards the limit of its session."""
+OFFER_TRIES_MIN: Final = 3
+"""A crash before an offer is confirmed counts only with the next, which must not be the last."""
 _NORMAL: Final = 1
 _NEW_FIELDS: Final = tuple(JobRow(0, 0))[2:-1]
 
@@ -84,8 +81,7 @@ class Jobs:
         room = queue.rules.jobs_max - queue.depth - queue.failed
         at_us, rest = max(queue.last_us, now_ms * 1000 - 1), (*_NEW_FIELDS, revision)
         known: list[int] = []
-        stage = queue.stages.get(0)
-        may_offer = stage is not None and not stage.available  # older jobs go first
+        idle = self._idle_workers(queue)
         for position, (id_, value, options) in enumerate(jobs):
             if table.find(queue, id_) is not None:
                 known.append(position)
@@ -98,7 +94,6 @@ class Jobs:
                 row = make_row((_NORMAL, at_us, *rest))
             else:
                 priority, delay_ms, expires_in_ms, key, carried = options
-                may_offer = may_offer and not expires_in_ms  # it could expire at a dead waiter
                 due_ms, expires_ms = (ms and now_ms + ms for ms in (delay_ms, expires_in_ms))
                 row = JobRow(
                     *(priority, at_us, carried, "waiting", due_ms),
@@ -106,42 +101,35 @@ class Jobs:
                     expires_ms=expires_ms,
                     revision=revision,
                 )
+                # It could expire at a dead waiter. No later job may overtake one that must wait.
+                if not due_ms and (expires_ms or not queue.has_room(id_.encode(), row)):
+                    idle.close()
+            if not row.due_ms and (worker := next(idle, None)):
+                (_, _, _, taker, ttl_ms, process, _), offered = worker
+                row = row.taken(revision, taker, ttl_ms, now_ms, process, True, revision)
+                offered.append(id_)
             table.write(queue, id_, None, row, value)
         queue.last_us = at_us
-        # A job needs an attempt to spare, because a crash before the confirmation is counted late.
-        if stage and may_offer and queue.rules.of_stage(0).tries > SUSPECT_AFTER_DEATHS:
-            self._offer(queue, stage, now_ms)
         table.end()
         if known and table.version() >= KNOWN_JOBS_VERSION:
             return [revision, refused, known]
         return [revision, refused]
 
-    def _offer(self, queue: Queue, stage: Stage, now_ms: int) -> None:
-        """Hand the ready jobs to the waiters in turn, up to one that must ask for them itself."""
+    def _idle_workers(self, queue: Queue) -> Generator[tuple[Waiter, list[str]]]:
+        """Yield the waiter of each new job that is to be offered, and the list for the job's ID."""
+        stage = queue.stages.get(0)
+        if not stage or stage.available or queue.rules.of_stage(0).tries < OFFER_TRIES_MIN:
+            return
         for id_, waiter in list(stage.waiters.items()):
             if not waiter.wanted:
-                if not self._unconfirmed(queue, waiter):
+                if (queue.name, waiter.offered[0]) not in self._table.running:  # it has died
                     del stage.waiters[id_]
-                continue
-            if not waiter.host or waiter.offered:
+            elif waiter.host and not waiter.offered:
+                offered: list[str] = []
+                stage.wait(id_, waiter._replace(revision=self._fx.revision, offered=offered))
+                yield from repeat((waiter, offered), waiter.asked)
+            else:  # it is the turn of a waiter that must ask for its jobs
                 return
-            take = Take(*waiter.take, confirm=CONFIRM_ALL)
-            if offered := self._take_next(queue, stage, take, now_ms):
-                wanted = waiter.wanted - len(offered)
-                stage.wait(id_, Waiter(wanted, self._fx.revision, waiter.host, (), offered))
-            if len(offered) < waiter.wanted:
-                return
-
-    def _unconfirmed(self, queue: Queue, waiter: Waiter) -> list[str]:
-        """Return the jobs that are still on offer to a waiter."""
-        running = self._table.running
-        return [
-            id_
-            for id_ in waiter.offered
-            if (row := running.get((queue.name, id_)))
-            and row.token == waiter.revision
-            and row.is_unconfirmed
-        ]
 
     def deliver(self, command: list[Any]) -> Result:
         """[revision]"""
@@ -204,26 +192,8 @@ class Jobs:
             return []
         if take.id:
             return [take.id] if found and self._take_named(queue, found, take, now_ms) else []
-        stage = queue.stage(take.stage)
-        taken = self._take_next(queue, stage, take, now_ms)
-        if take.waiter:
-            wanted = take.count - len(taken)
-            rest = (take.stage, wanted, take.ttl_ms, take.taker, take.process) if host else ()
-            waiter = Waiter(wanted, self._fx.revision, host, rest)
-            stage.wait(take.waiter, waiter, is_overdue=take.mode == OVERDUE)
-        return taken
-
-    def _end_offer(self, queue: Queue, take: Take, now_ms: int) -> None:
-        """Confirm the jobs on offer to a waiter if it has received them, or else release them."""
-        waiter = queue.stage(take.stage).waiters.get(take.waiter)
-        if waiter is not None and (ids := self._unconfirmed(queue, waiter)):
-            verb = "extend" if take.revision >= waiter.revision else "release"
-            self._report(queue, [(id_, waiter.revision, verb, None) for id_ in ids], now_ms)
-        if take.mode == REPEATED:  # the waiter cannot know whether its take stands
-            queue.stage(take.stage).waiters.pop(take.waiter, None)
-
-    def _take_next(self, queue: Queue, stage: Stage, take: Take, now_ms: int) -> list[str]:
-        table, count, taken, missed = self._table, take.count, list[str](), 0
+        stage, taken, missed = queue.stage(take.stage), list[str](), 0
+        count = take.count
         counts_by_key = queue.rules.key_limit > 0 and table.version() >= KEY_ORDER_VERSION
         while len(taken) < count and missed < JOBS_SWEPT_MAX:
             if (next_id := queue.pick(stage, counts_by_key=counts_by_key)) is None:
@@ -235,7 +205,21 @@ class Jobs:
                 taken.append(id_)
             else:
                 missed += 1
+        if take.waiter:
+            terms = take.taker, take.ttl_ms, take.process
+            waiter = Waiter(count - len(taken), self._fx.revision, host, *terms)
+            stage.wait(take.waiter, waiter, is_overdue=take.mode == OVERDUE)
         return taken
+
+    def _end_offer(self, queue: Queue, take: Take, now_ms: int) -> None:
+        """Confirm the jobs on offer to a waiter if it has received them, or else release them."""
+        waiters = queue.stage(take.stage).waiters
+        if waiter := waiters.get(take.waiter):
+            verb = "extend" if take.revision >= waiter.revision else "release"
+            ids = (id_ for id_ in waiter.offered if (queue.name, id_) in self._table.running)
+            self._report(queue, [(id_, waiter.revision, verb, None) for id_ in ids], now_ms)
+            if take.mode == REPEATED:  # the waiter cannot know whether its take stands
+                del waiters[take.waiter]
 
     def _take_named(self, queue: Queue, found: Found, take: Take, now_ms: int) -> bool:
         row = found[0]

@@ -146,7 +146,7 @@ class AgentEngine:
             or effects.agent_runs
         ):
             self._dispatch(effects)
-        self.parts.jobs.on_applied()
+        self.parts.jobs.on_applied(effects.job_changes)
 
     def _dispatch(self, effects: Effects) -> None:
         parts, leases = self.parts, effects.lease_changes

@@ -8,21 +8,21 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
 from quorate.core.errors import JobLost, NotCommitted, NotFound, QuorateError, Refused, UsageError
 from quorate.core.machine import job_commands
-from quorate.core.machine.commands import JOBS_VERSION, OFFERS_VERSION
+from quorate.core.machine.commands import JOBS_VERSION
 from quorate.core.machine.job_checks import check_carried
 from quorate.core.machine.job_commands import OUTBOX, Cursor, NewJob, Options, Take, outbox_key
+from quorate.core.machine.job_queue import Waiter
 from quorate.core.machine.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pages import Budget
 from quorate.hosts.model.stored import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.batches import Batches
-from quorate.hosts.queues.offers import Offers
 from quorate.hosts.queues.old_workers import OldWorkers
 from quorate.hosts.queues.old_writes import JobsMoved, OldWrites
 from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, size_of
@@ -54,14 +54,13 @@ class Jobs:
         self._group = group
         self._new = Writes(group)
         self._old = OldWrites(group)
-        self._offers = Offers(group, is_up)
-        self._waits = Waits(group, self._ask_turn, self._offers)
+        self._waits = Waits(group, self, is_up)
         self._is_switched = False
         """Whether the waiting callers have been told that the job commands are in use."""
         self._puts = Batches(group.own_loop, self._send_puts)
         self._reports = Batches(group.own_loop, self._send_reports)
         self._gathered: dict[str, Any] | None = None
-        self.turn: Callable[[str, int, int], Awaitable[Any]] = self._waits.turn
+        self.turn: Callable[..., Awaitable[Any]] = self._waits.turn
         self.workers = Workers(group, self, group.suspects)
         self.old_workers = OldWorkers(group, self.workers)
 
@@ -114,28 +113,26 @@ class Jobs:
 
     @property
     def has_waiters(self) -> bool:
-        """Whether a caller waits for a change that another host may make."""
+        """Whether a caller waits for a result, or an idle worker is among the next in turn."""
         return bool(self._waits)
 
-    def on_applied(self) -> None:
-        """Wake the callers that the last applied entry concerns."""
-        machine = self._group.machine
-        if not self._waits:
-            return
-        if machine.log_version < JOBS_VERSION:
-            self._waits.on_changed(self._old.changed())
-        elif self._is_switched:
-            self._waits.on_changed(machine.jobs.changed(machine.applied_index))
-        else:
+    def on_applied(self, changed: Mapping[str, list[str]]) -> None:
+        """Wake the callers that the last applied entry concerns. See `Effects.job_changes`."""
+        if self._is_switched:
+            if changed:
+                self._waits.on_changed(changed)
+        elif self._group.machine.log_version >= JOBS_VERSION:
             self._is_switched = True
             self._waits.on_everything_changed()
+        elif self._waits:
+            self._waits.on_changed(self._old.changed())
 
     def on_snapshot_installed(self) -> None:
         self._waits.on_everything_changed()
 
     def on_stalled(self) -> None:
         """Let the workers wait while the host is stalled, and continue when it has recovered."""
-        self._waits.on_stalled()
+        self._waits.on_everything_changed()
 
     def stop(self, failure: QuorateError | None) -> None:
         """End all waits. The group must stop in the same iteration of the event loop."""
@@ -189,7 +186,7 @@ class Jobs:
         for _, given in puts:
             if given and given is not last:
                 declared, last = declared | unset_options(given, declared), given
-        self._offers.withdraw_unreachable(queue)
+        self._waits.withdraw_unreachable(queue)
         refused, known = await self._write(
             left_s, lambda by, s: by.put(s, queue, jobs, declared or None)
         )
@@ -208,32 +205,27 @@ class Jobs:
 
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
         """Move jobs from the outbox into their queue, as far as it has room."""
-        self._offers.withdraw_unreachable(queue)
+        self._waits.withdraw_unreachable(queue)
         await self._write(left_s, lambda writes, s: writes.deliver(s, queue, jobs))
 
     # --- taking and finishing ---------------------------------------------------------------------
 
-    def _ask_turn(self, queue: str, stage: int, id_: int) -> tuple[float | None, Any]:
-        """See `waits.AskTurn`."""
-        stored = self._group.machine.jobs
-        waiter = stored.waiters(queue, stage).get(id_)
-        if waiter is None or not waiter.host:
-            return self.writes.turn(queue, stage, id_)
-        if waiter.host != self._offers.host:  # the client has come from another host
-            return 0, job_commands.FIRST
-        if not waiter.offered or not self._offers.claim(id_, waiter):
-            return stored.turn(queue, stage, id_)
-        on, now_ms = stored.rules(queue).of_stage(stage).on, self._group.time.now_ms()
+    def offered(self, queue: str, waiter: Waiter) -> list[Shown]:
+        """Return the jobs of an offer that a worker may start without asking the cluster."""
         # A host that is catching up does not know whether an old offer has expired since.
-        jobs = [
-            self._shown(queue, job, *found) | {"on": on}
-            for job in waiter.offered
-            if (found := stored.get(queue, job))
-            and (row := found[0]).status == "running"
-            and row.token == waiter.revision
-            and now_ms < row.renewed_ms + row.ttl_ms / 3
-        ]
-        return 0, jobs or job_commands.FIRST
+        since_ms = self._group.time.now_ms() - waiter.ttl_ms / 3
+        taken = self._taken(queue, waiter.offered, waiter.taker)
+        return [job for row, job in taken if row.renewed_ms > since_ms]
+
+    def _taken(self, queue: str, ids: Sequence[str], taker: int) -> Iterator[tuple[JobRow, Shown]]:
+        """Iterate over those of the jobs that are still running for `taker`."""
+        stored, on = self._group.machine.jobs, None
+        for id_ in ids:
+            found = stored.get(queue, id_)
+            if found and (row := found[0]).status == "running" and row.taker == taker:
+                job = self._shown(queue, id_, *found)
+                job["on"] = on = stored.rules(queue).of_stage(row.stage).on if on is None else on
+                yield row, job
 
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
@@ -244,16 +236,9 @@ class Jobs:
             Unavailable: Repeat the call with the take's mode `REPEATED`, because it may have
                 succeeded.
         """
-        host = ""
-        if take and take.accepts_offers and self._group.versions.may_use(OFFERS_VERSION):
-            host = self._offers.host
-            self._offers.on_present(take.waiter)
-        if (
-            self._group.stalled
-            and (reports or host)
-            and take
-            and take.mode != job_commands.REPEATED
-        ):
+        if take is not None:
+            self._waits.on_present(take.waiter)
+        if self._group.stalled and reports and take and take.mode != job_commands.REPEATED:
             take = take._replace(count=0)
 
         async def write(writes: Writes, left_s: float) -> Sequence[str]:
@@ -264,21 +249,17 @@ class Jobs:
                 ids = self._old.unsure[take.taker]
                 named: list[Report] = [(id_, 0, "extend", None) for id_ in ids]
                 await writes.exchange(left_s, queue, named, None)
-            return (await writes.exchange(left_s, queue, reports, sent, host))[1]
+            return (await writes.exchange(left_s, queue, reports, sent))[1]
 
         ids = await self._write(left_s, write)
         if take is None or not ids:
             return []
-        stored, jobs, missed = self._group.machine.jobs, list[Shown](), list[Report]()
-        on, now_ms = stored.rules(queue).of_stage(take.stage).on, self._group.time.now_ms()
-        for id_ in ids:
-            found = stored.get(queue, id_)
-            if found is None or (row := found[0]).status != "running" or row.taker != take.taker:
-                continue
+        jobs, missed, now_ms = list[Shown](), list[Report](), self._group.time.now_ms()
+        for row, job in self._taken(queue, ids, take.taker):
             if 0 < row.expires_ms <= now_ms and not row.stage and not row.failures:
-                missed.append((id_, row.token, "release", None))  # it expired during the commit
+                missed.append((job["id"], row.token, "release", None))  # it expired meanwhile
             else:
-                jobs.append(self._shown(queue, id_, *found) | {"on": on})
+                jobs.append(job)
         if missed:
             await self.exchange(left_s, queue, missed, None)
         if len(jobs) + len(missed) < len(ids) and take.mode != job_commands.REPEATED:

@@ -19,6 +19,7 @@ from quorate.core.machine import commands, job_commands, results
 from quorate.core.machine.commands import JOBS_VERSION, Command
 from quorate.core.machine.job_commands import NewJob, Take
 from quorate.core.machine.job_migration import COUNTS, DONE, JOBS, LATER, QUEUES, READY, TAKEN
+from quorate.core.machine.job_queue import LOW_EVERY, NORMAL_EVERY
 from quorate.core.machine.job_rows import RESULTS, JobRow
 from quorate.core.machine.watches import changed_keys
 from quorate.hosts.queues import old_rows
@@ -36,9 +37,6 @@ QUEUES_MAX: Final = 2000
 PAGE_ROWS: Final = 500
 REACH_JOBS_MAX: Final = 128
 """A host that loses jobs to other hosts picks randomly from this far down the queue."""
-NORMAL_EVERY: Final = 8
-LOW_EVERY: Final = 31
-"""A lower priority goes first once in this many jobs, so that no priority starves."""
 UNSURE_TAKES_MAX: Final = 1000
 
 
@@ -127,12 +125,7 @@ class OldWrites(Writes):
         return counted(machine, queue, "left") + machine.jobs.rules(queue).jobs_max
 
     async def exchange(
-        self,
-        left_s: float,
-        queue: str,
-        reports: Sequence[Report],
-        take: Take | None,
-        host: str = "",
+        self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> tuple[Sequence[int], Sequence[str]]:
         commands.validate(job_commands.exchange(queue, 0, reports, take))
         left = self._deadline(left_s)

@@ -1,6 +1,9 @@
 """Wakes the callers on one host that wait for the end of a job, or for their turn to take jobs.
 
-Each applied entry says which queues it changed, so nothing here watches keys or polls.
+Each applied entry says which queues it changed, so nothing here watches keys or polls. A job that
+is offered to an absent waiter would wait until its take expires, so such waiters are withdrawn.
+
+Invariant: only the host through which a standing take was sent delivers its offer, at most once.
 """
 
 from __future__ import annotations
@@ -8,20 +11,32 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, Stopped
 from quorate.core.machine import job_commands
-from quorate.hosts.queues.offers import Offers
-from quorate.hosts.queues.reports import Turn
+from quorate.core.machine.job_queue import TURN_S, Waiter
+from quorate.core.wire.relay import RELAY
+from quorate.hosts.queues.reports import Report, Shown, Turn
+from quorate.hosts.queues.writes import Writes
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
 
-AskTurn = Callable[[str, int, int], tuple[float | None, Any]]
-"""(queue, stage, waiter) -> (seconds to wait or None, a mark that changes with every take). After
-0 seconds, the second item is the `Turn` instead."""
+DELIVERIES_KEPT_MAX: Final = 4096
+"""For how many waiters a host remembers the last offer that it delivered."""
+NEXT_WAITERS: Final = 8
+"""The hosts of this many waiters at the front of a list ask to hear of each commit at once."""
+
+
+class HostJobs(Protocol):
+    """The parts of `Jobs` that `Waits` uses."""
+
+    @property
+    def writes(self) -> Writes: ...
+    def offered(self, queue: str, waiter: Waiter) -> list[Shown]: ...
 
 
 @dataclass(eq=False, slots=True)
@@ -38,15 +53,20 @@ class _Turn:
 
 
 class Waits:
-    """The waiting callers of one host."""
+    """The waiting callers of one host. `is_up` says whether it can reach another host."""
 
-    def __init__(self, group: Group, ask_turn: AskTurn, offers: Offers) -> None:
-        self._group, self._ask_turn, self._offers = group, ask_turn, offers
+    def __init__(self, group: Group, jobs: HostJobs, is_up: Callable[[str], bool]) -> None:
+        self._group, self._jobs, self._is_up = group, jobs, is_up
         self._ends: dict[tuple[str, str], list[asyncio.Future[None]]] = {}
         self._turns: dict[str, dict[_Turn, None]] = {}
+        self._next: set[_Turn] = set()
+        """The turns that one of the next entries may bring."""
+        self._delivered: dict[int, int] = {}
+        self._absences: dict[int, Timer] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._ends or self._turns)
+        """Return whether a caller must hear of the next commits at once."""
+        return bool(self._ends or self._next)
 
     async def end_of(self, queue: str, id_: str) -> None:
         """Wait until a job may have ended, or the host stops."""
@@ -64,32 +84,41 @@ class Waits:
     def turn(self, queue: str, stage: int, waiter: int) -> asyncio.Future[Turn]:
         """Return a future for the next `Turn` of `waiter`. Raises `Stopped`."""
         self._group.check_running()
-        self._offers.on_present(waiter)
+        self.on_present(waiter)
         turn = _Turn((queue, stage, waiter), self._group.own_loop.create_future())
+        self._turns.setdefault(queue, {})[turn] = None
+        turn.future.add_done_callback(lambda _: self._forget(turn))
         self._check(turn)
-        if not turn.future.done():
-            self._turns.setdefault(queue, {})[turn] = None
-            turn.future.add_done_callback(lambda _: self._forget(turn))
         return turn.future
 
     def _forget(self, turn: _Turn) -> None:
         turn.stop_timer()
+        self._next.discard(turn)
         turns = self._turns[turn.asked[0]]
         del turns[turn]
         if not turns:
             del self._turns[turn.asked[0]]
         if turn.future.cancelled() and not self._group.stopped:
-            self._offers.on_absent(*turn.asked)
+            self._on_absent(*turn.asked)
 
     def _check(self, turn: _Turn) -> None:
         if turn.future.done():
             return
         if self._group.stalled:  # it would take jobs, and learn of them too late
             turn.stop_timer()
+            self._on_absent(*turn.asked)
             return
-        wait_s, mark = self._ask_turn(*turn.asked)
-        if wait_s == 0:
-            turn.future.set_result(mark)
+        queue, stage, id_ = turn.asked
+        waiters, writes = self._group.machine.jobs.waiters(queue, stage), self._jobs.writes
+        waiter = waiters.get(id_)
+        is_next = waiter is None or id_ in islice(waiters, NEXT_WAITERS)
+        (self._next.add if is_next else self._next.discard)(turn)
+        if waiter and waiter.offered and self._claim(id_, waiter):
+            turn.future.set_result(self._jobs.offered(queue, waiter) or job_commands.FIRST)
+            return
+        wait_s, mark = writes.turn(queue, stage, id_)
+        if wait_s == 0 or (waiter and waiter.host not in ("", writes.host)):  # its client has moved
+            turn.future.set_result(job_commands.FIRST)
         elif wait_s is None:
             turn.stop_timer()
         elif turn.timer is None or mark != turn.mark:
@@ -101,6 +130,47 @@ class Waits:
         """Jobs are ready, and those whose turn comes first have not taken any."""
         if not turn.future.done() and not self._group.stalled:
             turn.future.set_result(job_commands.OVERDUE)
+
+    def _claim(self, id_: int, waiter: Waiter) -> bool:
+        """Return whether this host has yet to deliver a waiter's offer, and count it as done."""
+        is_new = self._delivered.pop(id_, None) != waiter.revision
+        self._delivered[id_] = waiter.revision
+        if len(self._delivered) > DELIVERIES_KEPT_MAX:
+            del self._delivered[next(iter(self._delivered))]
+        return is_new and waiter.host == self._jobs.writes.host
+
+    def on_present(self, id_: int) -> None:
+        """Note that a waiter has asked for jobs or for its turn."""
+        if timer := self._absences.pop(id_, None):
+            timer.cancel()
+
+    def _on_absent(self, queue: str, stage: int, id_: int) -> None:
+        """Withdraw a standing take, unless its waiter is back soon."""
+        waiter = self._group.machine.jobs.waiters(queue, stage).get(id_)
+        is_standing = waiter and waiter.host and self._delivered.get(id_) != waiter.revision
+        if is_standing and id_ not in self._absences:
+            later = self._group.scheduler.call_later
+            self._absences[id_] = later(TURN_S, lambda: self._withdraw(queue, stage, id_))
+
+    def withdraw_unreachable(self, queue: str) -> None:
+        """Withdraw the takes of hosts that are down or have restarted. Call it before a put."""
+        about, own = self._group.versions.about, self._jobs.writes.host
+        for id_, waiter in self._group.machine.jobs.waiters(queue, 0).items():
+            if waiter.host and waiter.host != own:
+                host, _, run_id = waiter.host.rpartition("/")
+                if not self._is_up(host) or about(host).get(RELAY) != int(run_id):
+                    self._withdraw(queue, 0, id_)
+
+    def _withdraw(self, queue: str, stage: int, id_: int) -> None:
+        """Remove a waiter from the list, and release an offer that this host has not delivered."""
+        self.on_present(id_)
+        if not self._group.stopped and (
+            waiter := self._group.machine.jobs.waiters(queue, stage).get(id_)
+        ):
+            ids = waiter.offered if waiter.offered and self._claim(id_, waiter) else ()
+            reports: list[Report] = [(job, waiter.revision, "release", None) for job in ids]
+            take = job_commands.Take(stage, 0, 1, self._group.new_id(), waiter=id_)
+            self._jobs.writes.post(queue, reports, take)
 
     def on_changed(self, changed: Mapping[str, Iterable[str]]) -> None:
         """Wake the callers for these queues, each with the IDs of the jobs that have ended."""
@@ -117,13 +187,6 @@ class Waits:
         for queue, id_ in self._ends:
             changed.setdefault(queue, []).append(id_)
         self.on_changed(changed)
-
-    def on_stalled(self) -> None:
-        if self._group.stalled:
-            for turns in self._turns.values():
-                for turn in turns:
-                    self._offers.withdraw(*turn.asked)
-        self.on_everything_changed()
 
     def stop(self, failure: QuorateError | None) -> None:
         for turns in self._turns.values():

@@ -5,18 +5,21 @@ During a rolling upgrade, `old_writes.py` provides the same methods.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core import codec
+from quorate.core.errors import QuorateError
 from quorate.core.machine import job_commands, results
-from quorate.core.machine.commands import Command, with_uploads
+from quorate.core.machine.commands import OFFERS_VERSION, Command, with_uploads
 from quorate.core.machine.job_commands import Cursor, NewJob, Take
 from quorate.core.machine.job_rows import RESULTS, JobRow
 from quorate.core.machine.large_values import MAGIC, REFERENCE_BYTES
 from quorate.core.machine.stamped import read_stamped
-from quorate.hosts.queues.reports import Report, size_of
+from quorate.hosts.queues.reports import CALL_S, Report, size_of
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -50,6 +53,8 @@ class Writes:
 
     def __init__(self, group: Group) -> None:
         self._group = group
+        self.host = f"{group.host_id}/{group.requests.run_id}"
+        """Names this host in standing takes. It changes with each start."""
         self.reported: Counter[str] = Counter()
         """How many reports this host has had accepted, by verb."""
 
@@ -80,14 +85,11 @@ class Writes:
         await self._propose(left_s, command, COMMAND_BYTES + sum(map(size_of_job, jobs)))
 
     async def exchange(
-        self,
-        left_s: float,
-        queue: str,
-        reports: Sequence[Report],
-        take: Take | None,
-        host: str = "",
+        self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> tuple[Sequence[int], Sequence[str]]:
         """Return the positions of the reports that came too late, and the IDs of the jobs taken."""
+        stands = take and take.accepts_offers and self._group.versions.may_use(OFFERS_VERSION)
+        host = self.host if stands else ""
         command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take, host)
         size_bytes = _size_of_command(take.declared if take else None) + sum(map(size_of, reports))
         large = {
@@ -108,11 +110,19 @@ class Writes:
                     (one[0], 0, "extend", None) if at in large else one
                     for at, one in enumerate(reports)
                 ]
-                return await self.exchange(left_s, queue, rest, take, host)
+                return await self.exchange(left_s, queue, rest, take)
             _, lost, taken = results.raise_for(answer, "a job")
         late: set[int] = set(lost)
         self.reported.update(report[2] for at, report in enumerate(reports) if at not in late)
         return lost, taken
+
+    def post(self, queue: str, reports: Sequence[Report], take: Take) -> None:
+        """Send an `exchange` ahead of all later commands, and ignore its outcome."""
+        command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take)
+        with suppress(QuorateError):
+            sent = self._group.submitter.submit_nowait(command, len(codec.dumps(command)), CALL_S)
+            answer = cast("asyncio.Future[object]", sent.waiter)
+            answer.add_done_callback(lambda _: answer.exception())
 
     async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> str:
         """Requeue a failed job. Return "", or the status that forbids it."""
@@ -131,7 +141,7 @@ class Writes:
         return deleted, cursor
 
     def turn(self, queue: str, stage: int, waiter: int) -> tuple[float | None, Any]:
-        """See `waits.AskTurn`."""
+        """See `JobReads.turn`."""
         return self._group.machine.jobs.turn(queue, stage, waiter)
 
     def figures(self, queue: str) -> dict[str, Any]:

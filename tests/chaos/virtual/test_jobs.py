@@ -8,6 +8,8 @@ from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.features import JobsSubject
 from quorate.chaos.virtual.run import Run
+from quorate.hosts.queues.feed import Feed
+from quorate.hosts.queues.workers import Workers
 
 MUTANTS = virtual_mutants("jobs")
 
@@ -39,6 +41,21 @@ def report_of(seed):
 def test_a_seed_holds(seed):
     report = report_of(seed)
     assert report.verdict == "held" and report.counts["takes"] > 10, report.findings
+
+
+@pytest.fixture
+def offers(monkeypatch):
+    """Let `take()`, which the workload uses, accept offers as `work()` does. Return the offers."""
+    terms, accept, accepted = Workers.terms, Feed._accept, []
+    monkeypatch.setattr(Workers, "terms", lambda *args: terms(*args).with_offers(0))
+    monkeypatch.setattr(Feed, "_accept", lambda *args: accepted.append(accept(*args)))
+    return accepted
+
+
+@pytest.mark.parametrize("seed", range(300 if os.environ.get("QUORATE_SOAK") else 2))
+def test_a_seed_holds_with_offers(seed, offers):
+    report = report_of(seed)
+    assert report.verdict == "held" and offers, report.findings
 
 
 @pytest.mark.parametrize("plant", MUTANTS, ids=lambda plant: plant.name)

@@ -207,7 +207,7 @@ def test_one_waiter_is_called_and_the_dead_lose_their_places() -> None:
 
     assert world.machine.jobs.turn("q", 0, 1)[0] is None
     put(world, ["a"])
-    assert world.machine.jobs.changed(world.machine.applied_index) == {"q": []}
+    assert world.machine._fx.job_changes == {"q": []}
     assert called() == [1]
     assert take(world, 2, waiter=1) == ["a"]
     world.restart()
@@ -258,7 +258,7 @@ def test_an_expired_job_never_starts_and_can_be_retried() -> None:
     put(world, "abc", expires_ms=100)
     assert take(world, 1, NOW + 99) == ["a"]
     assert take(world, 5, NOW + 100) == []
-    assert world.machine.jobs.changed(world.machine.applied_index) == {"q": ["b", "c"]}
+    assert world.machine._fx.job_changes == {"q": ["b", "c"]}
     assert world.machine.jobs.row("q", "b").errors == [NOT_STARTED]
     assert world.do(jc.retry("q", NOW + 200, "b", "once"))[1] == ""
     assert take(world, 5, NOW + 200) == ["b"]

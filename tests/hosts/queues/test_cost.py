@@ -10,7 +10,7 @@ import pytest
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.job_reads import JobReads
 from quorate.hosts.admin import metrics
-from quorate.hosts.queues import jobs
+from quorate.hosts.queues import jobs, waits
 from quorate.hosts.queues.writes import Writes
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.test_attempts import now
@@ -59,6 +59,22 @@ def test_a_job_is_two_entries_and_idle_hosts_take_turns(hosts, concurrency):
             assert sent.call_count == 2 * 4 * hosts
             assert leader.machine.applied_index - before <= 2 * 4 * hosts + 1  # a tick of the time
             assert done == dict.fromkeys(cluster.hosts, 4)
+
+    run_scenario(scenario())
+
+
+def test_only_the_next_idle_workers_need_each_commit_at_once(monkeypatch):
+    monkeypatch.setattr(waits, "NEXT_WAITERS", 2)
+
+    async def scenario():
+        async with working(5, 1) as (cluster, done, _):
+            everyone = {
+                name: host.runtime.agents.parts.jobs for name, host in cluster.hosts.items()
+            }
+            prompt = {name for name, own in everyone.items() if own.has_waiters}
+            for number in range(2):
+                await (await cluster.hosts["a"].queue("q").put(number))
+            assert prompt == set(done) and len(done) == 2
 
     run_scenario(scenario())
 

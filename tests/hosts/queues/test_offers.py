@@ -12,7 +12,7 @@ from quorate.core.machine import jobs as machine_jobs
 from quorate.core.machine.commands import OFFERS_VERSION
 from quorate.core.machine.job_rows import JobRow
 from quorate.hosts.queues import feed
-from quorate.hosts.queues.offers import Offers
+from quorate.hosts.queues.waits import Waits
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.test_attempts import now
 from tests.hosts.queues.test_queues import on_three_hosts
@@ -86,11 +86,11 @@ async def test_offers_respect_priorities_key_limits_and_concurrency(cluster, bes
         running.remove(value)
 
     await start_idle(beside, cluster.hosts["b"].queue("q"), handle, concurrency=2)
-    puts = {"low": {"priority": "low"}, "k1": {"key": "k"}, "k2": {"key": "k"}}
-    puts |= {"high": {"priority": "high"}, "later": {"delay": 1}}
+    puts = {"later": {"delay": 1}, "k1": {"key": "k"}, "k2": {"key": "k"}}
+    puts |= {"low": {"priority": "low"}, "high": {"priority": "high"}}
     jobs = await asyncio.gather(*(queue.put(value, **how) for value, how in puts.items()))
     await asyncio.gather(*jobs)
-    assert starts[1:] == ["high", "k1", "k2", "low", "later"]
+    assert starts[1:] == ["k1", "high", "k2", "low", "later"]
     assert (await queue.describe())["failures_total"] == 0
 
 
@@ -99,7 +99,7 @@ async def test_offers_respect_priorities_key_limits_and_concurrency(cluster, bes
 def test_an_absent_worker_delays_no_job(how, is_injected, monkeypatch):
     took_s = []
     if is_injected:
-        monkeypatch.setattr(Offers, "withdraw", lambda *_: None)
+        monkeypatch.setattr(Waits, "_withdraw", lambda *_: None)
         monkeypatch.setattr(machine_jobs.Jobs, "_end_offer", lambda *_: None)
     if how == "disconnected":  # like a client, which does not leave the list itself
 
