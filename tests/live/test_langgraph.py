@@ -11,6 +11,7 @@ from langgraph.types import Command
 
 import quorate
 import quorate.sync
+from quorate.hosts.adapters.langgraph import pending_writes
 from quorate.langgraph import QuorateSaver, QuorateStore
 from tests.hosts.adapters.graphs import blocks_and_asks, chain, check_conformance, thread
 
@@ -43,6 +44,15 @@ def test_blocking_calls_from_other_threads_use_an_async_client(three_hosts):
             assert done["log"][::2] == [1, 2]
 
     asyncio.run(main())
+
+
+def test_a_step_through_a_blocking_client_is_one_entry(three_hosts, monkeypatch):
+    monkeypatch.setattr(pending_writes, "WAIT_S", 10)  # the count must not depend on the load
+    with quorate.sync.connect(three_hosts.address, **three_hosts.options) as cluster:
+        graph = chain(*[lambda state: {"log": [1]}] * 40).compile(QuorateSaver(cluster, keep=None))
+        before = cluster.kv.range("").result().cursor
+        graph.invoke({"log": []}, thread("counted"), durability="sync")
+        assert 40 <= cluster.kv.range("").result().cursor - before <= 44
 
 
 def test_values_over_1_mib_on_a_blocking_host(tmp_path):

@@ -19,6 +19,7 @@ from typing import Any, Final, TypedDict
 
 from quorate import NotCommitted, Record, Unreadable, UsageError, delete, exists, put
 from quorate.hosts.adapters.langgraph.keys import Keys, batches, digest, segment
+from quorate.hosts.adapters.langgraph.pending_writes import SHARED_BYTES_MAX, PendingWrites
 
 FORMAT: Final = 1
 ID_BYTES_MAX: Final = 128
@@ -168,6 +169,7 @@ class Checkpoints:
         self.ttl = ttl
         self._parents: dict[str, Stored] = {}
         self._lock = threading.Lock()
+        self._pending = PendingWrites(keys)
 
     def remember(self, prefix: str, stored: Stored) -> None:
         """Cache a checkpoint that is likely to become a parent."""
@@ -232,16 +234,26 @@ class Checkpoints:
             if earlier:  # a concurrent deletion of the thread would take this chunk first
                 conditions.append(exists(min(chunks)))
             last += [put(prefix + RECORD, stored), *self.renewal(home)]
-            if await self.keys.write(last, *conditions):
+            if await self._pending.write(home, last, *conditions):
                 self.remember(prefix, stored)
                 return
             parent = None
         raise NotCommitted(f"thread {thread!r:.60} was deleted again and again during a checkpoint")
 
-    async def put_writes(self, prefix: str, writes: list[Write]) -> None:
-        """Store a task's writes as one record, whose key makes a repetition harmless."""
+    async def put_writes(self, home: str, prefix: str, writes: list[Write], may_wait: bool) -> None:
+        """Store a task's writes as one record, whose key makes a repetition harmless.
+
+        With `may_wait`, they share the transaction of a checkpoint that follows at once.
+        """
         name = digest(repr([(*write[:5], digest(write[5])) for write in writes]).encode())
-        await self.keys.call("put", prefix + name.hex(), writes)
+        operation, stored = put(prefix + name.hex(), writes), self._parents.get(prefix)
+        # No checkpoint follows an interrupt or an error, and one with a delta channel waits for
+        # that channel's writes.
+        replays = stored["replays"] if stored else ()
+        may_wait = may_wait and not any(write[2] < 0 or write[3] in replays for write in writes)
+        is_small = len(operation.encoded) <= SHARED_BYTES_MAX
+        if not (may_wait and is_small and await self._pending.offer(home, operation)):
+            await self.keys.call("put", operation.key, writes)
 
     async def group(self, prefix: str) -> Group:
         """Read a checkpoint and its writes. The checkpoint is read last and deleted first."""

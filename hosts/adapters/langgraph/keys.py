@@ -6,8 +6,10 @@ With a blocking client the coroutines of this package never suspend, so they nee
 from __future__ import annotations
 
 import asyncio
-import time
+import threading
 from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from contextlib import suppress
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Any, Final, TypeVar
 from urllib.parse import quote
@@ -31,6 +33,7 @@ def digest(data: bytes) -> bytes:
     return blake2b(data, digest_size=16).digest()
 
 
+@lru_cache(maxsize=1024)
 def segment(name: str) -> str:
     """Turn any string into a short part of a key, without slashes or spaces."""
     try:
@@ -103,6 +106,19 @@ class Keys:
             )
         return asyncio.run_coroutine_threadsafe(work, loop).result()
 
+    def event(self) -> Any:
+        """Return a new event for `wait`."""
+        return threading.Event() if self._blocking else asyncio.Event()
+
+    async def wait(self, event: Any, timeout_s: float | None) -> None:
+        """Wait until an event is set, or for `timeout_s`."""
+        if self._blocking:
+            event.wait(timeout_s)
+        elif not event.is_set():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await event.wait()
+
     # --- operations -------------------------------------------------------------------------------
 
     async def once(self, method: str, *args: Any, **options: Any) -> Any:
@@ -122,11 +138,7 @@ class Keys:
                 unknown = unknown if error.outcome == "not_applied" else error
                 if (failures := failures + 1) == RETRY.tries:
                     raise unknown or error from None
-            wait_s = RETRY.delay * 2 ** (failures - 1)
-            if self._blocking:
-                time.sleep(wait_s)  # noqa: ASYNC251  # tidy-ok: a blocking caller's thread
-            else:
-                await asyncio.sleep(wait_s)
+            await self.wait(self.event(), RETRY.delay * 2 ** (failures - 1))
 
     async def _call(self, method: str, *args: Any, **options: Any) -> Any:
         if self._kv is None:

@@ -404,7 +404,9 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             for index, (channel, value) in enumerate(writes)
         ]
         if rows:
-            await self._checkpoints.put_writes(group_prefix(thread, ns, checkpoint_id or ""), rows)
+            prefix = group_prefix(thread, ns, checkpoint_id or "")
+            may_wait = config.get("max_concurrency") != 1  # or the checkpoint waits for this call
+            await self._checkpoints.put_writes(thread_prefix(thread), prefix, rows, may_wait)
 
     def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
         """Copy a thread's checkpoints and writes to another thread."""

@@ -1,0 +1,75 @@
+"""Lets a task's writes share the transaction of the checkpoint that follows them.
+
+LangGraph saves the writes in the background, and starts the step's checkpoint a moment later.
+
+Invariant: writes count as stored only after a transaction that contains them has committed.
+"""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import dataclass
+from typing import Any, Final
+
+from quorate.hosts.adapters.langgraph.keys import Keys
+
+WAIT_S: Final = 0.002
+WAITS_MAX: Final = 3
+"""Several short waits give a busy event loop or interpreter several chances to run the graph."""
+SHARED_BYTES_MAX: Final = 16 * 1024
+SHARED_WRITES_MAX: Final = 4
+"""With these limits, the writes fit beside a full batch of `batches`."""
+
+
+@dataclass(eq=False)
+class _Offer:
+    operation: Any
+    decided: Any
+    """An event of `Keys.event`."""
+    is_stored: bool = False
+
+
+class PendingWrites:
+    """The writes that wait for a checkpoint, by the prefix of their graph's thread."""
+
+    def __init__(self, keys: Keys) -> None:
+        self._keys = keys
+        self._offers: dict[str, list[_Offer]] = {}
+        self._lock = threading.Lock()
+
+    async def offer(self, home: str, operation: Any) -> bool:
+        """Wait briefly for the thread's next checkpoint. Return whether it stored the write."""
+        offer = _Offer(operation, self._keys.event())
+        with self._lock:
+            offers = self._offers.setdefault(home, [])
+            if len(offers) == SHARED_WRITES_MAX:
+                return False
+            offers.append(offer)
+        try:
+            for _ in range(WAITS_MAX):
+                await self._keys.wait(offer.decided, WAIT_S)
+                if self._offers.get(home) is not offers:
+                    break
+        finally:
+            with self._lock:
+                if not (is_taken := self._offers.get(home) is not offers):
+                    offers.remove(offer)
+                    if not offers:
+                        del self._offers[home]
+        if is_taken:
+            await self._keys.wait(offer.decided, None)
+        return offer.is_stored
+
+    async def write(self, home: str, operations: list[Any], *conditions: Any) -> bool:
+        """Run a checkpoint's transaction as `Keys.write` does, with the writes that wait."""
+        with self._lock:
+            offers = self._offers.pop(home, [])
+        is_stored = False
+        try:
+            shared = [offer.operation for offer in offers]
+            is_stored = await self._keys.write([*shared, *operations], *conditions)
+            return is_stored
+        finally:
+            for offer in offers:
+                offer.is_stored = is_stored
+                offer.decided.set()
