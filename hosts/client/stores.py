@@ -110,6 +110,15 @@ class RemoteSession(Session):
         return "<Session of a client>"
 
 
+async def in_session(session: object, send: Send, timeout_s: float) -> Any:
+    """Make a call in the turn of a `session=` argument, which can be None."""
+    if session is None:
+        return (await send(timeout_s, None))[0]
+    if not isinstance(session, RemoteSession):
+        raise UsageError("session= must be the result of client.session() or client.session(token)")
+    return await session.take_turn(send, timeout_s)
+
+
 @refuses_the_rest("store", "keys", "shared", "persistent")
 class RemoteStore(Store):
     """A client's handle for a store.
@@ -130,13 +139,7 @@ class RemoteStore(Store):
         def send(left_s: float, token: bytes | None) -> Awaitable[Any]:
             return carry(left_s, (self.name, self._settings, token), *call, list(options.items()))
 
-        if session is None:
-            return (await send(self._way.seconds(timeout_s), None))[0]
-        if not isinstance(session, RemoteSession):
-            raise UsageError(
-                "session= must be the result of client.session() or client.session(token)"
-            )
-        return await session.take_turn(send, self._way.seconds(timeout_s))
+        return await in_session(session, send, self._way.seconds(timeout_s))
 
     async def _change(self, method: str, options: dict[str, Any], *args: Any) -> Receipt:
         again = {name: options.pop(name, None) for name in ("request_id", "retry")}

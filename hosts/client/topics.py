@@ -11,13 +11,13 @@ from typing import Any, cast
 
 from quorate.consistency.store.receipts import Receipt
 from quorate.core import tracing
-from quorate.core.errors import Compacted, UsageError
+from quorate.core.errors import Compacted
 from quorate.core.retry import Retry
 from quorate.hosts.api.table import WIRE_PREFIX
 from quorate.hosts.client.following import Following
 from quorate.hosts.client.groups import RemoteGroups
 from quorate.hosts.client.link import NEW_GROUP, Link
-from quorate.hosts.client.stores import Minted, RemoteSession
+from quorate.hosts.client.stores import Minted, in_session
 from quorate.hosts.model.published import check_word
 from quorate.hosts.topics import dead_letters, rows
 from quorate.hosts.topics.delegated import Which
@@ -48,24 +48,14 @@ class RemoteTopic(Topic[Any]):
 
     async def publish(self, subject: str, value: Any, **update: Any) -> Receipt:
         message = (subject, rows.encode_value(self.name, value, self._kind), tracing.capture())
-        session, seconds = (
-            update.pop("session", None),
-            self._way.seconds(update.pop("timeout", None)),
-        )
+        session, timeout_s = update.pop("session", None), update.pop("timeout", None)
         again = {name: update.pop(name, None) for name in ("request_id", "retry")}
 
         def send(left_s: float, token: bytes | None) -> Awaitable[Any]:
             call = (self._where, message, update, token)
             return self._answer(self._way.order("topic.publish", *call, timeout=left_s, **again))
 
-        if session is None:
-            *fields, token = (await send(seconds, None))[0]
-        elif isinstance(session, RemoteSession):
-            *fields, token = await session.take_turn(send, seconds)
-        else:
-            raise UsageError(
-                "session= must be the result of client.session() or client.session(token)"
-            )
+        *fields, token = await in_session(session, send, self._way.seconds(timeout_s))
         return Receipt._make((*fields, Minted(token)))
 
     def watch(
