@@ -7,7 +7,7 @@ client reopens a flow control window as it reads the items.
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.codec import Malformed
@@ -106,14 +106,12 @@ def _fields(data: object, kinds: tuple[int, ...], types: list[type]) -> list[Any
     if not isinstance(data, bytes) or len(data) > FRAME_BYTES_MAX:
         raise Malformed(f"a frame is a binary message of up to {FRAME_BYTES_MAX} bytes")
     found = codec.loads(data, depth_max=2)
-    fields = cast("list[object]", found) if isinstance(found, list) else []
-    if [type(field) for field in fields] not in (types, types[:FIELDS_MIN]) or fields[
-        0
-    ] not in kinds:
+    fields: list[Any] = found if type(found) is list else []
+    if list(map(type, fields)) not in (types, types[:FIELDS_MIN]) or fields[0] not in kinds:
         raise Malformed(f"this is not a frame of {PROTOCOL}")
     for field in fields:
-        if isinstance(field, int) and not 0 <= field < 1 << NUMBER_BITS:
+        if type(field) is int and not 0 <= field < 1 << NUMBER_BITS:
             raise Malformed("a number in a frame is out of range")
-        if isinstance(field, str) and len(field) > NAME_CHARS_MAX:
+        if type(field) is str and len(field) > NAME_CHARS_MAX:
             raise Malformed("the name of a call is too long")
     return fields

@@ -7,7 +7,7 @@ Decoding creates only the classes in `RECORDS` and `core.errors`. Every non-scal
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from quorate.consistency.store.levels import Bounded
 from quorate.consistency.store.receipts import Entry, Version
@@ -45,7 +45,7 @@ DETAILS: Final = (
 """Error attributes that clients receive in addition to those that hosts exchange."""
 PARTS_DEPTH_MAX: Final = 12
 """Anything that is nested deeper is encoded as a plain value."""
-_SCALARS: Final = (type(None), bool, int, float, str, bytes)
+_SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
 
 
 def pack(value: object, what: str, *, is_for_old_client: bool = False) -> bytes:
@@ -61,17 +61,19 @@ def pack(value: object, what: str, *, is_for_old_client: bool = False) -> bytes:
 
 
 def _packed(value: Any, depth: int) -> Any:
-    kind = type(cast(object, value))
+    kind: type = type(value)  # pyright: ignore[reportUnknownVariableType]
     if kind in _SCALARS:
         return value
+    name = kind.__name__
+    if depth < PARTS_DEPTH_MAX and (kind is tuple or kind is list or RECORDS.get(name) is kind):
+        # Most parts are scalars, which are not worth a call each.
+        return [name] + [one if type(one) in _SCALARS else _packed(one, depth + 1) for one in value]
     if kind is Page:
         return _packed(list(value), depth)
     if kind is TakenBack:
         return ["TakenBack", value.pieces]
     if isinstance(value, QuorateError):
         return _packed_error(value, depth)
-    if depth < PARTS_DEPTH_MAX and (kind in (list, tuple) or RECORDS.get(kind.__name__) is kind):
-        return [kind.__name__, *(_packed(part, depth + 1) for part in value)]
     return ["value", codec.encode_value(value)]
 
 
@@ -106,7 +108,7 @@ def _unpacked(packed: Any) -> Any:
         for name in parts[1].keys() & DETAILS:
             setattr(error, name, _unpacked(parts[1][name]))
         return Unsupported(str(error)) if UNSUPPORTED in parts[1] else error
-    made = [_unpacked(part) for part in parts]
+    made = [part if type(part) in _SCALARS else _unpacked(part) for part in parts]
     if kind == "TakenBack":
         return TakenBack(*made)
     return made if kind == "list" else tuple(made) if kind == "tuple" else RECORDS[kind](*made)
