@@ -90,6 +90,7 @@ def connect(
     ttl: float = 10.0,
     silence: float = 3.0,
     discover: bool = True,
+    prefer_leader: bool = False,
 ) -> Client: ...
 
 class Client:

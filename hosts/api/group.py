@@ -13,6 +13,7 @@ CLIENT_CALLS = (
     ClientCall("pulse"),
     ClientCall("health"),
     ClientCall("group.identity", handler="identity:identity"),
+    ClientCall("group.leader"),
     ClientCall("group.propose", writes=True),
     ClientCall("group.forget", role="operate"),
     ClientCall("group.time", handler="group:read_time"),

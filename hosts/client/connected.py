@@ -54,6 +54,7 @@ def connect(
     ttl: float = 10.0,
     silence: float = 3.0,
     discover: bool = True,
+    prefer_leader: bool = False,
 ) -> Client:
     """Create a client, which uses a cluster without being a member.
 
@@ -72,6 +73,8 @@ def connect(
         silence: Seconds without a response after which the client switches to another host.
         discover: Whether to try the other members' addresses, as reported by the last host, when
             none of `hosts` can serve.
+        prefer_leader: Whether to move to the leader, also after an election. That saves each write
+            a hop between hosts, but puts the work of this client on the leader.
 
     Returns:
         The client, not yet connected.
@@ -100,9 +103,10 @@ def connect(
             raise ConfigError(
                 f"{name}= must be from {least:g} to {TIMEOUT_MAX_S:g} seconds, not {seconds!r}"
             )
-    if type(discover) is not bool:
-        raise ConfigError(f"discover= must be True or False, not {discover!r}")
-    return Connected(Dialler(hosts, token, ca, silence, discover), timeout, ttl)
+    for name, flag in ("discover", discover), ("prefer_leader", prefer_leader):
+        if type(flag) is not bool:
+            raise ConfigError(f"{name}= must be True or False, not {flag!r}")
+    return Connected(Dialler(hosts, token, ca, silence, discover), timeout, ttl, prefer_leader)
 
 
 class _Parts:
@@ -166,8 +170,10 @@ class _Parts:
 class Connected(Client):
     """The client that `connect` returns. `Client` documents the methods."""
 
-    def __init__(self, dialler: Dialler, timeout_s: float, ttl_s: float) -> None:
-        self._make = lambda: _Parts(Link(dialler, timeout_s), ttl_s)
+    def __init__(
+        self, dialler: Dialler, timeout_s: float, ttl_s: float, prefer_leader: bool
+    ) -> None:
+        self._make = lambda: _Parts(Link(dialler, timeout_s, prefer_leader), ttl_s)
         self._made: _Parts | None = None
         self._stopping: asyncio.Task[None] | None = None
 

@@ -148,6 +148,8 @@ class Connection:
         self.leaving = asyncio.Event()
         self.grace_s = 0.0
         """How long the host still answers after `leaving` was set."""
+        self.successor: Connection | None = None
+        """The connection to the leader, if that is why `leaving` was set."""
 
     def accepts(self, body: bytes) -> bool:
         """Return whether the host reads a body of this size. An earlier release would hang up."""
@@ -262,12 +264,13 @@ class Dialler:
         learned = self._discover and (self._learned or (self._last and self._last.peers))
         return bool(learned) or len(self._addresses) > 1 or self._addresses[0].many
 
-    async def find(self, revision: int, *, or_cut_off: bool = True) -> Connection:
+    async def find(self, revision: int, *, or_cut_off: bool = True, only: str = "") -> Connection:
         """Connect to a host, trying each in turn and starting after the last one used.
 
         Args:
             revision: The revision that the host should have reached.
             or_cut_off: Whether to fall back to a host that reaches no majority.
+            only: The announced address of the one host to try, if this client may use it.
 
         Raises:
             NotCommitted: No host could be used. The message gives the reason for each.
@@ -282,6 +285,8 @@ class Dialler:
             self._learned = self._last.peers
         named = {str(one) for one in addresses}
         addresses += [one for one in self._learned if str(one) not in named]
+        if only:
+            addresses = [one for one in addresses if str(one) == only.rpartition("://")[2]]
         refused = False
         for content in (False, True) if or_cut_off else (False,):
             for address in (one for one in addresses if one not in failed):

@@ -57,6 +57,8 @@ AGAIN_S: Final = 0.1
 AGAIN_MAX_S: Final = 1.0
 ORDER_S: Final = 0.5
 """New calls wait this long for the changes that a leaving host has not answered yet."""
+LEADER_S: Final = 2.0
+"""How often a client that prefers the leader asks which host that is."""
 TRACED: Final = ("agents.", "runs.")
 """Prefixes of the calls that carry a trace context, because they send or store a message."""
 VITAL: Final = ("pulse", "leases.renew")
@@ -66,8 +68,8 @@ VITAL: Final = ("pulse", "leases.renew")
 class Link:
     """A client's connection to the cluster. `timeout_s` is the default timeout of calls."""
 
-    def __init__(self, dialler: Dialler, timeout_s: float) -> None:
-        self._dialler = dialler
+    def __init__(self, dialler: Dialler, timeout_s: float, prefer_leader: bool = False) -> None:
+        self._dialler, self._prefer_leader = dialler, prefer_leader
         self.timeout_s = timeout_s
         self.loop = asyncio.get_running_loop()
         self.own_loop = OwnLoop(self.loop, "this client")
@@ -269,18 +271,31 @@ class Link:
         """Carry calls until the host leaves or is lost. Return a better host, if one was found."""
         carrying = [self.spawn(self._hear(present)), self.spawn(self._say(present))]
         watching = [self.spawn(present.leaving.wait()), self.spawn(self._feel(present))]
+        if self._prefer_leader:
+            watching.insert(0, self.spawn(self._follow_leader(present)))
         await asyncio.wait([*carrying, *watching], return_when=asyncio.FIRST_COMPLETED)
         if present.leaving.is_set() and not watching[-1].done():
-            watching[-1].cancel()
+            for task in watching:
+                task.cancel()
             await self._leave(present, carrying)
-            return None
+            return present.successor
         ends = await _cancelled([*carrying, *watching])
         unable = "it reaches no majority, or cannot keep up with it"
         why = next((end for end in ends if isinstance(end, Exception)), unable)
         self.connection, self.trouble = None, f"host {present.host_id!r} was lost: {why}"
         log.info("%s", self.trouble)
         await self._hang_up(present, self.trouble)
-        return ends[-1] if isinstance(ends[-1], Connection) else None
+        return ends[-1] if isinstance(ends[-1], Connection) else present.successor
+
+    async def _follow_leader(self, present: Connection) -> None:
+        """Connect to the leader when another host leads, and then leave `present` in order."""
+        while True:
+            with suppress(QuorateError):  # such as from a host of an earlier release
+                if address := await self.read("group.leader", LEADER_S):
+                    find = self._dialler.find(self.revision, or_cut_off=False, only=address)
+                    present.successor = await find
+                    return present.leaving.set()
+            await asyncio.sleep(LEADER_S)
 
     async def _leave(self, old: Connection, carrying: list[asyncio.Task[Any]]) -> None:
         """Take reads and waits back from a host that is leaving, and let it answer the changes."""
@@ -296,13 +311,20 @@ class Link:
 
     async def _finish(self, old: Connection, carrying: list[asyncio.Task[Any]]) -> None:
         if calls := [one.over for one in self._calls_on(old)]:
-            answered = self.spawn(
-                asyncio.wait(calls, timeout=old.grace_s + self._dialler.silence_s)
-            )
-            carrying = [*carrying, answered]
+            grace_s = old.grace_s + self._dialler.silence_s
+            lasting = self._while_it_answers(old) if old.successor else asyncio.sleep(grace_s)
+            carrying = [*carrying, self.spawn(asyncio.wait(calls)), self.spawn(lasting)]
             await asyncio.wait(carrying, return_when=asyncio.FIRST_COMPLETED)
         await _cancelled(carrying)
         await self._hang_up(old, f"host {old.host_id!r} left before it answered")
+
+    async def _while_it_answers(self, old: Connection) -> None:
+        """Keep a connection open for its remaining calls, and return if its host falls silent."""
+        heard = -1
+        while heard != old.frames_heard:
+            heard = old.frames_heard
+            await old.send(frames.Request(frames.CALL, 0, 0, "pulse", pack((0,), "a pulse")))
+            await asyncio.sleep(self._dialler.silence_s)
 
     async def _hang_up(self, connection: Connection, why: str) -> None:
         for exchange in self._calls_on(connection):

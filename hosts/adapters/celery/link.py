@@ -45,6 +45,7 @@ class Address(NamedTuple):
     namespace: str
     token: str | None
     ca: str | None
+    prefer_leader: bool
     timeout: float
     ttl: float
     silence: float
@@ -68,18 +69,21 @@ def parse(url: str, token: str | None = None) -> Address:
     if "@" in url and not user and not re.search(r".:\d+$", hosts):
         raise quorate.ConfigError("percent-encode any '/', '?' or '#' in the URL's token")
     options = dict(parse_qsl(parts.query))
-    if unknown := options.keys() - {"ca", *NUMBERS}:
+    if unknown := options.keys() - {"ca", "prefer_leader", *NUMBERS}:
         raise quorate.ConfigError(
             f"a quorate:// URL has no parameter {min(unknown)!r}: "
-            f"use ca, {', '.join(NUMBERS)}, or quorate://:TOKEN@host:port"
+            f"use ca, prefer_leader, {', '.join(NUMBERS)}, or quorate://:TOKEN@host:port"
         )
     if not hosts:
         raise quorate.ConfigError("the URL names no host: write it as quorate://a:7501,b:7501")
+    if (prefer_leader := options.get("prefer_leader", "false").lower()) not in ("true", "false"):
+        raise quorate.ConfigError(f"prefer_leader must be true or false, not {prefer_leader!r}")
     return Address(
         unquote(hosts),
         unquote(parts.path.strip("/")) or "celery",
         unquote(user.rpartition(":")[2]) or token,
         options.get("ca"),
+        prefer_leader == "true",
         *(_number(name, options.get(name, default)) for name, default in NUMBERS.items()),
     )
 
@@ -146,10 +150,9 @@ class Link:
         self._loop.close()
 
     async def _connect(self) -> quorate.Client:
-        to = self.address
-        client = connect(
-            to.hosts, token=to.token, ca=to.ca, timeout=to.timeout, ttl=to.ttl, silence=to.silence
-        )
+        options = self.address._asdict()
+        del options["namespace"], options["tries"]  # the others are arguments of `connect`
+        client = connect(**options)
         try:
             await client.start()
         except quorate.QuorateError as error:

@@ -25,6 +25,7 @@ from quorate.core.old_releases import NO_READ, Unsupported
 from quorate.hosts.admin.clients.call import Call, checked
 from quorate.hosts.agents.ownership import owner_leases
 from quorate.hosts.host import Host
+from quorate.hosts.membership.departure import admin_address
 
 OF_KEYS: Final = (ops.PUT, ops.DELETE, ops.DELETE_PREFIX, ops.COMPARE_AND_SET, ops.GET, ops.RANGE)
 OTHERS: Final = (
@@ -122,6 +123,13 @@ async def read(call: Call, level: str, name: str, given: Any) -> Any:
 
 async def ready(call: Call) -> None:
     await call.host.group.read_point("linearizable", call.left_s)
+
+
+async def leader(call: Call) -> str:
+    """Return the leader's admin address, or "" if this host leads or does not know it."""
+    group = call.host.group
+    address = group.leader and not group.leads and admin_address(call.host.runtime, group.leader)
+    return codec.decode_value(address) if address else ""
 
 
 async def health(call: Call) -> Any:

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.adapters.celery import consumers
 from quorate.hosts.adapters.celery.consumers import JobConsumer, decide
@@ -71,3 +72,10 @@ def test_the_prefetch_count_can_grow_and_shrink():
             return counts
 
     assert run_scenario(scenario()) == [2, 5, 1]
+
+
+def test_a_url_can_prefer_the_leader():
+    assert parse("quorate://a:1?prefer_leader=true").prefer_leader
+    assert not parse("quorate://a:1").prefer_leader
+    with pytest.raises(quorate.ConfigError, match="true or false"):
+        parse("quorate://a:1?prefer_leader=maybe")
