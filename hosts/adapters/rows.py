@@ -33,12 +33,17 @@ def segment(name: str) -> str:
     return f"{text[: SEGMENT_BYTES_MAX - len(digest) - 1]}#{digest}"
 
 
-def transactions(rows: Iterable[T], size_bytes: Callable[[T], int]) -> Iterator[list[T]]:
+def transactions(
+    rows: Iterable[T],
+    size_bytes: Callable[[T], int],
+    rows_max: int = TXN_WRITES_MAX,
+    bytes_max: int = TXN_BYTES_MAX,
+) -> Iterator[list[T]]:
     """Split rows into groups that one transaction can write. A large row is a group of its own."""
     group: list[T] = []
     total = 0
     for row in rows:
-        if group and (len(group) == TXN_WRITES_MAX or total + size_bytes(row) > TXN_BYTES_MAX):
+        if group and (len(group) == rows_max or total + size_bytes(row) > bytes_max):
             yield group
             group, total = [], 0
         group.append(row)

@@ -227,7 +227,7 @@ class Checkpoints:
                         chunks[chunk_key(home, known[hashed])] = chunk
                     names.append(known[hashed])
                 stored["values"][channel] = (version, kind, first, b"".join(names))
-            puts = [(put(key, chunks[key]), len(chunks[key])) for key in sorted(chunks)]
+            puts = [put(key, chunks[key]) for key in sorted(chunks)]
             *earlier, last = list(batches(puts)) or [[]]
             for batch in earlier:
                 await self.keys.write(batch)
@@ -325,5 +325,5 @@ class Checkpoints:
                     rows[group.prefix + "copied"] = writes
                 rows[group.prefix + RECORD] = {**group.stored, "thread": target}
         puts = [put(new + key.removeprefix(old), value) for key, value in rows.items()]
-        for batch in batches([(one, len(one.encoded)) for one in puts]):
+        for batch in batches(puts):
             await self.keys.write([*batch, *self.renewal(new)])

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
@@ -17,6 +17,7 @@ from urllib.parse import quote
 import quorate
 import quorate.sync
 from quorate import If, Page, Record, Retry, Then, Unavailable, UsageError
+from quorate.hosts.adapters.rows import TTL_S_MAX, TTL_S_MIN, transactions
 
 T = TypeVar("T")
 RETRY: Final = Retry(6, delay=0.1)
@@ -24,8 +25,6 @@ RETRY: Final = Retry(6, delay=0.1)
 NAME_CHARS_MAX: Final = 64
 TXN_OPERATIONS_MAX: Final = 120
 TXN_BYTES_MAX: Final = 768 * 1024
-TTL_MIN_S: Final = 0.5
-TTL_MAX_S: Final = 100 * 365 * 24 * 3600
 
 
 def digest(data: bytes) -> bytes:
@@ -49,22 +48,15 @@ def check_ttl(ttl: object, unit_s: int, unit: str) -> None:
     if ttl is None:
         return
     number = isinstance(ttl, int | float) and not isinstance(ttl, bool)
-    if not number or not TTL_MIN_S <= ttl * unit_s <= TTL_MAX_S:  # pyright: ignore
+    if not number or not TTL_S_MIN <= ttl * unit_s <= TTL_S_MAX:  # pyright: ignore
         raise UsageError(f"ttl must be a number of {unit}, from 0.5 s to 100 years, not {ttl!r}")
 
 
-def batches(sized: Sequence[tuple[T, int]]) -> Iterator[list[T]]:
-    """Split (operation, bytes) pairs into lists that each fit in a transaction, in order."""
-    batch: list[T] = []
-    total = 0
-    for operation, size in sized:
-        if batch and (len(batch) == TXN_OPERATIONS_MAX or total + size > TXN_BYTES_MAX):
-            yield batch
-            batch, total = [], 0
-        batch.append(operation)
-        total += size
-    if batch:
-        yield batch
+def batches(operations: Iterable[Any]) -> Iterator[list[Any]]:
+    """Split puts and deletions into lists that each fit in a transaction, with room to spare."""
+    return transactions(
+        operations, lambda one: len(getattr(one, "encoded", b"")), TXN_OPERATIONS_MAX, TXN_BYTES_MAX
+    )
 
 
 class Keys:
@@ -167,7 +159,7 @@ class Keys:
 
     async def delete(self, keys: Sequence[str], *conditions: Any) -> bool:
         """Delete keys in order, in several transactions. Stop if a condition is false."""
-        for batch in batches([(quorate.delete(key), 0) for key in keys]):
+        for batch in batches(map(quorate.delete, keys)):
             if not await self.write(batch, *conditions):
                 return False
         return True

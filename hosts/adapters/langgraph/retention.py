@@ -95,7 +95,7 @@ async def trim(keys: Keys, home: str, prefix: str, choose: Choose) -> None:
     hidden = [
         put(one.prefix + RECORD, {**one.stored, "hidden": True}) for one in hide if one.stored
     ]
-    for batch in batches([(one, len(one.encoded)) for one in hidden]):
+    for batch in batches(hidden):
         if not await keys.write(batch, *(exists(one.key) for one in batch)):
             return  # another saver is deleting here
 
