@@ -7,7 +7,6 @@ Invariant: writes count as stored only after a transaction that contains them ha
 
 from __future__ import annotations
 
-import threading
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -30,45 +29,33 @@ class _Offer:
 
 
 class PendingWrites:
-    """The writes that wait for a checkpoint, by the prefix of their graph's thread."""
+    """The writes that wait for a checkpoint. The caller that pops an offer, atomically, owns it."""
 
     def __init__(self, keys: Keys) -> None:
         self._keys = keys
-        self._offers: dict[str, list[_Offer]] = {}
-        self._lock = threading.Lock()
+        self._offers: dict[_Offer, str] = {}
+        """Each with the prefix of its graph's thread."""
 
     async def offer(self, home: str, operation: Any) -> bool:
         """Wait briefly for the thread's next checkpoint. Return whether it stored the write."""
         offer = _Offer(operation, self._keys.event())
-        with self._lock:
-            offers = self._offers.setdefault(home, [])
-            if len(offers) == SHARED_WRITES_MAX:
-                return False
-            offers.append(offer)
+        self._offers[offer] = home
         try:
             for _ in range(WAITS_MAX):
-                await self._keys.wait(offer.decided, WAIT_S)
-                if self._offers.get(home) is not offers:
-                    break
+                await self._keys.wait(offer.decided, WAIT_S if offer in self._offers else None)
         finally:
-            with self._lock:
-                if not (is_taken := self._offers.get(home) is not offers):
-                    offers.remove(offer)
-                    if not offers:
-                        del self._offers[home]
+            is_taken = self._offers.pop(offer, None) is None
         if is_taken:
             await self._keys.wait(offer.decided, None)
         return offer.is_stored
 
     async def write(self, home: str, operations: list[Any], *conditions: Any) -> bool:
         """Run a checkpoint's transaction as `Keys.write` does, with the writes that wait."""
-        with self._lock:
-            offers = self._offers.pop(home, [])
-        is_stored = False
+        waiting = [offer for offer, its_home in self._offers.copy().items() if its_home == home]
+        offers = [offer for offer in waiting[:SHARED_WRITES_MAX] if self._offers.pop(offer, None)]
+        shared, is_stored = [offer.operation for offer in offers], False
         try:
-            shared = [offer.operation for offer in offers]
-            is_stored = await self._keys.write([*shared, *operations], *conditions)
-            return is_stored
+            return (is_stored := await self._keys.write([*shared, *operations], *conditions))
         finally:
             for offer in offers:
                 offer.is_stored = is_stored

@@ -58,7 +58,7 @@ def test_writes_do_not_wait_for_a_checkpoint_that_cannot_start(run, monkeypatch)
 def test_writes_are_stored_although_their_checkpoint_is_not(run, monkeypatch, fault, has_bug):
     async def fail(call, method, args):
         if method == "txn":
-            await asyncio.sleep(1)
+            await asyncio.sleep(1)  # tidy-ok: virtual time
             raise quorate.LimitExceeded("refused")
         return await call()
 
@@ -68,7 +68,7 @@ def test_writes_are_stored_although_their_checkpoint_is_not(run, monkeypatch, fa
         intercept(monkeypatch, fail)
         writing = asyncio.create_task(saver.aput_writes(config, [("n", 2)], "task"))
         saving = asyncio.create_task(save(saver, config, {"n": 2}, 2))
-        await asyncio.sleep(0.5)
+        await asyncio.sleep(0.5)  # tidy-ok: virtual time
         assert not writing.done()
         if fault == "cancelled":
             saving.cancel()
@@ -89,7 +89,7 @@ def test_parallel_tasks_behave_as_with_the_in_memory_saver(run, durability, endi
         seen = []
 
         async def slow(state):
-            await asyncio.sleep(1)
+            await asyncio.sleep(1)  # tidy-ok: virtual time
             if ending == "interrupt":
                 return await asks(state)
             if len(seen) < 2:
@@ -105,7 +105,7 @@ def test_parallel_tasks_behave_as_with_the_in_memory_saver(run, durability, endi
             builder.add_node(name, says(name)).add_edge(START, name)
         graph = builder.compile(saver)
         first = asyncio.create_task(graph.ainvoke({"log": []}, thread(), durability=durability))
-        await asyncio.sleep(0.5)
+        await asyncio.sleep(0.5)  # tidy-ok: virtual time
         await look()
         await asyncio.gather(first, return_exceptions=True)
         await look()
