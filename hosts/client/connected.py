@@ -7,6 +7,7 @@ on leases that the client renews itself.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -106,7 +107,8 @@ def connect(
     for name, flag in ("discover", discover), ("prefer_leader", prefer_leader):
         if type(flag) is not bool:
             raise ConfigError(f"{name}= must be True or False, not {flag!r}")
-    return Connected(Dialler(hosts, token, ca, silence, discover), timeout, ttl, prefer_leader)
+    dialler = Dialler(hosts, token, ca, silence, discover)
+    return Connected(lambda: _Parts(Link(dialler, timeout, prefer_leader), ttl))
 
 
 class _Parts:
@@ -170,10 +172,8 @@ class _Parts:
 class Connected(Client):
     """The client that `connect` returns. `Client` documents the methods."""
 
-    def __init__(
-        self, dialler: Dialler, timeout_s: float, ttl_s: float, prefer_leader: bool
-    ) -> None:
-        self._make = lambda: _Parts(Link(dialler, timeout_s, prefer_leader), ttl_s)
+    def __init__(self, make: Callable[[], _Parts]) -> None:
+        self._make = make
         self._made: _Parts | None = None
         self._stopping: asyncio.Task[None] | None = None
 

@@ -101,14 +101,13 @@ class Exchange:
             return False
         self._cancelled = True
         if self.sent:
-            self._link.note(frames.Request(frames.CANCEL, self.id))
-            self._give_grace()
+            self.recall()
         else:
             self._end()
         return True
 
     def recall(self) -> None:
-        """Ask the member to end a call that changes nothing, so that it is repeated elsewhere.
+        """Ask the member to end the call, for example so that a read is repeated elsewhere.
 
         An answer that is already on its way still counts.
         """

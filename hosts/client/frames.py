@@ -7,7 +7,7 @@ client reopens a flow control window as it reads the items.
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import codec
 from quorate.core.codec import Malformed
@@ -106,7 +106,7 @@ def _fields(data: object, kinds: tuple[int, ...], types: list[type]) -> list[Any
     if not isinstance(data, bytes) or len(data) > FRAME_BYTES_MAX:
         raise Malformed(f"a frame is a binary message of up to {FRAME_BYTES_MAX} bytes")
     found = codec.loads(data, depth_max=2)
-    fields: list[Any] = found if type(found) is list else []
+    fields = cast("list[Any]", found) if type(found) is list else []
     if list(map(type, fields)) not in (types, types[:FIELDS_MIN]) or fields[0] not in kinds:
         raise Malformed(f"this is not a frame of {PROTOCOL}")
     for field in fields:

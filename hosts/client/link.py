@@ -114,7 +114,7 @@ class Link:
         while True:
             exchange = self.send(self.make(name, timeout_s, changes=changes), args)
             try:
-                return await _answer_of(exchange)
+                return await exchange.answer
             except RemovedFromCluster:  # it had no effect, and `_hear` has left that host
                 if self.loop.time() + AGAIN_S >= until or not self._dialler.has_alternatives:
                     raise
@@ -122,6 +122,8 @@ class Link:
             except NotCommitted:
                 if changes or not exchange.lost or self.loop.time() >= until:
                     raise
+            finally:
+                exchange.cancel()
             timeout_s = until - self.loop.time()
 
     def make(
@@ -238,7 +240,7 @@ class Link:
         self.connection, self.trouble = found, ""
         if found.is_new_group:
             self._change_group(found)
-        self.revision = max(self.revision, found.revision)
+        self._on_revision(found.revision)
         self._connections += 1
         log.info("connected to host %r at %s", found.host_id, found.address)
         self.on_connected()
@@ -428,9 +430,7 @@ class Link:
         self.closed, self.connection = True, None
         for exchange in list(self._open.values()):
             exchange.break_off("the client is closed", Stopped)
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await _cancelled(list(self._tasks))
         await self._dialler.close()
 
     def statistics(self) -> dict[str, Any]:
@@ -449,10 +449,3 @@ async def _cancelled(tasks: list[asyncio.Task[Any]]) -> list[Any]:
     for task in tasks:
         task.cancel()
     return await asyncio.gather(*tasks, return_exceptions=True)
-
-
-async def _answer_of(exchange: Exchange) -> Any:
-    try:
-        return await exchange.answer
-    finally:
-        exchange.cancel()

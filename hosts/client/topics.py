@@ -112,10 +112,8 @@ class RemoteTopic(Topic[Any]):
         return (await self._request("topics.delete", timeout))["deleted"]
 
     async def _request(self, operation: str, timeout: float | None) -> Any:
-        seconds = self._way.seconds(timeout)
-        return await self._way.link.change(
-            WIRE_PREFIX + operation, seconds, None, {"name": self.name}
-        )
+        name, seconds = WIRE_PREFIX + operation, self._way.seconds(timeout)
+        return await self._way.link.change(name, seconds, None, {"name": self.name})
 
     def __repr__(self) -> str:
         return f"<Topic {self.name!r} of a client>"
