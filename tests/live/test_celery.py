@@ -29,6 +29,7 @@ from quorate.hosts.adapters.celery import link
 from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from quorate.hosts.client.dial import REFUSALS
+from quorate.hosts.client.link import Link
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
 
@@ -248,6 +249,42 @@ def test_results_that_are_ready_are_read_together(
         results[2].get(0.01)
     site.task("add", 0, 0, queue="ahead").delay()
     assert not ahead._expected
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_waiting_for_the_last_task_is_one_call(
+    site: Site, monkeypatch: pytest.MonkeyPatch, has_bug: bool
+) -> None:
+    backend, make, calls = site.app.backend, Link.make, []
+    monkeypatch.setattr("quorate.hosts.adapters.celery.read_ahead.RECENT_S", WAIT_S)
+    monkeypatch.setattr(
+        "quorate.hosts.adapters.celery.backend.INTERVAL_S", 1 if has_bug else WAIT_S
+    )
+    if has_bug:  # the watch starts when the caller waits, which can be after the result
+        monkeypatch.setattr(ReadAhead, "watch_of", lambda _, key: backend._link.kv.watch(key))
+    result = site.task("add", 1, 1, queue="ahead").delay()
+    backend.store_result(result.id, 2, "SUCCESS")
+    monkeypatch.setattr(Link, "make", lambda *a, **k: calls.append(a[1]) or make(*a, **k))
+    assert result.get(WAIT_S) == 2
+    assert [name for name in calls if name != "pulse"] == ["group.watch"] + ["group.read"] * has_bug
+
+
+def test_the_last_task_can_time_out_fail_and_be_forgotten(site: Site) -> None:
+    def send() -> Any:
+        return site.task("add", 1, 1, queue="ahead").delay()
+
+    backend = site.app.backend
+    with pytest.raises(exceptions.TimeoutError):
+        send().get(0.05)
+    backend.store_result((ready := send()).id, 2, "SUCCESS")
+    assert ready.get(1e-6) == 2
+    backend.mark_as_failure((mended := send()).id, ValueError())
+    backend.store_result(mended.id, 2, "SUCCESS")
+    assert mended.get(WAIT_S) == 2
+    backend.store_result((forgotten := send()).id, 2, "SUCCESS")
+    backend.forget(forgotten.id)
+    with pytest.raises(exceptions.TimeoutError):
+        forgotten.get(0.2)
 
 
 def test_a_task_and_its_result_can_be_large(site: Site) -> None:

@@ -23,32 +23,20 @@ from celery.result import GroupResult, allow_join_result
 
 import quorate
 from quorate import Else, If, Then, exists, get, put, revision
-from quorate.hosts.adapters.celery.link import Link, insist, link_to, parse, with_token
+from quorate.hosts.adapters.celery.link import Link, insist, link_to, open_link, parse, with_token
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from quorate.hosts.adapters.celery.transport import job_ids
+from quorate.hosts.adapters.rows import TTL_S_MIN
 
 log = logging.getLogger("quorate.celery")
 
-TTL_MIN_S: Final = 0.5
 TASK_ID_BYTES_MAX: Final = 255
-READ_KEYS_MAX: Final = 1000
 INTERVAL_S: Final = 0.5
 """How often a wait calls Celery's `on_interval`. A result ends the wait at once."""
 
 
 def _ttl(seconds: float | None) -> float | None:
-    return max(seconds, TTL_MIN_S) if seconds else None
-
-
-async def _read_many(kv: quorate.KV, keys: list[str]) -> dict[str, Any]:
-    if len(keys) <= READ_KEYS_MAX:
-        try:
-            return await kv.get_many(keys)
-        except quorate.LimitExceeded:
-            if len(keys) == 1:
-                raise
-    half = len(keys) // 2
-    return await _read_many(kv, keys[:half]) | await _read_many(kv, keys[half:])
+    return max(seconds, TTL_S_MIN) if seconds else None
 
 
 class Backend(KeyValueStoreBackend):
@@ -87,29 +75,28 @@ class Backend(KeyValueStoreBackend):
     def exception_safe_to_retry(self, exc: Exception) -> Any:
         return isinstance(exc, quorate.Unavailable)
 
+    def _call(self, attempt: Callable[[quorate.KV], Awaitable[Any]]) -> Any:
+        return self._link.call(partial(attempt, self._link.kv))
+
     def _insist(self, attempt: Callable[[quorate.KV], Awaitable[Any]]) -> Any:
         """Make a worker's call outlast an outage: after an error Celery acknowledges the task."""
         retries_max = math.inf if self.max_retries is None else self.max_retries
-        return insist(lambda: self._link.call(partial(attempt, self._link.kv)), retries_max)
+        return insist(partial(self._call, attempt), retries_max)
 
     # --- results ----------------------------------------------------------------------------------
 
     def get(self, key: str) -> Any:
-        link = self._link
-        return link.call(lambda: link.kv.get(key))
+        return self._call(lambda kv: kv.get(key))
 
     def mget(self, keys: list[str]) -> Any:
-        link = self._link
-        return link.call(lambda: _read_many(link.kv, keys))
+        return self._link.run(self._link.rows.values(keys))
 
     def set(self, key: str, value: Any) -> None:
-        link = self._link
-        link.call(lambda: link.kv.put(key, value, ttl=_ttl(self.expires)))
+        self._call(lambda kv: kv.put(key, value, ttl=_ttl(self.expires)))
 
     def delete(self, key: str) -> None:
-        link = self._link
         self._ahead.pop(key)
-        link.call(lambda: link.kv.delete(key))
+        self._call(lambda kv: kv.delete(key))
 
     def _store_result(
         self,
@@ -127,12 +114,9 @@ class Backend(KeyValueStoreBackend):
         if getattr(request, "chord", None) and seconds:
             seconds = self._chord_result_expires  # a nested group is read when the chord ends
         then, unchanged = Then(put(key, self.encode(meta), ttl=_ttl(seconds))), ~exists(key)
+        call = self._call if request is None else self._insist
         while True:  # each round means that another write of this result came first
-            parts = (If(unchanged), then, Else(get(key)))
-            if request is None:
-                done = self._link.call(partial(self._link.kv.txn, *parts))
-            else:
-                done = self._insist(lambda kv, parts=parts: kv.txn(*parts))
+            done = call(lambda kv, test=unchanged: kv.txn(If(test), then, Else(get(key))))
             if done.succeeded:
                 return result
             stored = done.results[0]
@@ -147,7 +131,7 @@ class Backend(KeyValueStoreBackend):
             raise quorate.LimitExceeded(
                 f"a task ID can have at most {TASK_ID_BYTES_MAX} bytes: {task_id!r:.60}"
             )
-        self._ahead.expect(self.get_key_for_task(task_id))
+        self._ahead.expect(self.get_key_for_task(task_id), open_link(self._address))
 
     def remove_pending_result(self, result: Any) -> Any:
         self._ahead.pop(f"{self.task_keyprefix}{result.id}")  # the ID of a group can be None
@@ -157,7 +141,13 @@ class Backend(KeyValueStoreBackend):
         self, result: Any, callback: Any = None, propagate: bool = True, **options: Any
     ) -> Any:
         self._ensure_not_eager()
-        payload = self._ahead.pop(self.get_key_for_task(result.id))
+        key = self.get_key_for_task(result.id)
+        watch, payload = self._ahead.watch_of(key), self._ahead.pop(key)
+        if watch is not None and not payload and not options.get("on_message"):
+            timeout, began = options.get("timeout"), time.monotonic()
+            wait_s = INTERVAL_S if timeout is None else min(INTERVAL_S, timeout)
+            payload = dict(_Changes(self._link, key, {key: None}, watch).next(wait_s)).get(key)
+            options["timeout"] = timeout and timeout - (time.monotonic() - began)
         meta = payload and self.decode_result(payload)
         if meta and meta["status"] == states.SUCCESS:  # any other state may have changed since
             if on_message := options.get("on_message"):
@@ -216,8 +206,7 @@ class Backend(KeyValueStoreBackend):
         self._put_for_chord(self.get_key_for_chord(group_id, "/size"), chord_size)
 
     def _put_for_chord(self, key: str, value: Any) -> None:
-        link = self._link
-        link.call(lambda: link.kv.put(key, value, ttl=_ttl(self.chord_expires)))
+        self._call(lambda kv: kv.put(key, value, ttl=_ttl(self.chord_expires)))
 
     def add_to_chord(self, chord_id: str, result: Any) -> None:
         self._count(self.get_key_for_chord(chord_id, "/"), "added", result.id, True)
@@ -259,9 +248,8 @@ class Backend(KeyValueStoreBackend):
         finally:
             job_ids.reset(ids)
         with suppress(quorate.Unavailable):  # the keys also expire
-            link = self._link
-            link.call(lambda: link.kv.delete(f"{chord}size"))  # first, so nothing is sent again
-            link.call(lambda: link.kv.delete_prefix(chord))
+            self._call(lambda kv: kv.delete(f"{chord}size"))  # first, so nothing is sent again
+            self._call(lambda kv: kv.delete_prefix(chord))
 
     def _header_values(self, group_id: str, chord: str, count: int) -> list[Any]:
         async def read(kv: quorate.KV) -> list[quorate.Record]:
@@ -286,11 +274,12 @@ class Backend(KeyValueStoreBackend):
 
 
 class _Changes:
-    """Reads the values of some keys, and then each change to them."""
+    """Reads the values of some keys, unless it is given a watch, and then each change to them."""
 
-    def __init__(self, link: Link, prefix: str, keys: dict[str, Any]) -> None:
-        self._link, self._prefix, self._keys = link, prefix, keys
-        self._watch: quorate.Watch | None = None
+    def __init__(
+        self, link: Link, prefix: str, keys: dict[str, Any], watch: quorate.Watch | None = None
+    ) -> None:
+        self._link, self._prefix, self._keys, self._watch = link, prefix, keys, watch
 
     def next(self, wait_s: float) -> list[tuple[str, Any]]:
         """Return the next keys with their values, or nothing after `wait_s`."""
@@ -316,6 +305,6 @@ class _Changes:
         if len(keys) == 1:
             prefix, found = keys[0], {row.key: row.value for row in page if row.key == keys[0]}
         else:
-            prefix, found = self._prefix, await _read_many(kv, keys)
+            prefix, found = self._prefix, await self._link.rows.values(keys)
         self._watch = kv.watch(prefix, after=page.cursor)
         return list(found.items())

@@ -12,6 +12,7 @@ import hashlib
 import logging
 import math
 import os
+import random
 import re
 import threading
 from collections import deque
@@ -23,6 +24,7 @@ from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 import quorate
 from quorate import connect  # loads the client now, instead of in each forked child
+from quorate.hosts.adapters.rows import Rows
 
 log = logging.getLogger("quorate.celery")
 
@@ -33,7 +35,8 @@ NUMBERS: Final = {"timeout": 10.0, "ttl": 30.0, "silence": 3.0, "tries": 10.0}
 FAILOVER: Final = re.compile(r";\s*(?=\w+://)")
 """Separates URLs in Celery's failover syntax. kombu splits those of a broker itself."""
 NAME_BYTES_MAX: Final = 128
-AGAIN_S: Final = 0.05
+RETRY: Final = quorate.Retry(100_000, delay=0.05, delay_max=0.1)
+"""The timeout ends the retries."""
 BATCH_S: Final = 0.05
 """How long an acknowledgement can wait for others, so that they share a commit."""
 
@@ -141,6 +144,7 @@ class Link:
         try:
             self.client = self.run(self._connect())
             self.kv = self.client.kv.namespace(address.namespace)
+            self.rows = Rows(self.client, address.namespace, address.timeout)
         except BaseException:
             self._loop.call_soon_threadsafe(self._loop.stop)
             raise
@@ -186,16 +190,9 @@ class Link:
 
     async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Make an idempotent call, and repeat it for `timeout` while the cluster is unavailable."""
-        until = self._loop.time() + self.address.timeout
-        unknown = None
-        while True:
-            try:
-                return await attempt()
-            except quorate.Unavailable as error:
-                unknown = unknown if error.outcome == "not_applied" else error
-                if self._loop.time() >= until:
-                    raise unknown or error from None
-            await asyncio.sleep(AGAIN_S)
+        return await RETRY.request(
+            lambda _: attempt(), request_id="", timeout_s=self.address.timeout, chance=random.random
+        )
 
     def soon(self, act: Callable[..., object], *args: Any) -> None:
         """Call a function on the loop, without waiting for it."""
@@ -237,6 +234,11 @@ class Link:
 _links: Final[dict[tuple[int, Address], Link]] = {}
 """By process ID. A child keeps its parent's links alive, and never uses them."""
 _locks: Final[dict[tuple[int, Address], threading.Lock]] = {}
+
+
+def open_link(address: Address) -> Link | None:
+    """Return this process's link to a cluster, if it has connected."""
+    return _links.get((os.getpid(), address))
 
 
 def link_to(address: Address) -> Link:

@@ -1,10 +1,14 @@
-"""Reads the results of several tasks in one request, for a caller that gets them one at a time.
+"""Saves requests for a caller that gets the results of its tasks one at a time.
+
+Results that are ready are read together. The task that was sent last needs no read at all, because
+a watch that starts before the task was sent cannot miss its result.
 
 Invariant: a value is never used for a task that was sent or forgotten after its read began.
 """
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
@@ -16,6 +20,8 @@ EXPECTED_KEYS_MAX: Final = 10_000
 READ_KEYS_MAX: Final = 64
 SMALL_BYTES: Final = 16 * 1024
 """Larger results are not kept, and do not start a read of others."""
+RECENT_S: Final = 5.0
+"""The host reads its history for a watch that starts in the past, so that start must be recent."""
 
 
 class ReadAhead:
@@ -25,11 +31,19 @@ class ReadAhead:
         self._expected: dict[str, list[Any]] = {}
         """By key, oldest first. A list holds the value once it has been read."""
         self._is_reading = False
+        self._last: tuple[str, quorate.Watch | None, float] = "", None, 0.0
 
-    def expect(self, key: str) -> None:
+    def expect(self, key: str, link: Link | None) -> None:
+        self._last = key, link and link.kv.watch(key), time.monotonic()  # this sends nothing yet
         if len(self._expected) >= EXPECTED_KEYS_MAX:
             self._expected.clear()
         self._expected[key] = []
+
+    def watch_of(self, key: str) -> quorate.Watch | None:
+        """Return a watch from before a task was sent, if that was the last one and is recent."""
+        (last, watch, sent_at), self._last = self._last, ("", None, 0.0)
+        is_recent = key == last and time.monotonic() < sent_at + RECENT_S
+        return watch if is_recent and key in self._expected else None
 
     def pop(self, key: str) -> Any:
         """Stop expecting a key, and return its value if it has been read."""
