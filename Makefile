@@ -115,7 +115,8 @@ soak: $(READY) ## add the long tests: tests/slow.txt, 500 kill -9 crashes, more 
 bench: $(READY) ## benchmark quorate against similar systems
 	$(PY) -m quorate.bench
 
-bench-guard: $(READY) ## check that strong writes have not become slower
+bench-guard: $(READY) ## check that writes, jobs, steps and tasks need no more work than before
+	$(PY) -m pytest tests/hosts/adapters/test_pending_writes.py::test_a_step_is_one_write
 	$(PY) -m quorate.bench.guard
 
 stub: $(READY) ## regenerate quorate/sync.pyi after changing the host or client API

@@ -34,7 +34,7 @@ STEPS_LIMIT_PERCENT = 3.0
 """Steps and calls are deterministic. This margin allows for small code changes."""
 COUNTS_LIMIT_PERCENT = 1.0
 """The margin for encodes, tasks, frames, bytes and commits."""
-TASK_LIMIT_PERCENT = 20.0
+TASK_LIMIT_PERCENT = 10.0
 """The margin for counts from real processes. It is less than one more call or entry."""
 INJECTED_PERCENT = 20.0
 STEPS_PER_SPIN = 3

@@ -8,17 +8,6 @@ from __future__ import annotations
 import math
 from typing import Any, NamedTuple
 
-GUARANTEES = (
-    ("local read", "local reads", "local"),
-    ("session read", "session reads", "session"),
-    ("linearizable read", "linearizable reads", "linearizable"),
-    ("eventual write", "eventual writes", "eventual"),
-    ("session write", "session writes", "session"),
-    ("CRDT increment", "CRDT increments", "crdt"),
-    ("strong write", "strong writes", "strong"),
-)
-"""(single-client case, many-client case, level). Reads, then writes, each weakest first."""
-
 
 class Guarantee(NamedTuple):
     """One row of the tradeoff plot. Missing values are nan."""
@@ -44,47 +33,11 @@ Points = list[tuple[float, float]]
 
 
 def guarantees(found: dict[str, Any]) -> list[Guarantee]:
-    """Return one row per level, from `tradeoffs` or else from `levels`. Empty without both."""
-    if "tradeoffs" in found:
-        measured = found["tradeoffs"]["rows"]
-        return [
-            Guarantee(**{field: row[field] for field in Guarantee._fields if field in row})
-            for row in measured
-        ]
-    rows = {row["case"]: row for row in found.get("levels", {}).get("rows", ())}
-    listed: list[Guarantee] = []
-    for one, many, _ in GUARANTEES:
-        alone, together = rows.get(f"one client, {one}"), rows.get(many)
-        if alone is None and together is None:
-            continue
-        listed.append(
-            Guarantee(
-                one,
-                _ms(alone, "p50_us"),
-                _ms(alone, "p99_us"),
-                _of(together, "ops_per_s"),
-                available_percent(found, many),
-                stale_p99_ms(found, one.removesuffix(" read")) if "read" in one else math.nan,
-            )
-        )
-    return listed
-
-
-def available_percent(found: dict[str, Any], call: str) -> float:
-    """Return the lowest percentage of successful calls on the minority side, or nan."""
-    rows = [
-        row["answered_percent"]
-        for row in found.get("partition", {}).get("rows", ())
-        if row["side"] == "minority" and row["call"].rstrip("s") == call.rstrip("s")
+    """Return one row per level of `tradeoffs`. Earlier releases wrote fewer fields."""
+    return [
+        Guarantee(**{field: row[field] for field in Guarantee._fields if field in row})
+        for row in found.get("tradeoffs", {}).get("rows", ())
     ]
-    return min(rows, default=math.nan)
-
-
-def stale_p99_ms(found: dict[str, Any], level: str) -> float:
-    """Return the worst p99 staleness of reads at this level over all write levels, or nan."""
-    rows = [row for row in found.get("staleness", {}).get("rows", ()) if row["read"] == level]
-    known = [row["stale_p99_ms"] if row["stale_percent"] else 0.0 for row in rows]
-    return max((value for value in known if value == value), default=math.nan)
 
 
 def lines(
@@ -98,11 +51,3 @@ def lines(
             name = ", ".join(str(row[key]) for key in names)
             series.setdefault(name, []).append((row[x], value))
     return {name: sorted(points) for name, points in series.items()}
-
-
-def _of(row: dict[str, Any] | None, figure: str) -> float:
-    return math.nan if row is None else float(row[figure])
-
-
-def _ms(row: dict[str, Any] | None, figure: str) -> float:
-    return _of(row, figure) / 1000

@@ -44,7 +44,7 @@ class Cells(NamedTuple):
     format: Callable[[float], str]
     colour: Callable[[float], str]
     unknown: str = text.NO_ANSWER
-    """What a cell without a figure shows in the result of `tradeoffs`."""
+    """What a cell without a figure shows."""
 
 
 def _availability_colour(percent: float) -> str:
@@ -87,7 +87,7 @@ CELLS = (
 
 
 def picture(found: dict[str, Any]) -> Figure | None:
-    """Draw the result of `tradeoffs`, or else what `levels`, `partition` and `staleness` have."""
+    """Draw the result of `tradeoffs`, if the run has one."""
     by_name = {row.name: row for row in data.guarantees(found)}
     rows = [by_name[name] for name in CHOOSE_IF if name in by_name]
     if not rows:
@@ -107,8 +107,8 @@ def picture(found: dict[str, Any]) -> Figure | None:
     sheet.bars("Latency", "one caller, p50 (p99)\nshorter is better", "p50_ms", _latency)
     sheet.bars("Throughput", "all hosts\nlonger is better", "ops_per_s", _throughput)
     for cells in CELLS:
-        sheet.cells(cells, complete="tradeoffs" in found)
-    sheet.frame(text.setup(found["tradeoffs"]) if "tradeoffs" in found else "", y)
+        sheet.cells(cells)
+    sheet.frame(text.setup(found["tradeoffs"]), y)
     made.set_size_inches(sheet.x, y + BOTTOM_INCHES)
     axes.set(xlim=(0, sheet.x), ylim=(y + BOTTOM_INCHES, 0))
     return made
@@ -160,8 +160,8 @@ class _Sheet:
                 self._box(self.x, top + 0.27, max(0.015, BAR_INCHES * value / longest), 0.12, BAR)
         self.x += BAR_INCHES + GAP_INCHES
 
-    def cells(self, cells: Cells, *, complete: bool) -> None:
-        """Draw coloured cells. In a `complete` result, nan means that no read succeeded."""
+    def cells(self, cells: Cells) -> None:
+        """Draw coloured cells."""
         left = self.x
         columns = {
             heading: values
@@ -169,7 +169,7 @@ class _Sheet:
             for values in [[getattr(row, field) for row, _ in self._rows]]
             if not all(map(math.isnan, values))
         }
-        width = CELL_INCHES * (2 if len(columns) == 1 else 1)  # at least as wide as the title
+        width = CELL_INCHES
         for heading, values in columns.items():
             middle = self.x + width / 2
             self._write(middle, TOP_INCHES + 0.1, heading, 8.5, color=MUTED, ha="center")
@@ -177,7 +177,7 @@ class _Sheet:
                 known = not math.isnan(value)
                 colour = cells.colour(value) if known else style.GRID
                 self._box(self.x + 0.02, top + 0.04, width - 0.04, ROW_INCHES - 0.06, colour)
-                words = cells.unknown if complete and not known else cells.format(value)
+                words = cells.format(value) if known else cells.unknown
                 self._write(middle, top + ROW_INCHES / 2 + 0.01, words, 9.5, ha="center")
             self.x += width
         if columns:

@@ -30,7 +30,7 @@ class Picture(NamedTuple):
 
 
 PICTURES = (
-    Picture("tradeoff", "What each guarantee costs", tradeoff.picture, "levels"),
+    Picture("tradeoff", "What each guarantee costs", tradeoff.picture, "tradeoffs"),
     Picture("delays", "With a delay on every link", pictures.delays, "delays"),
     Picture("partition", "During a network partition", pictures.partition, "partition"),
     Picture("staleness", "How stale reads are", pictures.staleness, "staleness"),

@@ -31,6 +31,7 @@ BENCHMARKS = (
 )
 """The benchmarks that the result file must contain."""
 LINE_CHARACTERS = 100
+BUSY = "The machine was busy with other work."
 README_ROWS = (
     ("Strong `kv.put`", "kv.put", 1024),
     ("Linearizable `kv.get`", "kv.get", 1024),
@@ -70,7 +71,7 @@ def _setup(run: Run) -> list[Block]:
         f"The machine had {machine['cores']} {machine['cpu']} cores, and a 4 KiB `fdatasync` took "
         f"{machine['disk']['fdatasync_4k_p50_us']:.0f} us (p50) on {machine['filesystem']}. The "
         f"run used {machine['python']}, {peers}."
-        f"{' The machine was busy with other work.' if was_busy(machine) else ''}"
+        f" {BUSY if was_busy(machine) else ''}"
     )
     return [_paragraph(text)]
 
@@ -80,7 +81,8 @@ def _headline(run: Run) -> list[Block]:
     for title, case, callers in README_ROWS:
         many, one = (find(loads, system=OURS, case=case, in_flight=n) for n in (callers, 1))
         rows.append([title, rate(many), latency(one)])
-    return [Table(("Operation", "Throughput under load", "Median latency, one caller"), rows)]
+    table = Table(("Operation", "Throughput under load", "Median latency, one caller"), rows)
+    return [table, Prose([BUSY] if was_busy(run["machine"]) else [])]
 
 
 def _recovery(run: Run) -> list[Block]:
