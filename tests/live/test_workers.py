@@ -3,12 +3,14 @@
 import asyncio
 import signal
 import sys
+from collections import Counter
 
 import aiohttp
 import pytest
 
 import quorate
 from quorate.hosts.admin.clients import handler
+from quorate.hosts.queues.feed import Feed
 from quorate.hosts.queues.jobs import Jobs
 from tests.hosts.client.world import PATIENT, Line, connected, hosts, ports, scenario, served, until
 
@@ -37,6 +39,57 @@ async def test_a_dead_connection_costs_no_attempt_and_delays_a_job_once():
             line.back.set()
             await end(alive)
             assert await (await queue.put(2)) == 2
+            await end(dead)
+
+
+async def until_standing(host, count):
+    """Wait until this many takes of queue "q" stand, with no offer."""
+    waiters = lambda: host.machine.jobs.waiters("q", 0).values()  # noqa: E731
+    await until(lambda: sum(bool(one.host and not one.offered) for one in waiters()) == count)
+
+
+@scenario
+async def test_workers_on_clients_and_hosts_get_their_jobs_with_the_put(monkeypatch):
+    accept, offers, done = Feed._accept, [], Counter()
+    monkeypatch.setattr(Feed, "_accept", lambda *args: offers.append(accept(*args)))
+
+    def work(name, where):
+        async def handle(_):
+            done[name] += 1
+
+        return asyncio.create_task(where.queue("q").work(handle, concurrency=4))
+
+    async with connected() as (host, client):
+        workers = [work("host", host)]
+        await (await host.queue("q").put(0))
+        workers.append(work("client", client))
+        for number in range(8):
+            await until_standing(host, 2)
+            await (await client.queue("q").put(number))
+        assert done == {"host": 5, "client": 4} and len(offers) == 8
+        for worker in workers:
+            await end(worker)
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+@scenario
+async def test_an_offer_to_a_dead_connection_costs_no_attempt(is_closed):
+    async with hosts() as cluster, Line(host := cluster.hosts["a"]) as line:
+        queue = host.queue("q")
+        async with quorate.connect(line.address, **PATIENT) as client:
+            dead = asyncio.create_task(client.queue("q").work(echo, ttl=600 if is_closed else 1))
+            await (await queue.put(0))
+            await until_standing(host, 1)
+            alive = asyncio.create_task(queue.work(echo))
+            await until_standing(host, 2)
+            line.back.clear()
+            if is_closed:
+                await line.cut()
+                await until_standing(host, 1)
+            job = await queue.put(1)
+            assert await asyncio.wait_for(job, WAIT_S) == 1 and job.attempts == 0
+            line.back.set()
+            await end(alive)
             await end(dead)
 
 

@@ -74,14 +74,22 @@ def test_workers_that_start_later_get_their_share(is_injected, monkeypatch):
         assert done == {"late": 4, "by hand": 4}
 
 
-@on_three_hosts
-async def test_offers_respect_priorities_key_limits_and_concurrency(cluster, beside):
+@with_and_without_bug
+def test_offers_respect_priorities_key_limits_and_concurrency(is_injected, monkeypatch):
+    if is_injected:
+        monkeypatch.setattr(job_queue.Queue, "has_room", lambda *_: True)
+    with fails_if(is_injected):
+        on_three_hosts(put_jobs_with_options)()
+
+
+async def put_jobs_with_options(cluster, beside):
     queue, starts, running = cluster.hosts["a"].queue("q", key_limit=1), [], set()
+    overlaps = []
 
     async def handle(value):
         starts.append(value)
         running.add(value)
-        assert len(running) <= 2 and not {"k1", "k2"} <= running
+        overlaps.append(len(running) > 2 or {"k1", "k2"} <= running)
         await pause(0.05)
         running.remove(value)
 
@@ -90,7 +98,7 @@ async def test_offers_respect_priorities_key_limits_and_concurrency(cluster, bes
     puts |= {"low": {"priority": "low"}, "high": {"priority": "high"}}
     jobs = await asyncio.gather(*(queue.put(value, **how) for value, how in puts.items()))
     await asyncio.gather(*jobs)
-    assert starts[1:] == ["k1", "high", "k2", "low", "later"]
+    assert starts[1:] == ["k1", "high", "k2", "low", "later"] and not any(overlaps)
     assert (await queue.describe())["failures_total"] == 0
 
 
