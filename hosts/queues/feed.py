@@ -72,7 +72,6 @@ class Feed:
         """Whether the queue expects this feed to ask when its turn comes."""
         self._confirming: asyncio.TimerHandle | None = None
         """Set from an offer until the next request."""
-        self._is_confirmation_due = False
         self._head_start_until = 0.0
         self._renew_waiter()
         self._task = self._loop.create_task(self._run(), name=f"queue {queue}")
@@ -115,7 +114,7 @@ class Feed:
     async def _run(self) -> None:
         try:
             while self._unsent or self._wanted() or self._is_listed:
-                if self._unsent or self._is_confirmation_due:
+                if self._unsent:
                     await self._send_reports()
                 elif not self._waiting and not self._confirming:
                     await self._leave_list()
@@ -182,14 +181,13 @@ class Feed:
 
     def _accept(self, jobs: list[Shown]) -> None:
         """Start offered jobs at once. Their confirmation follows."""
-        self._terms, self._is_listed = self._terms._replace(revision=jobs[0]["token"]), True
-        self._confirming = self._loop.call_later(CONFIRM_S, self._on_confirmation_due)
+        coming, token = self._workers.isolation.enter(is_suspect=False), jobs[0]["token"]
+        self._terms, self._is_listed = self._terms._replace(revision=token), True
+        # Any report causes a request, whose take confirms the whole offer.
+        report: Report = jobs[0]["id"], token, "extend", None
+        self._confirming = self._loop.call_later(CONFIRM_S, self.post, report, coming)
         self._wanted()
-        self._hand_out(jobs, self._workers.isolation.enter(is_suspect=False))
-
-    def _on_confirmation_due(self) -> None:
-        self._is_confirmation_due = True
-        self.wake()
+        self._hand_out(jobs, coming)
 
     def _renew_waiter(self) -> None:
         """Change the waiter's ID, so that a late request under the last one releases no offer."""
@@ -231,7 +229,7 @@ class Feed:
         take = self._terms._replace(count=count, taker=workers.new_id(), mode=mode)
         if self._confirming is not None:
             self._confirming.cancel()
-            self._confirming, self._is_confirmation_due = None, False
+            self._confirming = None
         # The jobs are this process's from their take on, so a suspect must wait for them.
         coming = workers.isolation.enter(is_suspect=False) if take.process else None
         try:

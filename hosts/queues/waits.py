@@ -164,9 +164,9 @@ class Waits:
     def _withdraw(self, queue: str, stage: int, id_: int) -> None:
         """Remove a waiter from the list, and release an offer that this host has not delivered."""
         self.on_present(id_)
-        if not self._group.stopped and (
-            waiter := self._group.machine.jobs.waiters(queue, stage).get(id_)
-        ):
+        if self._group.stopped:
+            return
+        if waiter := self._group.machine.jobs.waiters(queue, stage).get(id_):
             ids = waiter.offered if waiter.offered and self._claim(id_, waiter) else ()
             reports: list[Report] = [(job, waiter.revision, "release", None) for job in ids]
             take = job_commands.Take(stage, 0, 1, self._group.new_id(), waiter=id_)
