@@ -54,13 +54,12 @@ class MachineState:
         generation: str,
         snapshots: Callable[[Callable[[], Engine]], Snapshots],
         scheduler: Scheduler,
-        machine: Callable[[StateStore], Machine] = Machine,
     ) -> None:
         self._generations = generations
         self._generation = generation
         self._engine = generations.open(generation)
         self.store = StateStore(self._engine, scheduler, tables=TABLES)
-        self.machine = machine(self.store)
+        self.machine = Machine(self.store)
         self.snapshots = snapshots(lambda: self._engine)
         self._durable = (self.machine.applied_index, self.machine.applied_term)
         self._flushing = False
@@ -270,7 +269,6 @@ def lmdb_state(
     post: Callable[[Callable[[], object]], object],
     call_later: Callable[[float, Callable[[], object]], object],
     faults: StorageFaults = NO_FAULTS,
-    machine: Callable[[StateStore], Machine] = Machine,
 ) -> MachineState:
     """Open a real host's state in `folder`, which holds `state/` and `snapshots/`.
 
@@ -291,7 +289,6 @@ def lmdb_state(
         generation=generation,
         snapshots=snapshots,
         scheduler=scheduler,
-        machine=machine,
     )
     generations.remove_others(generation)
     return state
