@@ -91,6 +91,8 @@ class EngineBase(SyncObj):
         self.journal = journal
         self.outbox = Outbox(journal)
         self.connected_peers: set[str] = set()
+        self._learners: set[str] = set()
+        """The members that are not about to become voters."""
         self._clock = clock
         self._rng = rng
         self.storage_full = False
@@ -180,6 +182,7 @@ class EngineBase(SyncObj):
     def _adopt(self, index: int, configuration: Configuration) -> None:
         """Make `configuration`, from log position `index`, the active one."""
         self.configuration_index, self.configuration = index, configuration
+        self._learners = {member.id for member in configuration.members if member.role == "learner"}
         others = set(configuration.voters) - {self.host_id}
         self.__dict__["_SyncObj__otherNodes"] = {Node(peer) for peer in others}
         self.__dict__["_SyncObj__readonlyNodes"] = {

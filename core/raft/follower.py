@@ -19,6 +19,9 @@ from quorate.core.raft.engine_base import FOLLOWER, LEADER, EngineBase
 from quorate.core.raft.entries import WireEntry
 from quorate.core.raft.messages import Message
 
+LEARNER_ACK_SHARE = 0.25
+"""A learner acknowledges entries when they fill this much of the leader's send window."""
+
 
 class FollowerRules(EngineBase):
     """What a follower does with the leader's messages."""
@@ -35,6 +38,9 @@ class FollowerRules(EngineBase):
     """Whether anything on this host waits for the writes of other hosts, as a watch does."""
     _acked = 0
     _acked_at = -1e9
+    _acked_waits = False
+    _window_used = 1.0
+    """On a learner: the share of the leader's send window that it has not acknowledged."""
     _doubt_until = 0
     _doubt_term = 0
     _read_round = 0
@@ -64,7 +70,7 @@ class FollowerRules(EngineBase):
 
     def _forget_leader(self) -> None:
         self.verified = 0
-        self._acked = 0
+        self._acked, self._window_used = 0, 1.0
         self._read_round = 0
 
     def _follow(self, leader: str, term: int) -> None:
@@ -117,6 +123,8 @@ class FollowerRules(EngineBase):
             journal.setRaftCommitIndex(commit)
         if journal.doubt:
             self._look_for_doubt_to_end(message["commit"])
+        if entries and self.host_id in self._learners:
+            self._use_window(message)
         # New entries are acknowledged after their flush, unless the disk is slow.
         is_overdue = self.heard_at - self._acked_at >= self.settings.heartbeat_s
         if not message["notice"] and (not entries or journal.durable_last >= last or is_overdue):
@@ -191,15 +199,26 @@ class FollowerRules(EngineBase):
     def on_durable(self) -> None:
         """Acknowledge newly durable entries to the leader."""
         has_new = min(self.verified, self.journal.durable_last) > self._acked
-        if has_new and self.role == FOLLOWER and self.leader is not None:
+        if not has_new or self.role != FOLLOWER or self.leader is None:
+            return
+        # No commit waits for a learner, so it spares the leader most acknowledgements.
+        may_wait = self.host_id in self._learners and self._window_used < LEARNER_ACK_SHARE
+        if not may_wait or self.has_waiters() != self._acked_waits:
             self._send_ack(self.leader, ok=True)
+
+    def _use_window(self, message: Message) -> None:
+        """Count an append against the leader's window. A probe is all that the leader sends."""
+        settings, size_bytes = self.settings, sum(len(row[2]) for row in message["entries"])
+        share = max(1 / settings.in_flight_messages_max, size_bytes / settings.in_flight_bytes_max)
+        self._window_used += 1.0 if "had" in message else share
 
     def _send_ack(
         self, peer: str, *, ok: bool, rejected: int = 0, hint: int = 0, lost: bool = False
     ) -> None:
-        self._acked_at = self._clock.monotonic()
+        self._acked_at, self._acked_waits = self._clock.monotonic(), self.has_waiters()
         if ok:
             self._acked = min(self.verified, self.journal.durable_last)
+        self._window_used = 0.0 if ok else 1.0  # a probe follows a rejection
         message: Message = {
             "type": "append_ack",
             "term": self.term,
@@ -210,7 +229,7 @@ class FollowerRules(EngineBase):
             "hint": hint,
             "read": self._read_round,
             "folder": self.journal.folder_id,
-            "waits": self.has_waiters(),
+            "waits": self._acked_waits,
         }
         if lost:
             message["lost"] = True

@@ -60,7 +60,6 @@ class LeaderRules(ElectionRules):
 
     def __init__(self, **options: object) -> None:
         self.progress: dict[str, Progress] = {}
-        self._learners: set[str] = set()
         self.reads = ReadRounds()
         self._appends: dict[int, tuple[Message, int]] = {}
         """This turn's messages and their sizes, by first index. Followers share them, so that each
@@ -121,7 +120,6 @@ class LeaderRules(ElectionRules):
         """Adopt a configuration. A re-added host has an empty log, so its progress is reset."""
         before = self.configuration
         super()._adopt(index, configuration)
-        self._learners = {member.id for member in configuration.members if member.role == "learner"}
         if self.role != LEADER:
             return
         now = self._clock.monotonic()

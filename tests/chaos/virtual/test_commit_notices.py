@@ -126,6 +126,25 @@ def test_calls_on_an_idle_learner_do_not_wait_for_its_batch(make_world):
     assert run(world, learner, slowest_call_s) < 10 * HOP_MAX_S
 
 
+@pytest.mark.parametrize("size_bytes", [10, 300_000])
+def test_a_waiting_learner_keeps_up_with_few_acknowledgements(make_world, size_bytes):
+    world, seen, writes = make_world(3, 1), [], 60
+    leader, learner = world.leader(), world.machines["h3"]
+    learner.spawn(watch(learner.host, lambda: seen.append(world.now)))
+    world.go(0.5)
+    link = world.network.links["h3", leader.id]
+    before = link.messages
+
+    async def write_values(host):
+        for _ in range(writes):
+            await host.kv.put("key", bytes(size_bytes))
+
+    run(world, leader, write_values)
+    world.go(0.1)
+    assert len(seen) == writes
+    assert size_bytes > 10 or link.messages - before < writes / 4
+
+
 def test_an_entry_is_encoded_once_for_all_followers(make_world, monkeypatch):
     world, dumps, appends = make_world(5), codec.dumps, []
 
