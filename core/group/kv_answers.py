@@ -69,8 +69,8 @@ class TxnResult(NamedTuple):
     results: list[Any]
     """One result for each operation of the branch that ran.
 
-    `put` gives the new version, `delete` whether the key existed, `get` a `Record` or None, and
-    `get_prefix` a `Page` of records.
+    `put` gives the new version, `delete` whether the key existed, `get` a `Record` or None,
+    `get_prefix` a `Page` of records, and `finish_job` whether it completed the job.
     """
     receipt: Receipt
 

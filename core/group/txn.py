@@ -17,7 +17,7 @@ from quorate.core.errors import UsageError
 from quorate.core.fitting import check_text
 from quorate.core.group.expiring import check_ttl
 from quorate.core.group.lease_hold import Leased, lease_id
-from quorate.core.machine import commands
+from quorate.core.machine import commands, ops
 from quorate.core.machine.commands import Command, Operator, Target
 
 
@@ -215,7 +215,18 @@ def _behind(prefix: str) -> str | None:
     return prefix[:-1] + chr(0xE000 if following == 0xD800 else following)  # skip the surrogates
 
 
-Operation = Put | Get | GetPrefix | Delete
+@dataclass(frozen=True, slots=True)
+class FinishJob:
+    """The completion of a job in a transaction, created by `finish_job`."""
+
+    queue: str
+    key: str
+
+    def to_command(self, ns: str) -> Command:
+        return (ops.JOB_FINISH, self.queue, self.key)
+
+
+Operation = Put | Get | GetPrefix | Delete | FinishJob
 
 
 def put(key: str, value: Any, *, ttl: float | None = None, lease: Leased | int = 0) -> Put:
@@ -275,6 +286,23 @@ def delete(key: str) -> Delete:
     return Delete(key)
 
 
+def finish_job(queue: str, id: str) -> FinishJob:
+    """Describe the completion of a running job, with the result None, for `Then` or `Else`.
+
+    The job is then done if and only if the branch's writes are stored. It does not matter which
+    worker has the job, and that worker's own report is ignored. The transaction raises `UsageError`
+    until all hosts run a release that has this operation.
+
+    Args:
+        queue: The name of the queue.
+        id: The ID of the job.
+
+    Returns:
+        The operation. Its result is False if the job is not running or the queue is a pipeline.
+    """
+    return FinishJob(queue, id)
+
+
 class _Part:
     """The operations or comparisons of one part of a transaction."""
 
@@ -288,8 +316,8 @@ class _Part:
     def _check(self, part: Any) -> None:
         if not isinstance(part, Operation):
             raise UsageError(
-                f"{type(self).__name__} takes put(...), get(...), get_prefix(...) and "
-                f"delete(...), not {part!r}"
+                f"{type(self).__name__} takes put(...), get(...), get_prefix(...), delete(...) "
+                f"and finish_job(...), not {part!r}"
             )
 
     def to_commands(self, ns: str) -> list[Command]:
@@ -315,7 +343,7 @@ class If(_Part):
 class Then(_Part):
     """The operations that a transaction runs, in order, if all its conditions are true.
 
-    The arguments come from `put`, `get`, `get_prefix` and `delete`.
+    The arguments come from `put`, `get`, `get_prefix`, `delete` and `finish_job`.
     """
 
     __slots__ = ()
@@ -324,7 +352,7 @@ class Then(_Part):
 class Else(_Part):
     """The operations that a transaction runs, in order, if any of its conditions is false.
 
-    The arguments come from `put`, `get`, `get_prefix` and `delete`.
+    The arguments come from `put`, `get`, `get_prefix`, `delete` and `finish_job`.
     """
 
     __slots__ = ()

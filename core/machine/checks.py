@@ -19,7 +19,7 @@ from quorate.core.machine.check_parts import name as _name
 from quorate.core.machine.check_parts import namespace as _namespace
 from quorate.core.machine.check_parts import octets as _bytes
 from quorate.core.machine.check_parts import text as _text
-from quorate.core.machine.job_checks import JOB_CHECKS
+from quorate.core.machine.job_checks import JOB_CHECKS, check_id, check_queue
 from quorate.core.machine.large_values import is_reference
 
 Check = Callable[[Sequence[Any]], None]
@@ -153,11 +153,18 @@ def _txn_compare(compare: Any) -> None:
     _compare((ns, "any", "version", operator, operand))
 
 
+def _finish_job(command: Sequence[Any]) -> None:
+    _, _, queue, id_ = command
+    check_queue(queue)
+    check_id(id_)
+
+
 _TXN_CHECKS: Final[dict[int, Check]] = {
     ops.PUT: _put,
     ops.GET: _get,
     ops.DELETE: _delete,
     ops.RANGE: _range,
+    ops.JOB_FINISH: _finish_job,
 }
 
 
@@ -182,7 +189,7 @@ def _txn_operation(operation: Any) -> None:
         raise UsageError("an operation of a transaction must be a command")
     check = _TXN_CHECKS.get(operation[0])
     if check is None:
-        raise UsageError("a transaction takes put, get, delete and range only")
+        raise UsageError("a transaction takes put, get, delete, range and finish_job only")
     check((0, *operation))  # pyright: ignore[reportUnknownArgumentType]
     if operation[0] == ops.DELETE and operation[3] != -1:
         raise UsageError("a delete in a transaction takes no version: put it into the compares")

@@ -36,6 +36,7 @@ REDO_FLOORS_VERSION: Final = 9
 KEY_ORDER_VERSION: Final = 9
 KNOWN_JOBS_VERSION: Final = 9
 OFFERS_VERSION: Final = 9
+FINISH_JOB_VERSION: Final = 9
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

@@ -6,7 +6,8 @@ The exception is a job that leaves the outbox, whose row is deleted like any oth
 
 A put offers its jobs to the standing takes at the front of the waiting list. A waiter may be dead,
 so an offered job is running but unconfirmed. The waiter's next take confirms the offer if it has
-received it, and otherwise releases the jobs.
+received it, and otherwise releases the jobs. If a transaction finishes the only job of an offer,
+the take stands again.
 """
 
 from __future__ import annotations
@@ -15,8 +16,9 @@ from collections.abc import Callable, Generator, Sequence
 from itertools import repeat
 from typing import Any, Final
 
-from quorate.core.machine import job_migration
-from quorate.core.machine.commands import KEY_ORDER_VERSION, KNOWN_JOBS_VERSION
+from quorate.core import codec
+from quorate.core.machine import job_migration, ops
+from quorate.core.machine.commands import FINISH_JOB_VERSION, KEY_ORDER_VERSION, KNOWN_JOBS_VERSION
 from quorate.core.machine.effects import Effects
 from quorate.core.machine.job_commands import (
     CONFIRM_ALL,
@@ -35,7 +37,7 @@ from quorate.core.machine.job_rows import RESULTS, JobRow, make_row, unset_optio
 from quorate.core.machine.job_table import Found, JobTable, refundable_prefix
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
-from quorate.core.machine.results import JOBS_MOVED, NOT_FOUND, Result
+from quorate.core.machine.results import JOBS_MOVED, MALFORMED, NOT_FOUND, Result, failure_code
 from quorate.core.machine.store import JOBS, KV
 
 Handler = Callable[[list[Any]], Result]
@@ -45,6 +47,7 @@ UNCOUNTED_RESULT_BYTES_MAX: Final = 2048
 OFFER_TRIES_MIN: Final = 3
 """A crash before an offer is confirmed counts only with the next, which must not be the last."""
 _NORMAL: Final = 1
+_NO_RESULT: Final = codec.encode_value(None)
 _NEW_FIELDS: Final = tuple(JobRow(0, 0))[2:-1]
 
 
@@ -60,16 +63,47 @@ class Jobs:
         self._due = due
 
     def guarding(self, run: Handler) -> Handler:
-        """Wrap the handler of transactions, so that none changes the old rows once they move."""
+        """Wrap the handler of transactions, so that none changes the old rows once they move.
+
+        The wrapper also finishes the jobs of the branch that ran, each at a revision of its own.
+        """
         old, namespaces = self._table.old, (job_migration.JOBS, job_migration.QUEUES)
 
         def guarded(command: list[Any]) -> Result:
             compares = command[2]
             if compares and compares[0][0] in namespaces and old.is_frozen:
                 return JOBS_MOVED
-            return run(command)
+            if all(one[0] != ops.JOB_FINISH for one in (*command[3], *command[4])):
+                return run(command)
+            if self._table.version() < FINISH_JOB_VERSION:
+                return MALFORMED  # as the members of earlier releases answer
+            if failure_code(result := run(command)):
+                return result
+            for at, operation in enumerate(command[3 if result[1] else 4]):
+                if operation[0] == ops.JOB_FINISH:
+                    result[2][at] = [int(self._finish(*operation[1:]))]
+            return result
 
         return guarded
+
+    def _finish(self, name: str, id_: str) -> bool:
+        """Complete a job if it is running and is not in a pipeline. Return whether it was."""
+        table = self._table
+        row = table.running.get((name, id_))
+        if row is None:
+            return False
+        now_ms = max(self._due.tick_ms(), row.renewed_ms)
+        revision, queue = table.begin(), table.open(name, now_ms)
+        if is_single := len(queue.rules.stages) <= 1:
+            self._report(queue, [(id_, row.token, "done", _NO_RESULT)], now_ms)
+            stage = queue.stage(0)
+            for waiter_id, waiter in stage.waiters.items():
+                if waiter.revision == row.token and list(waiter.offered) == [id_]:
+                    rest = waiter._replace(asked=waiter.wanted, revision=revision, offered=())
+                    stage.wait(waiter_id, rest)
+                    break
+        table.end()
+        return is_single
 
     def put(self, command: list[Any]) -> Result:
         """[revision, the positions of the jobs that had no room, those of known IDs if any]"""

@@ -65,6 +65,8 @@ JOBS_PURGE: Final = 105
 JOBS_SWEEP: Final = 106
 JOBS_EXPIRE: Final = 107
 JOBS_DELIVER: Final = 108
+JOB_FINISH: Final = 109
+"""Valid only inside a transaction. Since version 9."""
 
 PUT_CHUNK: Final = 110
 """The two operations for large values were added in version 7."""

@@ -6,6 +6,7 @@ earlier writes. A read beyond the size limit returns `too_large` and affects not
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from quorate.core.machine import ops
@@ -26,11 +27,12 @@ class Transactions:
     def __init__(self, fx: Effects, kv: KvSpace) -> None:
         self._fx = fx
         self._kv = kv
-        self._run_by_op = {
+        self._run_by_op: dict[int, Callable[[list[Any]], Result | None]] = {
             ops.PUT: self._put,
             ops.DELETE: self._delete,
             ops.GET: self._get,
             ops.RANGE: self._range,
+            ops.JOB_FINISH: lambda _: [0],  # see `Jobs.guarding`
         }
 
     def run(self, command: list[Any]) -> Result:

@@ -185,6 +185,8 @@ class Feed:
         self._terms, self._is_listed = self._terms._replace(revision=token), True
         # Any report causes a request, whose take confirms the whole offer.
         report: Report = jobs[0]["id"], token, "extend", None
+        if self._confirming is not None:  # a transaction has finished the job of the last offer
+            self._confirming.cancel()
         self._confirming = self._loop.call_later(CONFIRM_S, self.post, report, coming)
         self._wanted()
         self._hand_out(jobs, coming)

@@ -78,6 +78,15 @@ def make_app(url: str, folder: Path) -> Celery:
             raise self.retry(countdown=0)
         return self.request.retries
 
+    @task(name="claim", bind=True, shared=False)
+    def claim(self: Any, name: str, gate: str) -> None:
+        """Store a success early, and then run until the file `gate` exists."""
+        self.update_state(state="SUCCESS")
+        note(name)
+        until = time.monotonic() + 300
+        while not (folder / gate).exists() and time.monotonic() < until:
+            time.sleep(0.05)
+
     @task(name="die", shared=False)
     def die(name: str) -> None:
         note(name)

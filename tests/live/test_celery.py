@@ -7,10 +7,11 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
-from itertools import count
+from itertools import count, islice
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -28,6 +29,7 @@ import quorate.sync
 from quorate.hosts.adapters.celery import link
 from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
+from quorate.hosts.adapters.celery.transport import JOB_PROPERTY
 from quorate.hosts.client.dial import REFUSALS
 from quorate.hosts.client.link import Link
 from tests.live.celery_app import make_app
@@ -267,6 +269,67 @@ def test_waiting_for_the_last_task_is_one_call(
     monkeypatch.setattr(Link, "make", lambda *a, **k: calls.append(a[1]) or make(*a, **k))
     assert result.get(WAIT_S) == 2
     assert [name for name in calls if name != "pulse"] == ["group.watch"] + ["group.read"] * has_bug
+
+
+def store_for_a_job(site: Site, name: str, result: Any, **request: Any) -> str:
+    """Store a task's success while its job is running, and return the job's status after that."""
+    queue = site.cluster.queue(f"shop.{name}")
+    job = queue.put(0)
+    assert [one.id for one in islice(queue.take(ttl=WAIT_S), 1)] == [job.id]
+    context = Context(id=name, properties={JOB_PROPERTY: [queue.name, job.id]}, **request)
+    with suppress(quorate.LimitExceeded):
+        site.app.backend.mark_as_done(name, result, context)
+    return queue.get(job.id).status
+
+
+def test_a_result_finishes_its_job_only_if_it_is_stored_and_nothing_follows(site: Site) -> None:
+    assert store_for_a_job(site, "stored", 1) == "done"
+    assert site.app.AsyncResult("stored").get(WAIT_S) == 1
+    assert store_for_a_job(site, "refused", "x" * (33 << 20)) == "running"
+    assert site.app.AsyncResult("refused").state == "PENDING"
+    assert store_for_a_job(site, "part", 1, group="part", chord={"task": "total"}) == "running"
+    site.cluster.kv.namespace("shop").delete_prefix("chords/part/")
+
+
+def test_a_result_is_stored_alone_if_a_host_cannot_finish_its_job(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(site.app.backend._link, "finishes_jobs_from", 0.0)
+    monkeypatch.setattr("quorate.core.machine.ops.JOB_FINISH", 250)  # which no host knows
+    assert store_for_a_job(site, "alone", 1) == "running"
+    assert site.app.AsyncResult("alone").get(WAIT_S) == 1
+    assert site.app.backend._link.finishes_jobs_from > time.monotonic()
+
+
+@pytest.mark.parametrize("queue", POOLS)
+def test_a_job_is_done_when_its_result_is_but_not_before_its_task(site: Site, queue: str) -> None:
+    name, jobs = f"claim-{queue}", site.cluster.queue(f"shop.{queue}")
+    until(lambda: not site.figures(queue)["depth"])
+    site.task("claim", name, f"{name}.gate", queue=queue).delay()
+    until(lambda: site.runs(name))
+    assert jobs.describe()["depth"] == 1
+    (site.folder / f"{name}.gate").touch()
+    for _ in range(3):
+        until(lambda: not site.figures(queue)["depth"])
+        assert site.task("add", 1, 1, queue=queue).delay().get(WAIT_S) == 2
+        assert not site.figures(queue)["depth"]
+
+
+def test_a_task_is_four_calls(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(link, "BATCH_S", WAIT_S)
+    monkeypatch.setattr("quorate.hosts.queues.feed.CONFIRM_S", WAIT_S)
+    monkeypatch.setattr("quorate.hosts.adapters.celery.read_ahead.RECENT_S", WAIT_S)
+    monkeypatch.setattr("quorate.hosts.adapters.celery.backend.INTERVAL_S", WAIT_S)
+    app, make, calls = make_app(f"{site.url}&ttl=600", site.folder), Link.make, []
+    app.conf.update(task_default_queue="four", worker_prefetch_multiplier=64)
+    with start_worker(app, perform_ping_check=False, shutdown_timeout=WAIT_S):
+        for _ in range(3):  # until the worker's take stands
+            app.tasks["add"].delay(1, 1).get(WAIT_S)
+        monkeypatch.setattr(Link, "make", lambda *a, **k: calls.append(a[1]) or make(*a, **k))
+        assert [app.tasks["add"].delay(n, 1).get(WAIT_S) for n in range(5)] == [1, 2, 3, 4, 5]
+        counts = Counter(name for name in calls if name != "pulse")
+    assert 4 <= counts.pop("jobs.turn") <= 6  # it is sent in the background
+    assert counts == {"jobs.put_many": 5, "group.propose": 5, "group.watch": 5}
 
 
 def test_the_last_task_can_time_out_fail_and_be_forgotten(site: Site) -> None:

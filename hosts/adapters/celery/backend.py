@@ -2,7 +2,8 @@
 """Celery's result backend. Results are keys with a TTL, and waiting for them is a watch.
 
 Invariants: a successful result is never overwritten. Each task of a chord's header counts once,
-and only the task that completed the header sends the callback.
+and only the task that completed the header sends the callback. A result finishes its job only in
+the transaction that stores it, and only if the task has nothing left to do.
 """
 
 from __future__ import annotations
@@ -14,18 +15,19 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
-from celery import exceptions, maybe_signature, states
+from celery import Task, exceptions, maybe_signature, states
 from celery.backends.base import KeyValueStoreBackend
 from celery.result import GroupResult, allow_join_result
 
 import quorate
-from quorate import Else, If, Then, exists, get, put, revision
+from quorate import Else, If, Then, exists, finish_job, get, put, revision
 from quorate.hosts.adapters.celery.link import Link, insist, link_to, open_link, parse, with_token
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
-from quorate.hosts.adapters.celery.transport import job_ids
+from quorate.hosts.adapters.celery.transport import JOB_PROPERTY, Channel, job_ids
 from quorate.hosts.adapters.rows import TTL_S_MIN
 
 log = logging.getLogger("quorate.celery")
@@ -33,6 +35,22 @@ log = logging.getLogger("quorate.celery")
 TASK_ID_BYTES_MAX: Final = 255
 INTERVAL_S: Final = 0.5
 """How often a wait calls Celery's `on_interval`. A result ends the wait at once."""
+OLD_HOST_S: Final = 60.0
+"""How long results are stored alone after a host has refused to finish a job."""
+_finished_job: Final[ContextVar[Any]] = ContextVar("quorate_finished_job", default=None)
+"""Set while `mark_as_done` runs. `update_state` can also store a success, but ends no task."""
+
+
+def on_task_received(request: Any, **_: Any) -> None:
+    """Decide in the worker's main process whether a task's result also finishes its job."""
+    task, channel = request.task, request.message.channel
+    if not isinstance(channel, Channel) or not task.acks_late or request.ignore_result:
+        return
+    # A chord's part is counted after its result is stored, and these handlers can raise `Reject`.
+    kind = type(task)
+    has_handlers = (kind.on_success, kind.after_return) != (Task.on_success, Task.after_return)
+    if isinstance(backend := task.backend, Backend) and not (request.chord or has_handlers):
+        channel.finish_with_result(request.message, backend._address)
 
 
 def _ttl(seconds: float | None) -> float | None:
@@ -98,6 +116,17 @@ class Backend(KeyValueStoreBackend):
         self._ahead.pop(key)
         self._call(lambda kv: kv.delete(key))
 
+    def mark_as_done(
+        self, task_id: str, result: Any, request: Any = None, *args: Any, **options: Any
+    ) -> None:
+        properties = getattr(request, "properties", None) or {}
+        is_own = JOB_PROPERTY in properties and request.id == task_id and not request.chord
+        reset = _finished_job.set(properties[JOB_PROPERTY] if is_own else None)
+        try:
+            super().mark_as_done(task_id, result, request, *args, **options)
+        finally:
+            _finished_job.reset(reset)
+
     def _store_result(
         self,
         task_id: str,
@@ -113,16 +142,28 @@ class Backend(KeyValueStoreBackend):
             seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
         if getattr(request, "chord", None) and seconds:
             seconds = self._chord_result_expires  # a nested group is read when the chord ends
-        then, unchanged = Then(put(key, self.encode(meta), ttl=_ttl(seconds))), ~exists(key)
+        write, unchanged = put(key, self.encode(meta), ttl=_ttl(seconds)), ~exists(key)
+        job = _finished_job.get()
         call = self._call if request is None else self._insist
         while True:  # each round means that another write of this result came first
-            done = call(lambda kv, test=unchanged: kv.txn(If(test), then, Else(get(key))))
+            done = call(partial(self._write_result, If(unchanged), write, job))
             if done.succeeded:
                 return result
             stored = done.results[0]
             if stored is not None and self.decode(stored.value)["status"] == states.SUCCESS:
                 return result
             unchanged = ~exists(key) if stored is None else revision(key) == stored.revision
+
+    async def _write_result(self, test: If, write: Any, job: Any, kv: quorate.KV) -> Any:
+        """Write a result if `test` holds, and finish its job if the cluster can do both at once."""
+        link, read = self._link, Else(get(write.key))
+        if job is None or time.monotonic() < link.finishes_jobs_from:
+            return await kv.txn(test, Then(write), read)
+        with suppress(quorate.UsageError):
+            return await kv.txn(test, Then(write, finish_job(*job)), read)
+        done = await kv.txn(test, Then(write), read)  # raises again if the result was at fault
+        link.finishes_jobs_from = time.monotonic() + OLD_HOST_S
+        return done
 
     # --- waiting ----------------------------------------------------------------------------------
 

@@ -34,6 +34,8 @@ class Delivery(NamedTuple):
     consumer_tag: str
     value: Any
     verdict: asyncio.Future[Verdict] | None
+    job: tuple[str, str] | None = None
+    """The name of the job's queue, and its ID."""
 
 
 def decide(verdict: asyncio.Future[Verdict], how: Verdict) -> None:
@@ -136,7 +138,8 @@ class JobConsumer:
         if not self._is_cancelled:
             verdict: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()
             self._held.add(verdict)
-            self._inbox.put(Delivery(self._tag, value, verdict))
+            job = self._queue.name, quorate.request_id.get() or ""
+            self._inbox.put(Delivery(self._tag, value, verdict, job))
             try:
                 how = await verdict
             finally:

@@ -9,6 +9,7 @@ from celery import signals
 from celery.app.backends import BACKEND_ALIASES
 from kombu.transport import TRANSPORT_ALIASES
 
+from quorate.hosts.adapters.celery.backend import on_task_received
 from quorate.hosts.adapters.celery.link import SCHEME
 
 
@@ -17,6 +18,7 @@ def register() -> None:
     TRANSPORT_ALIASES[SCHEME] = "quorate.celery:Transport"
     BACKEND_ALIASES[SCHEME] = "quorate.celery:Backend"
     signals.worker_init.connect(_enable_gossip)
+    signals.task_received.connect(on_task_received)
 
 
 def _enable_gossip(**_: Any) -> None:

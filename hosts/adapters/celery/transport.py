@@ -38,6 +38,7 @@ from quorate.hosts.adapters.celery.consumers import (
 )
 from quorate.hosts.adapters.celery.link import (
     SCHEME,
+    Address,
     Link,
     fitted,
     insist,
@@ -56,6 +57,8 @@ RETRY_DELAY_MAX_S: Final = 5.0
 DELAY_MAX_S: Final = 365 * 86400.0
 PRIORITIES: Final[tuple[Literal["high", "normal", "low"], ...]] = ("high", "normal", "low")
 ID_PROPERTY: Final = "quorate_id"
+JOB_PROPERTY: Final = "quorate_job"
+"""The queue and ID of the job that a task's result finishes. Only the receiving worker sets it."""
 job_ids: Final[ContextVar[Iterator[str] | None]] = ContextVar("quorate_job_ids", default=None)
 """If set, the IDs of the next tasks. Publishing them again under the same IDs adds no job."""
 
@@ -99,6 +102,10 @@ class Channel(virtual.Channel):
         self._jobs: dict[str, JobConsumer] = {}
         self._subscribed: dict[str, Subscription] = {}
         self._unacknowledged: dict[str, asyncio.Future[Verdict]] = {}
+        self._newest: tuple[str, tuple[str, str] | None] = "", None
+        """The tag and the job of the last delivery."""
+        self._finishing: set[str] = set()
+        """The tags of the tasks whose result also finishes their job."""
         self._declared: dict[str, tuple[bool, bool]] = {}
         """For each queue, whether it ends with its consumer, and whether it is durable."""
 
@@ -275,12 +282,14 @@ class Channel(virtual.Channel):
     def _message(self, delivery: Delivery, no_ack: bool) -> Any:
         """Return a delivery as a kombu message, or None if it is not one."""
         tag = _new_id()
+        self._newest = tag, delivery.job
         if delivery.verdict is not None:
             self._unacknowledged[tag] = delivery.verdict
         try:
             envelope, body = delivery.value
             raw = json.loads(envelope) | {"body": body}
             raw["properties"]["delivery_tag"] = tag
+            raw["properties"].pop(JOB_PROPERTY, None)
             message = self.Message(raw, channel=self)
         except (TypeError, ValueError, KeyError) as error:
             log.warning("a job is not a kombu message: %r", error)
@@ -289,6 +298,29 @@ class Channel(virtual.Channel):
         if no_ack:
             self._decide(tag, "done")
         return message
+
+    def finish_with_result(self, message: Any, backend: Address) -> None:
+        """Let the result of the task that has just arrived finish its job, if that saves a commit.
+
+        A busy worker saves none, because its acknowledgements share a commit anyway.
+        """
+        tag, job = self._newest
+        is_same_cluster = set(backend.hosts.split(",")) & set(self._address.hosts.split(","))
+        if job and tag == message.delivery_tag and is_same_cluster and self._has_room():
+            message.properties[JOB_PROPERTY] = job
+            self._finishing.add(tag)
+
+    @property
+    def _batch_size(self) -> int:
+        """Half of the prefetched tasks are replaced while the other half run."""
+        return (self._prefetch or PREFETCH_JOBS_MAX) // 2
+
+    def _is_inbox_empty(self) -> bool:
+        return self.connection is None or self.connection.inbox.is_empty
+
+    def _has_room(self) -> bool:
+        """Return whether new tasks can arrive while a batch of acknowledgements waits."""
+        return len(self._unacknowledged) <= self._batch_size and self._is_inbox_empty()
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
         link, jobs = self._link, self._queue(queue)
@@ -315,10 +347,10 @@ class Channel(virtual.Channel):
         return delivery and self._message(delivery, no_ack)
 
     def _decide(self, delivery_tag: str, how: Verdict) -> None:
+        can_wait = delivery_tag in self._finishing and how == "done" and self._has_room()
+        self._finishing.discard(delivery_tag)
         if (verdict := self._unacknowledged.pop(delivery_tag, None)) is not None:
-            is_last = self.connection is None or self.connection.inbox.is_empty
-            # Half of the prefetched tasks are replaced while the other half run.
-            size = 1 if is_last else (self._prefetch or PREFETCH_JOBS_MAX) // 2
+            size = 1 if self._is_inbox_empty() and not can_wait else self._batch_size
             self._opened_on.batch(partial(decide, verdict, how), size)
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:

@@ -32,7 +32,7 @@ OTHERS: Final = (
     *(ops.LEASE_GRANT, ops.LEASE_REVOKE, ops.LOCK_ACQUIRE, ops.LOCK_RELEASE),
     *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM),
     *(ops.NAME_REGISTER, ops.NAME_UNREGISTER, ops.NAME_UPDATE_META),
-    ops.PUT_CHUNK,
+    *(ops.PUT_CHUNK, ops.JOB_FINISH),
 )
 READS: Final[dict[str, tuple[Callable[..., Any], int | None]]] = {
     "kv_get": (Machine.kv_get, 1),

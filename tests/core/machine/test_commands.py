@@ -55,8 +55,8 @@ MISTAKES: list[tuple[Any, str]] = [
     (c.txn([("", "k", "version")], []), "wrong arguments"),
     (c.txn([c.compare("k", "value", "<", None)], []), "missing value"),
     (c.txn([c.compare("k", "exists", "=", 1)], []), "True or False"),
-    (c.txn([], [c.lease_grant(5)]), "put, get, delete and range only"),
-    (c.txn([], [c.txn([], [])]), "put, get, delete and range only"),
+    (c.txn([], [c.lease_grant(5)]), "put, get, delete, range and finish_job only"),
+    (c.txn([], [c.txn([], [])]), "put, get, delete, range and finish_job only"),
     (c.txn([], [c.delete("k", version=3)]), "into the compares"),
     (c.txn([], ["put"]), "must be a command"),  # type: ignore[list-item]
     ((ops.TXN, {}, [], []), "must be a list"),
