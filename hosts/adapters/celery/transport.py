@@ -8,6 +8,7 @@ control and events, watches a topic for its exchange, so it leaves nothing to cl
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 import math
 import secrets
@@ -43,6 +44,7 @@ from quorate.hosts.adapters.celery.link import (
     fitted,
     insist,
     link_to,
+    open_link,
     parse,
     with_token,
 )
@@ -61,6 +63,7 @@ JOB_PROPERTY: Final = "quorate_job"
 """The queue and ID of the job that a task's result finishes. Only the receiving worker sets it."""
 job_ids: Final[ContextVar[Iterator[str] | None]] = ContextVar("quorate_job_ids", default=None)
 """If set, the IDs of the next tasks. Publishing them again under the same IDs adds no job."""
+_delivery_tags: Final = itertools.count(1)
 
 
 def _new_id() -> str:
@@ -111,7 +114,8 @@ class Channel(virtual.Channel):
 
     @property
     def _link(self) -> Link:
-        return insist(partial(link_to, self._address), _retries_max())
+        address = self._address
+        return open_link(address) or insist(partial(link_to, address), _retries_max())
 
     def _call(self, attempt: Callable[[], Awaitable[Any]]) -> Any:
         return insist(partial(self._link.call, attempt), _retries_max())
@@ -281,7 +285,7 @@ class Channel(virtual.Channel):
 
     def _message(self, delivery: Delivery, no_ack: bool) -> Any:
         """Return a delivery as a kombu message, or None if it is not one."""
-        tag = _new_id()
+        tag = str(next(_delivery_tags))
         self._newest = tag, delivery.job
         if delivery.verdict is not None:
             self._unacknowledged[tag] = delivery.verdict
