@@ -39,6 +39,8 @@ CLEAN_UP_S: Final = 1.0
 """How long a cancelled handler may clean up before its job is handed back."""
 ALONE_S: Final = 60.0
 """How long a job keeps a suspect job out of its process, and a suspect keeps other jobs out."""
+OFFER_TTL_MAX_S: Final = 30.0
+"""A worker with a longer `ttl` gets no offers, because a frozen one would hold them that long."""
 SCRIPT_MODULES: Final = ("__main__", "__mp_main__")
 """The names of a module that runs as a script. Other processes import it under its real name."""
 How = tuple[Verb, Any]
@@ -162,7 +164,9 @@ class Worker:
     async def _serve(self, number: int, stage: Stage) -> None:
         me, workers, queue = asyncio.current_task(), self._workers, self._home.name
         assert me is not None
-        terms = workers.terms(number, self._limits.ttl_s).with_offers(0)
+        terms = workers.terms(number, self._limits.ttl_s)
+        if self._limits.ttl_s <= OFFER_TTL_MAX_S:
+            terms = terms.with_offers(0)
         alone_s = max(ALONE_S, self._limits.timeout_s or 0)
         reported: asyncio.Future[None] | None = None
         try:

@@ -14,7 +14,7 @@ from quorate.hosts.admin.clients.call import Call
 from quorate.hosts.model.stored import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.jobs import PAGE_BYTES, Jobs, checked_report
-from quorate.hosts.queues.reports import How, Shown
+from quorate.hosts.queues.reports import How, Shown, Turn
 from quorate.hosts.queues.roster import CONSUMERS_MAX, Consumer, Kind
 
 SentTake = tuple[int, int, int, int, int, int, int, int, str, int, dict[str, Any] | None]
@@ -81,7 +81,7 @@ async def announce(
     call.client.announce(process, checked)
 
 
-async def turn(call: Call, queue: str, stage: int, waiter: int) -> int:
+async def turn(call: Call, queue: str, stage: int, waiter: int) -> Turn:
     queue, stage, client = checks.name(queue), checks.stage(stage), call.client
     with nullcontext() if client.release else client.observed.taking(queue, stage):
         return await _jobs(call).turn(queue, stage, waiter)

@@ -11,7 +11,7 @@ from quorate.core.machine import job_queue
 from quorate.core.machine import jobs as machine_jobs
 from quorate.core.machine.commands import OFFERS_VERSION
 from quorate.core.machine.job_rows import JobRow
-from quorate.hosts.queues import feed
+from quorate.hosts.queues import feed, working
 from quorate.hosts.queues.waits import Waits
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.test_attempts import now
@@ -135,6 +135,30 @@ def test_an_absent_worker_delays_no_job(how, is_injected, monkeypatch):
     scenario()
     with fails_if(is_injected):
         assert took_s[0] < 0.5
+
+
+@with_and_without_bug
+def test_a_frozen_worker_with_a_long_ttl_holds_no_job(is_injected, monkeypatch):
+    took_s = []
+    if is_injected:
+        monkeypatch.setattr(working, "OFFER_TTL_MAX_S", 60)
+
+    @on_three_hosts
+    async def scenario(cluster, beside):
+        leader, frozen, other = await roles(cluster)
+        await start_idle(beside, frozen.queue("q"), ttl=40)
+        beside(other.queue("q").work(echo))
+        await pause(1)
+        cluster.world.machines[frozen.id].pause()
+        began = now()
+        await (await leader.queue("q").put(1))
+        took_s.append(now() - began)
+        cluster.world.machines[frozen.id].resume()
+        await pause(2)
+
+    scenario()
+    with fails_if(is_injected):
+        assert took_s[0] < 1
 
 
 @with_and_without_bug
