@@ -15,7 +15,6 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
-from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
@@ -37,8 +36,6 @@ INTERVAL_S: Final = 0.5
 """How often a wait calls Celery's `on_interval`. A result ends the wait at once."""
 OLD_HOST_S: Final = 60.0
 """How long results are stored alone after a host has refused to finish a job."""
-_finished_job: Final[ContextVar[Any]] = ContextVar("quorate_finished_job", default=None)
-"""Set while `mark_as_done` runs. `update_state` can also store a success, but ends no task."""
 
 
 def on_task_received(request: Any, **_: Any) -> None:
@@ -119,13 +116,10 @@ class Backend(KeyValueStoreBackend):
     def mark_as_done(
         self, task_id: str, result: Any, request: Any = None, *args: Any, **options: Any
     ) -> None:
-        properties = getattr(request, "properties", None) or {}
-        is_own = JOB_PROPERTY in properties and request.id == task_id and not request.chord
-        reset = _finished_job.set(properties[JOB_PROPERTY] if is_own else None)
-        try:
-            super().mark_as_done(task_id, result, request, *args, **options)
-        finally:
-            _finished_job.reset(reset)
+        # `update_state` can also store a success, but does not end the task.
+        if request is not None and request.id == task_id and not request.chord:
+            request.finished_job = (getattr(request, "properties", None) or {}).get(JOB_PROPERTY)
+        super().mark_as_done(task_id, result, request, *args, **options)
 
     def _store_result(
         self,
@@ -143,7 +137,7 @@ class Backend(KeyValueStoreBackend):
         if getattr(request, "chord", None) and seconds:
             seconds = self._chord_result_expires  # a nested group is read when the chord ends
         write, unchanged = put(key, self.encode(meta), ttl=_ttl(seconds)), ~exists(key)
-        job = _finished_job.get()
+        job = getattr(request, "finished_job", None) if state == states.SUCCESS else None
         call = self._call if request is None else self._insist
         while True:  # each round means that another write of this result came first
             done = call(partial(self._write_result, If(unchanged), write, job))

@@ -17,7 +17,7 @@ import re
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from concurrent.futures import CancelledError
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
@@ -180,23 +180,11 @@ class Link:
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop, and block until it ends."""
-        # A `concurrent.futures.Future` would cost several times as many calls as this lock.
-        running, tasks = threading.Lock(), list[asyncio.Task[T]]()
-
-        def start() -> None:
-            tasks.append(self._loop.create_task(work))
-            tasks[0].add_done_callback(lambda _: running.release())
-
-        running.acquire()
-        self._loop.call_soon_threadsafe(start)
+        future: Future[T] = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
-            running.acquire()
-        except BaseException:  # Ctrl-C or a soft time limit
-            self._loop.call_soon_threadsafe(lambda: tasks[0].cancel())
-            raise
-        if tasks[0].cancelled():
-            raise CancelledError  # unlike that of asyncio, Celery catches it
-        return tasks[0].result()
+            return future.result()
+        finally:
+            future.cancel()  # after Ctrl-C or a soft time limit
 
     def call(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Block on `persist`."""

@@ -105,8 +105,6 @@ class Channel(virtual.Channel):
         self._jobs: dict[str, JobConsumer] = {}
         self._subscribed: dict[str, Subscription] = {}
         self._unacknowledged: dict[str, asyncio.Future[Verdict]] = {}
-        self._newest: tuple[str, tuple[str, str] | None] = "", None
-        """The tag and the job of the last delivery."""
         self._finishing: set[str] = set()
         """The tags of the tasks whose result also finishes their job."""
         self._declared: dict[str, tuple[bool, bool]] = {}
@@ -114,8 +112,7 @@ class Channel(virtual.Channel):
 
     @property
     def _link(self) -> Link:
-        address = self._address
-        return open_link(address) or insist(partial(link_to, address), _retries_max())
+        return open_link(self._address) or insist(partial(link_to, self._address), _retries_max())
 
     def _call(self, attempt: Callable[[], Awaitable[Any]]) -> Any:
         return insist(partial(self._link.call, attempt), _retries_max())
@@ -286,7 +283,6 @@ class Channel(virtual.Channel):
     def _message(self, delivery: Delivery, no_ack: bool) -> Any:
         """Return a delivery as a kombu message, or None if it is not one."""
         tag = str(next(_delivery_tags))
-        self._newest = tag, delivery.job
         if delivery.verdict is not None:
             self._unacknowledged[tag] = delivery.verdict
         try:
@@ -294,7 +290,8 @@ class Channel(virtual.Channel):
             raw = json.loads(envelope) | {"body": body}
             raw["properties"]["delivery_tag"] = tag
             raw["properties"].pop(JOB_PROPERTY, None)
-            message = self.Message(raw, channel=self)
+            message: Any = self.Message(raw, channel=self)
+            message.job = delivery.job
         except (TypeError, ValueError, KeyError) as error:
             log.warning("a job is not a kombu message: %r", error)
             self._decide(tag, "requeue")
@@ -308,11 +305,10 @@ class Channel(virtual.Channel):
 
         A busy worker saves none, because its acknowledgements share a commit anyway.
         """
-        tag, job = self._newest
         is_same_cluster = set(backend.hosts.split(",")) & set(self._address.hosts.split(","))
-        if job and tag == message.delivery_tag and is_same_cluster and self._has_room():
-            message.properties[JOB_PROPERTY] = job
-            self._finishing.add(tag)
+        if message.job and is_same_cluster and self._has_room():
+            message.properties[JOB_PROPERTY] = message.job
+            self._finishing.add(message.delivery_tag)
 
     @property
     def _batch_size(self) -> int:
