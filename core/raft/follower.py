@@ -21,6 +21,8 @@ from quorate.core.raft.messages import Message
 
 LEARNER_ACK_SHARE = 0.25
 """A learner acknowledges entries when they fill this much of the leader's send window."""
+_PROBED: tuple[int, float] = (0, 1.0)
+"""In `_unacked`: the leader sends nothing more until it has an answer."""
 
 
 class FollowerRules(EngineBase):
@@ -39,14 +41,14 @@ class FollowerRules(EngineBase):
     _acked = 0
     _acked_at = -1e9
     _acked_waits = False
-    _window_used = 1.0
-    """On a learner: the share of the leader's send window that it has not acknowledged."""
     _doubt_until = 0
     _doubt_term = 0
     _read_round = 0
 
     def __init__(self, **options: Any) -> None:
         self._pre_votes: set[str] = set()
+        self._unacked = [_PROBED]
+        """On a learner: each unacknowledged append's last index and share of the send window."""
         self.peers_in_doubt: set[str] = set()
         """Voters that reported a possibly outdated folder since the last leader was known."""
         super().__init__(**options)
@@ -70,7 +72,7 @@ class FollowerRules(EngineBase):
 
     def _forget_leader(self) -> None:
         self.verified = 0
-        self._acked, self._window_used = 0, 1.0
+        self._acked, self._unacked = 0, [_PROBED]
         self._read_round = 0
 
     def _follow(self, leader: str, term: int) -> None:
@@ -124,7 +126,7 @@ class FollowerRules(EngineBase):
         if journal.doubt:
             self._look_for_doubt_to_end(message["commit"])
         if entries and self.host_id in self._learners:
-            self._use_window(message)
+            self._use_window(message, last)
         # New entries are acknowledged after their flush, unless the disk is slow.
         is_overdue = self.heard_at - self._acked_at >= self.settings.heartbeat_s
         if not message["notice"] and (not entries or journal.durable_last >= last or is_overdue):
@@ -202,15 +204,18 @@ class FollowerRules(EngineBase):
         if not has_new or self.role != FOLLOWER or self.leader is None:
             return
         # No commit waits for a learner, so it spares the leader most acknowledgements.
-        may_wait = self.host_id in self._learners and self._window_used < LEARNER_ACK_SHARE
+        may_wait = (
+            self.host_id in self._learners
+            and sum(share for _, share in self._unacked) < LEARNER_ACK_SHARE
+        )
         if not may_wait or self.has_waiters() != self._acked_waits:
             self._send_ack(self.leader, ok=True)
 
-    def _use_window(self, message: Message) -> None:
+    def _use_window(self, message: Message, last: int) -> None:
         """Count an append against the leader's window. A probe is all that the leader sends."""
         settings, size_bytes = self.settings, sum(len(row[2]) for row in message["entries"])
         share = max(1 / settings.in_flight_messages_max, size_bytes / settings.in_flight_bytes_max)
-        self._window_used += 1.0 if "had" in message else share
+        self._unacked.append(_PROBED if "had" in message else (last, share))
 
     def _send_ack(
         self, peer: str, *, ok: bool, rejected: int = 0, hint: int = 0, lost: bool = False
@@ -218,7 +223,10 @@ class FollowerRules(EngineBase):
         self._acked_at, self._acked_waits = self._clock.monotonic(), self.has_waiters()
         if ok:
             self._acked = min(self.verified, self.journal.durable_last)
-        self._window_used = 0.0 if ok else 1.0  # a probe follows a rejection
+        if not ok:  # a probe follows a rejection
+            self._unacked = [_PROBED]
+        elif self._unacked:  # appends that arrived during the flush still fill the window
+            self._unacked = [append for append in self._unacked if append[0] > self._acked]
         message: Message = {
             "type": "append_ack",
             "term": self.term,

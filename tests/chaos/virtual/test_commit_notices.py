@@ -145,6 +145,24 @@ def test_a_waiting_learner_keeps_up_with_few_acknowledgements(make_world, size_b
     assert size_bytes > 10 or link.messages - before < writes / 4
 
 
+def test_a_learner_with_a_slow_disk_does_not_wait_for_a_heartbeat(make_world):
+    world, committed, seen = make_world(3, 1), [], []
+    learner = world.machines["h3"]
+    learner.disk.model.latency_min_s = learner.disk.model.latency_max_s = 0.03
+    learner.spawn(watch(learner.host, lambda: seen.append(world.now)))
+    world.go(0.5)
+
+    async def write_and_record(host):
+        for number in range(WRITES):
+            await host.kv.put("key", number)
+            committed.append(world.now)
+
+    run(world, world.leader(), write_and_record)
+    world.go(1)
+    delays_s = [after - before for before, after in zip(committed, seen, strict=True)]
+    assert max(delays_s) < RaftConfig().heartbeat_s
+
+
 def test_an_entry_is_encoded_once_for_all_followers(make_world, monkeypatch):
     world, dumps, appends = make_world(5), codec.dumps, []
 
