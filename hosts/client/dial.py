@@ -286,7 +286,7 @@ class Dialler:
         named = {str(one) for one in addresses}
         addresses += [one for one in self._learned if str(one) not in named]
         if only:
-            addresses = [one for one in addresses if str(one) == only.rpartition("://")[2]]
+            addresses = [one for one in addresses if str(one) == only]
         refused = False
         for content in (False, True) if or_cut_off else (False,):
             for address in (one for one in addresses if one not in failed):

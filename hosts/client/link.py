@@ -293,7 +293,9 @@ class Link:
         """Connect to the leader when another host leads, and then leave `present` in order."""
         while True:
             with suppress(QuorateError):  # such as from a host of an earlier release
-                if address := await self.read("group.leader", LEADER_S):
+                address = (await self.read("group.leader", LEADER_S)).rpartition("://")[2]
+                # Hosts on different machines may announce the same address, such as 127.0.0.1.
+                if address not in ("", str(present.address)):
                     find = self._dialler.find(self.revision, or_cut_off=False, only=address)
                     present.successor = await find
                     return present.leaving.set()

@@ -7,7 +7,8 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.hosts.admin.clients import door, handler
+from quorate.core import codec
+from quorate.hosts.admin.clients import door, group, handler
 from quorate.hosts.client import link
 from tests.hosts.client.test_rolling_restart import Slow, load, progress, slow_agent
 from tests.hosts.client.world import PATIENT, Line, Shop, hosts, scenario, signs, until
@@ -84,6 +85,18 @@ async def test_the_client_stays_if_it_may_not_use_the_leader(monkeypatch, why):
                 await client.kv.put("k", 1)
                 await asyncio.sleep(0.5)  # tidy-ok: ten chances to move
                 assert client.statistics()["connections_total"] == 1
+
+
+@scenario
+async def test_the_client_stays_if_the_leaders_address_reaches_its_own_host(monkeypatch):
+    async with hosts(3, **STABLE) as cluster:
+        _, follower = await roles(cluster)
+        # As when every machine's host listens on the same port of 127.0.0.1.
+        address = codec.encode_value(follower.admin_address)
+        monkeypatch.setattr(group, "admin_address", lambda *_: address)
+        async with quorate.connect(follower.admin_address, prefer_leader=True, **PATIENT) as client:
+            await asyncio.sleep(0.5)  # tidy-ok: ten chances to move
+            assert client.statistics()["connections_total"] == 1
 
 
 def test_the_option_is_checked():
