@@ -19,7 +19,7 @@ KNOWN = {
     "S4": (0, "term"),
     "S5": (0, "stopped itself"),
     "S6": (1, "lost it in a restart"),
-    "S7": (25, "term"),
+    "S7": (32, "cannot be truncated"),
     "S8": (2, "differs"),
     "S9": (5, "has not ended"),
     "S9-retries": (2, "two effects"),
