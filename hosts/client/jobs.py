@@ -71,6 +71,7 @@ class RemoteJobs:
         self.ended = partial(wait_for, link, "jobs.ended")
 
     def on_connected(self) -> None:
+        self.workers.on_connected()
         if self._announcing is not None:
             self._on_roster_changed()
 

@@ -66,7 +66,7 @@ class Feed:
         self._unsent: deque[tuple[Report, Place]] = deque()
         self._confirmed: asyncio.Future[None] | None = None
         """Done when the reports in `_unsent` are confirmed."""
-        self._woken: asyncio.Future[None] | None = None
+        self._woken: asyncio.Future[int | None] | None = None
         self._has_ended = False
         self._is_listed = False
         """Whether the queue expects this feed to ask when its turn comes."""
@@ -107,9 +107,15 @@ class Feed:
             self.wake()
         return self._confirmed
 
-    def wake(self) -> None:
+    def wake(self, mode: int | None = None) -> None:
+        """End the wait for a turn. With a `mode`, send such a take."""
         if self._woken is not None and not self._woken.done():
-            self._woken.set_result(None)
+            self._woken.set_result(mode)
+
+    def on_connected(self) -> None:
+        """Send a take, which releases an offer that was lost with the last connection."""
+        if self._terms.accepts_offers and self._is_listed:
+            self.wake(job_commands.FIRST)
 
     async def _run(self) -> None:
         try:
@@ -160,7 +166,7 @@ class Feed:
         return min(len(self._waiting), job_commands.JOBS_MAX)
 
     async def _wait_turn(self) -> Turn | None:
-        """Wait for this feed's turn. Return None after `wake`."""
+        """Wait for this feed's turn. After `wake`, return its argument."""
         source, terms = self._workers.source, self._terms
         woken = self._woken = self._loop.create_future()
         if not self._waiting:
@@ -173,7 +179,7 @@ class Feed:
         finally:
             is_done = not turn.cancel()
         if not is_done:
-            return None
+            return woken.result()
         result = turn.result()
         if isinstance(result, int) and self._loop.time() < self._head_start_until:
             await asyncio.sleep(HEAD_START_S)

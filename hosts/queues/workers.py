@@ -134,6 +134,11 @@ class Workers:
             feed = self._feeds[key] = Feed(self, queue, terms, lambda: self._feeds.pop(key))
         return feed
 
+    def on_connected(self) -> None:
+        """Tell the feeds that their client has a new connection."""
+        for feed in self._feeds.values():
+            feed.on_connected()
+
     def is_open(self) -> bool:
         """Return whether this process may start jobs."""
         return self._is_taking() and self.isolation.is_open()

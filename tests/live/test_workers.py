@@ -93,6 +93,23 @@ async def test_an_offer_to_a_dead_connection_costs_no_attempt(is_closed):
             await end(dead)
 
 
+@scenario
+async def test_an_offer_that_is_lost_with_a_connection_does_not_wait_for_its_ttl():
+    async with hosts() as cluster, Line(host := cluster.hosts["a"]) as line:
+        queue = host.queue("q")
+        async with quorate.connect(line.address, discover=False, **PATIENT) as client:
+            worker = asyncio.create_task(client.queue("q").work(echo, ttl=30, concurrency=4))
+            await (await queue.put(0))
+            await until_standing(host, 1)
+            await asyncio.sleep(0.3)  # tidy-ok: until the worker waits for its turn
+            line.back.clear()
+            job = await queue.put(1)
+            await line.drop_connections()
+            line.back.set()
+            assert await asyncio.wait_for(job, 15) == 1 and job.attempts == 0
+            await end(worker)
+
+
 @pytest.mark.parametrize("is_expired", [False, True])
 @scenario
 async def test_a_claim_whose_answer_is_lost_costs_no_attempt(monkeypatch, is_expired):

@@ -163,6 +163,10 @@ class Line:
     async def cut(self) -> None:
         """Close the proxy and its connections permanently."""
         self._server.close()
+        await self.drop_connections()
+
+    async def drop_connections(self) -> None:
+        """Close the open connections. New ones are still accepted."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
