@@ -77,7 +77,7 @@ async def test_an_offer_to_a_dead_connection_costs_no_attempt(is_closed):
     async with hosts() as cluster, Line(host := cluster.hosts["a"]) as line:
         queue = host.queue("q")
         async with quorate.connect(line.address, **PATIENT) as client:
-            dead = asyncio.create_task(client.queue("q").work(echo, ttl=600 if is_closed else 1))
+            dead = asyncio.create_task(client.queue("q").work(echo, ttl=30 if is_closed else 1))
             await (await queue.put(0))
             await until_standing(host, 1)
             alive = asyncio.create_task(queue.work(echo))
@@ -87,7 +87,7 @@ async def test_an_offer_to_a_dead_connection_costs_no_attempt(is_closed):
                 await line.cut()
                 await until_standing(host, 1)
             job = await queue.put(1)
-            assert await asyncio.wait_for(job, WAIT_S) == 1 and job.attempts == 0
+            assert await asyncio.wait_for(job, 15) == 1 and job.attempts == 0
             line.back.set()
             await end(alive)
             await end(dead)
