@@ -253,7 +253,7 @@ class Barrier:
             "round completed"
         )
 
-    async def _clear(self, dropped: asyncio.Task[None]) -> None:
+    async def _clear(self, dropped: asyncio.Task[bool]) -> None:
         rows = self._rows
         await dropped
         with suppress(QuorateError):

@@ -63,9 +63,9 @@ class Claims:
         self.held = 0
         self.acquired: dict[Claim, Lease] = {}
         """Claims taken with `acquire`, which no block will release."""
-        self._leaving: dict[asyncio.Task[None], tuple[str, str]] = {}
+        self._leaving: dict[asyncio.Task[bool], tuple[str, str]] = {}
 
-    def leave(self, kind: str, name: str, task: asyncio.Task[None] | None) -> None:
+    def leave(self, kind: str, name: str, task: asyncio.Task[bool] | None) -> None:
         """Track the release of a claim that the group may have granted. `task` ends once it is
         gone.
         """
@@ -191,7 +191,8 @@ class Claim:
             if release is not None and outcome.may_be_applied and isinstance(error, Exception):
                 # The group can grant the claim until it has applied the release.
                 await asyncio.wait([release], timeout=WHO_WAIT_S)
-                outcome.may_be_applied = not release.done() or self._group.stopped
+                has_ended = release.done() and not release.cancelled()
+                outcome.may_be_applied = not (has_ended and release.result())
             if isinstance(error, QuorateError) or not isinstance(error, TimeoutError):
                 raise
             others = await self._others()
@@ -284,12 +285,12 @@ class Claim:
 
     # --- releasing --------------------------------------------------------------------------------
 
-    async def _wait_released(self, release: asyncio.Task[None] | None) -> None:
+    async def _wait_released(self, release: asyncio.Task[bool] | None) -> None:
         """Wait up to `RELEASE_WAIT_S`, after which the release continues in the background."""
         if release is not None:
             await asyncio.wait((release,), timeout=RELEASE_WAIT_S)
 
-    def _give_up(self) -> asyncio.Task[None] | None:
+    def _give_up(self) -> asyncio.Task[bool] | None:
         """Start the release in its own task, because the caller may have been cancelled."""
         lease, self._lease, self._token = self._lease, None, 0
         if lease is None:

@@ -295,7 +295,7 @@ class Leases:
         with OutcomeTracker(may_be_applied=True):  # the lease expires without renewals
             await self._group.once.again(attempt, **change)
 
-    def drop(self, lease: Lease) -> asyncio.Task[None]:
+    def drop(self, lease: Lease) -> asyncio.Task[bool]:
         """Revoke a lease in the background, and return the task that does so."""
         self._give_up(lease)
         return self.undoing.soon(commands.lease_revoke(lease.id))

@@ -27,27 +27,28 @@ class Undoing:
         self._group = group
         self._tasks = TaskSet(group.own_loop, "undo")
 
-    def soon(self, command: Command) -> asyncio.Task[None]:
-        """Propose the command in a task that retries until the group accepts or rejects it."""
-        return self.run(self._until_answered(command))
+    def soon(self, command: Command) -> asyncio.Task[bool]:
+        """Propose the command in a task that retries, and says whether the group applied it."""
+        return self._tasks.spawn(self._until_answered(command))
 
     def run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Like `soon`, for cleanup that needs more than one command."""
         return self._tasks.spawn(work)
 
-    async def _until_answered(self, command: Command) -> None:
+    async def _until_answered(self, command: Command) -> bool:
         with self._group.lasting.retries("the release of a lock or lease") as failed:
             while not self._group.stopped:
                 try:
                     await self._group.propose(command, SIZE_BYTES, TRY_S)
-                    return
+                    return True
                 except RemovedFromCluster:
-                    return
+                    break
                 except Unavailable as error:
                     failed(error)
                     await asyncio.sleep(PAUSE_S)
                 except QuorateError:
-                    return
+                    break
+        return False
 
     async def stop(self) -> None:
         """Give the pending cleanups the time of one attempt, then cancel them."""

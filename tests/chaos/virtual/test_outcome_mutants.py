@@ -43,3 +43,8 @@ def test_a_call_that_denies_its_effect_is_found(cls, method, subject, finding, m
         if any(finding in text for text in report.findings):
             return
     pytest.fail(f"it was not found in {SEEDS_MAX} seeds")
+
+
+@pytest.mark.parametrize("seed", [470077, 470176])
+def test_a_removed_host_does_not_deny_a_lock_that_it_could_not_give_back(seed: int) -> None:
+    assert not Run(draw(seed, ("group",)), [GroupSubject]).run().findings
