@@ -159,7 +159,8 @@ class Outgoing:
         peer.last_notified = self._now()
         peer.sent = 0
         peer.needed = self._log.own[-1].position if self._log.own else 0
-        peer.hold_until, self._urgent[peer.host] = 0.0, peer
+        peer.hold_until = 0.0
+        self._urgent[peer.host] = peer
         for record in self._log.own:
             if record.upto > peer.came(record.actor):
                 break
@@ -186,7 +187,8 @@ class Outgoing:
         peer = self.peers.get(host)
         if peer is None or self.routes is None:
             return False
-        peer.hurried_until, self._urgent[host] = self._now() + HURRY_S, peer
+        peer.hurried_until = self._now() + HURRY_S
+        self._urgent[host] = peer
         return peer.sent < self._routed
 
     def pump(self, synced_position: int) -> bool:
@@ -240,7 +242,8 @@ class Outgoing:
                 hosts = routes.add(record.position, self._body(record)).bodies
             for host in hosts:
                 if (peer := self.peers.get(host)) is not None:
-                    peer.needed, self._urgent[host] = max(peer.needed, record.position), peer
+                    peer.needed = max(peer.needed, record.position)
+                    self._urgent[host] = peer
             self._routed = record.position
 
     def _send_notices(self, waiting: list[Peer], synced_position: int) -> bool:
@@ -396,7 +399,8 @@ class Outgoing:
         peer, own = self.peer(host), self._log.own
         if peer.rescan is None or peer.rescan[0] != epoch:
             first, last = (own[0].position, own[-1].position) if own else (1, 0)
-            peer.rescan, self._rescanning[host] = (epoch, first, last), peer
+            peer.rescan = (epoch, first, last)
+            self._rescanning[host] = peer
 
     def pump_rescans(self, synced_position: int) -> bool:
         """Send the next message of each rescan. Return True if there is more to send."""

@@ -351,7 +351,7 @@ class RaftDriver:
             for command, index, term in journal.entries(first, last, self.settings.apply_bytes_max):
                 results = state.apply(index, term, batches_of(command))
                 engine.on_applied(index)
-                writes += state.entry_writes if index < last else 0
+                writes += state.entry_writes if index < last else 0  # no limit matters after it
                 self._hooks.on_applied(index, term, results)
                 if writes >= self.settings.apply_writes_max:
                     break

@@ -55,8 +55,9 @@ class PendingWrites:
         offers = [offer for offer in waiting[:SHARED_WRITES_MAX] if self._offers.pop(offer, None)]
         shared, is_stored = [offer.operation for offer in offers], False
         try:
-            return (is_stored := await self._keys.write([*shared, *operations], *conditions))
+            is_stored = await self._keys.write([*shared, *operations], *conditions)
         finally:
             for offer in offers:
                 offer.is_stored = is_stored
                 offer.decided.set()
+        return is_stored

@@ -5,7 +5,6 @@ from __future__ import annotations
 import builtins
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import cycle
 from typing import Any, Final, cast
 from zlib import crc32
 
@@ -367,7 +366,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
                 home, ns = thread_prefix(stored["thread"]), stored["ns"]
                 prefix = ns_prefix(stored["thread"], ns) if ns else home + "c/"
                 await retention.trim(self._keys, home, prefix, retention.newest(keep, keep + batch))
-        if self._checkpoints.ttl is not None and next(self._sweeping.is_due):
+        if self._checkpoints.ttl is not None and self._sweeping.is_due():
             _, self._sweeping.after = await retention.sweep(self._keys, self._sweeping.after)
 
     def put_writes(
@@ -498,7 +497,11 @@ class _Sweeping:
 
     def __init__(self) -> None:
         self.after = ""
-        self.is_due = cycle([True] + [False] * (SWEEP_EVERY_CHECKPOINTS - 1))
+        self._checkpoints = -1
+
+    def is_due(self) -> bool:
+        self._checkpoints += 1
+        return self._checkpoints % SWEEP_EVERY_CHECKPOINTS == 0
 
 
 def _address(config: RunnableConfig) -> tuple[str, str, str | None]:
