@@ -195,7 +195,7 @@ class JobRow(NamedTuple):
         return row._backed_off(row.failures, rules.delay_s, rules.delay_max_s, now_ms)
 
     def expired(self, rules: Rules, now_ms: int) -> JobRow:
-        """Return the job after its take ran out."""
+        """Return the job after its take ran out. Only offers cause more deaths than failures."""
         if self.is_unconfirmed:
             # A worker starts an offered job before it confirms it, so the job may have killed it.
             is_offer = self.process and not self.deaths

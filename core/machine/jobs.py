@@ -116,6 +116,8 @@ class Jobs:
         at_us, rest = max(queue.last_us, now_ms * 1000 - 1), (*_NEW_FIELDS, revision)
         known: list[int] = []
         idle = self._idle_workers(queue)
+        if len({options[0] if options else _NORMAL for _, _, options in jobs}) > 1:
+            idle.close()  # a take chooses among priorities, and offers go by position
         for position, (id_, value, options) in enumerate(jobs):
             if table.find(queue, id_) is not None:
                 known.append(position)

@@ -29,7 +29,7 @@ from quorate.core.machine.job_rows import Verb
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.following import wait_for
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, put_outcome
+from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, Turn, put_outcome
 from quorate.hosts.queues.workers import Workers
 
 log = logging.getLogger("quorate.queues")
@@ -164,7 +164,12 @@ class RemoteJobs:
     def _is_old(self) -> bool:
         return self._old is self._link.connection
 
-    async def turn(self, queue: str, stage: int, waiter: int) -> int:
+    @property
+    def fresh_since(self) -> float:
+        """See `Source.fresh_since`."""
+        return self._link.fresh_since
+
+    async def turn(self, queue: str, stage: int, waiter: int) -> Turn:
         """See `Waits.turn`. On an old host, `exchange` waits for a job instead."""
         if not self._is_old():
             try:

@@ -71,6 +71,8 @@ class Link:
     def __init__(self, dialler: Dialler, timeout_s: float, prefer_leader: bool = False) -> None:
         self._dialler, self._prefer_leader = dialler, prefer_leader
         self.timeout_s = timeout_s
+        self.fresh_since = 0.0
+        """When the last answered pulse was sent. Later answers left the host after that."""
         self.loop = asyncio.get_running_loop()
         self.own_loop = OwnLoop(self.loop, "this client")
         self.rng = fresh_random()
@@ -291,14 +293,19 @@ class Link:
 
     async def _follow_leader(self, present: Connection) -> None:
         """Connect to the leader when another host leads, and then leave `present` in order."""
+        has_warned = False
         while True:
-            with suppress(QuorateError):  # such as from a host of an earlier release
+            try:
                 address = (await self.read("group.leader", LEADER_S)).rpartition("://")[2]
                 # Hosts on different machines may announce the same address, such as 127.0.0.1.
                 if address not in ("", str(present.address)):
                     find = self._dialler.find(self.revision, or_cut_off=False, only=address)
                     present.successor = await find
                     return present.leaving.set()
+            except QuorateError as error:
+                if not has_warned and not self.closed:
+                    log.warning("prefer_leader: staying with host %r: %s", present.host_id, error)
+                has_warned = True
             await asyncio.sleep(LEADER_S)
 
     async def _leave(self, old: Connection, carrying: list[asyncio.Task[Any]]) -> None:
@@ -392,7 +399,7 @@ class Link:
         cut_off, checked = 0, connection.frames_sent
         while True:
             await self._wait_for_pulse(connection, checked)
-            checked = connection.frames_sent + 1
+            checked, sent_at = connection.frames_sent + 1, self.loop.time()
             pulse = self.send(self.make("pulse", TIMEOUT_MAX_S), (0,))
             silent_s = 0.0
             while not pulse.over.done():
@@ -403,6 +410,7 @@ class Link:
                 silent_s = silent_s + PULSE_S if heard == connection.frames_heard else 0.0
             with suppress(Overloaded):
                 connection.on_pulse(pulse.answer.result())
+                self.fresh_since = sent_at
             if not self._dialler.group and connection.identity is not None:
                 with suppress(Unavailable):  # the host had no group when the client connected
                     told = identity_of(await self.read("group.identity", PULSE_S, 0))

@@ -41,7 +41,7 @@ class ConnectedClient:
         self.role = role
         self.name = self.address = self.release = ""
         self.number = self.calls_total = 0
-        self.connected_at = now()
+        self.connected_at = self.heard_at = now()
         self.left_at: float | None = None
         self.observed = Roster(now)
         """What the host has seen. Clients of earlier releases announce nothing."""

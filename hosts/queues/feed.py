@@ -171,6 +171,7 @@ class Feed:
         woken = self._woken = self._loop.create_future()
         if not self._waiting:
             return await woken
+        asked_at = self._loop.time()
         turn = asyncio.ensure_future(source.turn(self._queue, terms.stage, terms.waiter))
         turn.add_done_callback(lambda _: woken.done() or woken.set_result(None))
         try:
@@ -181,6 +182,9 @@ class Feed:
         if not is_done:
             return woken.result()
         result = turn.result()
+        age_s = self._loop.time() - max(asked_at, source.fresh_since)
+        if isinstance(result, list) and age_s > terms.ttl_ms / 3000:
+            return job_commands.FIRST  # the offer may have expired while this process was stalled
         if isinstance(result, int) and self._loop.time() < self._head_start_until:
             await asyncio.sleep(HEAD_START_S)
         return result

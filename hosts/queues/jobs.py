@@ -7,6 +7,7 @@ commands, and reads the outcome from the local state. Every operation is idempot
 from __future__ import annotations
 
 import asyncio
+import math
 import sys
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
@@ -50,6 +51,9 @@ NotAdded = Shown | Literal["full"]
 class Jobs:
     """The job operations of one host. The `left_s` argument of a method is its timeout."""
 
+    fresh_since = math.inf
+    """See `Source.fresh_since`. Nothing lies between a host and its own workers."""
+
     def __init__(self, group: Group, is_up: Callable[[str], bool]) -> None:
         self._group = group
         self._new = Writes(group)
@@ -60,7 +64,7 @@ class Jobs:
         self._puts = Batches(group.own_loop, self._send_puts)
         self._reports = Batches(group.own_loop, self._send_reports)
         self._gathered: dict[str, Any] | None = None
-        self.turn: Callable[..., Awaitable[Any]] = self._waits.turn
+        self.turn = self._waits.turn
         self.workers = Workers(group, self, group.suspects)
         self.old_workers = OldWorkers(group, self.workers)
 

@@ -40,6 +40,11 @@ class How(NamedTuple):
 class Source(Protocol):
     """The part of `Jobs` that workers use, on this host or through a client."""
 
+    @property
+    def fresh_since(self) -> float:
+        """The loop's time before which no answer that is still to come has left its host."""
+        ...
+
     def turn(self, queue: str, stage: int, waiter: int) -> Awaitable[Turn]: ...
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None

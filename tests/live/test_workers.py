@@ -1,6 +1,7 @@
 """Workers on clients whose connections or hosts go away, and worker processes that get signals."""
 
 import asyncio
+import math
 import signal
 import sys
 from collections import Counter
@@ -10,6 +11,7 @@ import pytest
 
 import quorate
 from quorate.hosts.admin.clients import handler
+from quorate.hosts.client.jobs import RemoteJobs
 from quorate.hosts.queues.feed import Feed
 from quorate.hosts.queues.jobs import Jobs
 from tests.hosts.client.world import PATIENT, Line, connected, hosts, ports, scenario, served, until
@@ -46,6 +48,12 @@ async def until_standing(host, count):
     """Wait until this many takes of queue "q" stand, with no offer."""
     waiters = lambda: host.machine.jobs.waiters("q", 0).values()  # noqa: E731
     await until(lambda: sum(bool(one.host and not one.offered) for one in waiters()) == count)
+
+
+async def until_waiting(host):
+    """Wait until the only worker's take stands, and it has asked for its turn."""
+    await until_standing(host, 1)
+    await until(lambda: host.runtime.agents.parts.jobs._waits._turns)
 
 
 @scenario
@@ -107,6 +115,49 @@ async def test_an_offer_that_is_lost_with_a_connection_does_not_wait_for_its_ttl
             await line.drop_connections()
             line.back.set()
             assert await asyncio.wait_for(job, 15) == 1 and job.attempts == 0
+            await end(worker)
+
+
+@scenario
+async def test_a_silent_client_loses_its_turn_and_gets_it_back():
+    async with hosts() as cluster, Line(host := cluster.hosts["a"]) as line:
+        queue = host.queue("q")
+        async with quorate.connect(line.address, **PATIENT) as client:
+            worker = asyncio.create_task(client.queue("q").work(echo))
+            await (await queue.put(0))
+            await until_waiting(host)
+            line.there.clear()
+            await until_standing(host, 0)
+            line.there.set()
+            await until_standing(host, 1)
+            assert await (await queue.put(1)) == 1
+            await end(worker)
+
+
+@pytest.mark.parametrize("is_injected", [False, True])
+@scenario
+async def test_a_client_does_not_start_an_offer_that_arrives_late(is_injected, monkeypatch):
+    late = []
+
+    async def handle(value):
+        late.append(value)
+
+    if is_injected:
+        monkeypatch.setattr(RemoteJobs, "fresh_since", math.inf)
+    async with hosts() as cluster, Line(host := cluster.hosts["a"]) as line:
+        queue = host.queue("q")
+        async with quorate.connect(line.address, **PATIENT) as client:
+            worker = asyncio.create_task(client.queue("q").work(handle, ttl=3))
+            await (await queue.put(0))
+            await until_waiting(host)
+            line.back.clear()
+            job = await queue.put(1)
+            other = asyncio.create_task(queue.work(echo))
+            assert await asyncio.wait_for(job, WAIT_S) == 1
+            await end(other)
+            line.back.set()
+            await asyncio.wait_for(await queue.put(2), WAIT_S)
+            assert late == ([0, 1, 2] if is_injected else [0, 2])
             await end(worker)
 
 

@@ -80,7 +80,7 @@ class CallHandler:
 
     def on_frame(self, data: object) -> None:
         """Handle a frame. Raises `Malformed` or `Overloaded` if the connection must be closed."""
-        request = frames.read_request(data)
+        request, self.client.heard_at = frames.read_request(data), self._now()
         found = self._open.get(request.id)
         if self._unsent_bytes > 2 * UNSENT_BYTES_MAX:
             raise Overloaded("the client does not read its responses")

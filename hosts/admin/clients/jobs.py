@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import nullcontext
-from typing import Any
+from typing import Any, Final
 
 from quorate.core.machine.job_checks import check_rules
-from quorate.core.machine.job_commands import JOBS_MAX, Take
+from quorate.core.machine.job_commands import FIRST, JOBS_MAX, Take
 from quorate.core.machine.job_rows import Verb
 from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.pages import Budget
@@ -17,6 +18,8 @@ from quorate.hosts.queues.jobs import PAGE_BYTES, Jobs, checked_report
 from quorate.hosts.queues.reports import How, Shown, Turn
 from quorate.hosts.queues.roster import CONSUMERS_MAX, Consumer, Kind
 
+SILENT_WORKER_S: Final = 1.5
+"""A client with an open call sends a pulse twice a second."""
 SentTake = tuple[int, int, int, int, int, int, int, int, str, int, dict[str, Any] | None]
 
 
@@ -82,9 +85,19 @@ async def announce(
 
 
 async def turn(call: Call, queue: str, stage: int, waiter: int) -> Turn:
+    """Wait for a worker's turn. If its client falls silent, withdraw its standing take."""
     queue, stage, client = checks.name(queue), checks.stage(stage), call.client
-    with nullcontext() if client.release else client.observed.taking(queue, stage):
-        return await _jobs(call).turn(queue, stage, waiter)
+    group, turn = call.host.group, _jobs(call).turn(queue, stage, waiter)
+    try:
+        with nullcontext() if client.release else client.observed.taking(queue, stage):
+            while not (await asyncio.wait([turn], timeout=SILENT_WORKER_S / 2))[0]:
+                listed = group.machine.jobs.waiters(queue, stage).get(waiter)
+                is_silent = group.clock.monotonic() - client.heard_at > SILENT_WORKER_S
+                if is_silent and listed and listed.host:
+                    return FIRST  # if it wakes, it asks again
+        return turn.result()
+    finally:
+        turn.cancel()
 
 
 async def exchange(

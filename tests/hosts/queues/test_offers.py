@@ -98,7 +98,10 @@ async def put_jobs_with_options(cluster, beside):
     puts |= {"low": {"priority": "low"}, "high": {"priority": "high"}}
     jobs = await asyncio.gather(*(queue.put(value, **how) for value, how in puts.items()))
     await asyncio.gather(*jobs)
-    assert starts[1:] == ["k1", "high", "k2", "low", "later"] and not any(overlaps)
+    assert starts[1:] == ["high", "k1", "k2", "low", "later"] and not any(overlaps)
+    await pause(1)
+    await asyncio.gather(*await asyncio.gather(queue.put("k1", key="k"), queue.put("k2", key="k")))
+    assert starts[-2:] == ["k1", "k2"] and not any(overlaps)
     assert (await queue.describe())["failures_total"] == 0
 
 
