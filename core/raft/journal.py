@@ -31,7 +31,7 @@ from pysyncobj.journal import Journal as PySyncObjJournal
 
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, InvariantBroken
-from quorate.core.raft.entries import NO_OP_COMMAND, configuration_of
+from quorate.core.raft.entries import NO_OP_COMMAND, REGULAR, configuration_of
 from quorate.core.raft.entry_cache import Entry, EntryCache
 from quorate.core.raft.journal_records import BASE_INDEX, HEAD, KEY, REPLACE, recover
 from quorate.core.raft.journal_records import TABLES as TABLES
@@ -173,7 +173,7 @@ class Journal(PySyncObjJournal):
             self._staging.change("terms", KEY.pack(idx), KEY.pack(term))
             self._term_starts.append(idx)
             self._terms.append(term)
-        configuration = configuration_of(command)
+        configuration = None if command[0] == REGULAR else configuration_of(command)
         if configuration is not None:
             self._staging.change("config", KEY.pack(idx), codec.dumps(configuration.to_wire()))
             self._configurations[idx] = configuration

@@ -189,7 +189,8 @@ class StateStore:
 
     @property
     def overloaded(self) -> bool:
-        return self.dirty_bytes >= self._dirty_bytes_max
+        dirty_bytes = self._active.bytes if self._frozen is None else self.dirty_bytes
+        return dirty_bytes >= self._dirty_bytes_max
 
     # --- flushing ---------------------------------------------------------------------------------
 
