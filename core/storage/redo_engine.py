@@ -191,8 +191,8 @@ class RedoEngine:
         self._finish(error)
 
     def _take(self, writes: list[Any]) -> None:
-        for table, key, value in triples(writes):
-            self._active.put(table, key, value)
+        for at in range(0, len(writes), 3):
+            self._active.put(*writes[at : at + 3])
 
     def _go_through(self, *, go_on: bool = True) -> None:
         """Commit directly to LMDB. With `go_on`, later commits use the redo files again."""

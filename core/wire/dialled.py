@@ -55,7 +55,7 @@ class Dialled(asyncio.Protocol):
         self._shared = shared
         self._decoder = Decoder(shared.limits)
         self._decoder.restrict(FROM_ACCEPTOR, shared.limits.handshake_frame_bytes_max)
-        self._transport: asyncio.Transport | None = None
+        self.transport: asyncio.Transport | None = None
         self._established = False
         self._over = False
         self._tell = False
@@ -63,15 +63,15 @@ class Dialled(asyncio.Protocol):
         self.closed: asyncio.Future[None] = shared.loop.create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
+        self.transport = cast("asyncio.Transport", transport)
         if self._over:
-            self._transport.abort()
+            self.transport.abort()
             return
         limits = self._shared.limits
         # One more write can follow below this mark: half a chunk of small frames, and a chunk.
         high = limits.transport_buffer_bytes_max - 3 * limits.chunk_bytes // 2
-        self._transport.set_write_buffer_limits(high=high, low=high // 4)
-        ssl_object: Any = self._transport.get_extra_info("ssl_object")
+        self.transport.set_write_buffer_limits(high=high, low=high // 4)
+        ssl_object: Any = self.transport.get_extra_info("ssl_object")
         if ssl_object is not None:
             self._handshake.certified = certified_ids(ssl_object)
         self.write(frame(Kind.HANDSHAKE, self._handshake.start().payload))
@@ -129,10 +129,10 @@ class Dialled(asyncio.Protocol):
             self.fail(f"the handshake timed out after {seconds} s")
 
     def write(self, data: bytes) -> None:
-        write_if_open(self._transport, data)
+        write_if_open(self.transport, data)
 
     def buffered(self) -> int:
-        return self._transport.get_write_buffer_size() if self._transport is not None else 0
+        return self.transport.get_write_buffer_size() if self.transport is not None else 0
 
     def close(self, refusal: Refusal) -> None:
         """Send the reason and close."""
@@ -145,12 +145,12 @@ class Dialled(asyncio.Protocol):
         if self._over:
             return
         self._over = True
-        if self._transport is not None:
+        if self.transport is not None:
             if say_goodbye:
-                self._transport.close()
-                self._shared.loop.call_later(1.0, self._transport.abort)
+                self.transport.close()
+                self._shared.loop.call_later(1.0, self.transport.abort)
             else:
-                self._transport.abort()
+                self.transport.abort()
         self._finish(ProtocolError(text))
 
     def pause_writing(self) -> None:

@@ -12,7 +12,7 @@ import logging
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from quorate.core.retry import backoff_s
 from quorate.core.shielding import shield
@@ -25,9 +25,7 @@ from quorate.core.wire.lanes import Lanes
 from quorate.core.wire.limits import SOCKET_BYTES, Lane
 from quorate.core.wire.pacer import Pacer
 from quorate.core.wire.reach import Reach
-
-if TYPE_CHECKING:
-    from quorate.core.wire.shared import Shared
+from quorate.core.wire.shared import Shared, write_if_open
 
 log = logging.getLogger("quorate.wire")
 
@@ -134,7 +132,7 @@ class Link:
                 break
             data = frames[0] if len(frames) == 1 else b"".join(frames)
             self._shared.counters.frames_out += len(frames)
-            connection.write(data)
+            write_if_open(connection.transport, data)
             written += len(data)
             if written >= TURN_BYTES_MAX and lanes.has_frames and not self._paused:
                 self._flush_planned = True
