@@ -320,7 +320,9 @@ def test_a_task_is_four_calls(site: Site, monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr("quorate.hosts.queues.feed.CONFIRM_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.read_ahead.RECENT_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.backend.INTERVAL_S", WAIT_S)
+    monkeypatch.setattr("quorate.hosts.queues.working.OFFER_TTL_MAX_S", 600)
     app, make, calls = make_app(f"{site.url}&ttl=600", site.folder), Link.make, []
+    monkeypatch.setattr(app.log, "setup", Mock())  # or it silences the logs of later tests
     app.conf.update(task_default_queue="four", worker_prefetch_multiplier=64)
     with start_worker(app, perform_ping_check=False, shutdown_timeout=WAIT_S):
         for _ in range(3):  # until the worker's take stands
