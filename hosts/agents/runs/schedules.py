@@ -11,7 +11,6 @@ outlives the schedule's row, and also holds back a run that is retried.
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable, Coroutine
 from datetime import UTC, datetime
 from itertools import chain, count
@@ -30,6 +29,7 @@ from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.stored import check_id
 
 if TYPE_CHECKING:
+    from quorate.core.group.group import Group
     from quorate.core.machine.records import KvRecord
     from quorate.hosts.model.environment import AgentWorld
 
@@ -79,6 +79,16 @@ class Schedule(_ScheduleFields):
 def read_schedule(record: KvRecord) -> ScheduleRow:
     """Decode a row of `SCHEDULES`."""
     return ScheduleRow(*codec.loads(record.value)[: len(ScheduleRow._fields)])
+
+
+def with_schedule_key(group: Group, run: RunRow) -> RunRow:
+    """Return the run with the key of its schedule, if that schedule now has `overlap=False`."""
+    if not run.schedule or not group.versions.may_use(KEYS_AND_PAUSES_VERSION):
+        return run
+    record = group.machine.kv_get(run.schedule, SCHEDULES)
+    if record is None or read_schedule(record).overlap:
+        return run
+    return run._replace(key=KEY_PREFIX + run.schedule, key_limit_runs=1)
 
 
 def _due_key(due_ms: int, name: str) -> str:
@@ -257,9 +267,8 @@ class Schedules(LeaderTask):
             following = times.skipping(row, following, now)
         elif id_ := self._run_id(name, row, following, now):
             run = RunRow(row.agent, row.method, row.body, now.cluster_ms, now.cluster_ms)
-            run = run._replace(predates_links=machine.command_version < LINKS_VERSION)
-            if not row.overlap and self._group.versions.may_use(KEYS_AND_PAUSES_VERSION):
-                run = run._replace(key=KEY_PREFIX + name, key_limit_runs=1)
+            is_old = machine.command_version < LINKS_VERSION
+            run = with_schedule_key(self._group, run._replace(predates_links=is_old, schedule=name))
             following = following._replace(last=id_)
         return await self._replace(name, record, following, run, CALL_S)
 
@@ -268,9 +277,11 @@ class Schedules(LeaderTask):
         # A run has no key if it started before the upgrade, or with `overlap=True`.
         listed = machine.kv_rows(f"{row.agent}*{name}@", OPEN_RUNS)
         for id_ in chain([row.last], (record.key.partition("*")[2] for record in listed)):
-            is_scheduled = re.fullmatch(r"@[\d-]+T[\d:]+Z(-\d+)?", id_[len(name) :])  # no child
-            run = machine.kv_get(id_, RUNS) if is_scheduled else None
-            if run is not None and read_run(run.value).status not in OVER:
+            if (record := machine.kv_get(id_, RUNS)) is None:
+                continue
+            run = read_run(record.value)
+            # Earlier releases record only the last run of a schedule.
+            if run.status not in OVER and (run.schedule == name or id_ == row.last):
                 return True
         return keys.has_runs(machine, KEY_PREFIX + name)
 

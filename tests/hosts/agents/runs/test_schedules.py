@@ -86,7 +86,7 @@ def test_missed_times_are_one_run_and_overlap_can_be_refused():
 
 
 @pytest.mark.parametrize("is_injected", [False, True], ids=["keys", "injected bug: no keys"])
-@pytest.mark.parametrize("how", ["forget", "retry"])
+@pytest.mark.parametrize("how", ["forget", "retry", "switch and retry"])
 def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, monkeypatch):
     if is_injected:
         monkeypatch.setattr(schedules, "KEYS_AND_PAUSES_VERSION", 1000)
@@ -96,8 +96,10 @@ def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, m
     async def scenario():
         async with one_on_b(Clerk) as (cluster, clerk):
             runs = cluster.hosts["a"].runs
+            await runs.schedule(name, clerk.export(), every=2, overlap=how == "switch and retry")
+            await pause(3)
             await runs.schedule(name, clerk.export(), every=2, overlap=False)
-            await pause(5)
+            await pause(2)
             (failed,) = await runs.list(status="failed")
             if how == "forget":
                 await runs.forget(name)
@@ -106,7 +108,7 @@ def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, m
             else:
                 await failed.retry()
             await pause(20)
-            assert Exports.started >= 4 and (failed.status == "done") is (how == "retry")
+            assert Exports.started >= 4 and (failed.status == "done") is (how != "forget")
 
     run_scenario(scenario())
     assert (Exports.most > 1) is is_injected
@@ -117,7 +119,7 @@ def test_a_switch_to_no_overlap_waits_for_all_open_runs(forgets):
     async def scenario():
         async with one_on_b(Clerk) as (cluster, clerk):
             runs = cluster.hosts["a"].runs
-            await runs.start(clerk.work(100), request_id="tick@by-hand")
+            await runs.start(clerk.work(100), request_id="tick@1999-01-01T00:00:00Z")
             await runs.schedule("tick", clerk.work(12), every=2)
             await pause(3)
             await runs.schedule("tick", clerk.work(), every=2)  # the last run is not the open one
