@@ -117,6 +117,7 @@ class Activation:
     """One in-memory instance of an agent, created for a binding to this host."""
 
     __slots__ = (
+        "_arrivals",
         "_backlog",
         "_may_act",
         "_pace",
@@ -218,6 +219,7 @@ class Activation:
         self._pump: asyncio.Task[None] | None = None
         self._wake: asyncio.Future[None] | None = None
         self._still: asyncio.Future[None] | None = None
+        self._arrivals: list[Message] | None = None
         self._stop_reason: str | None = None
 
     # --- queries ----------------------------------------------------------------------------------
@@ -284,7 +286,8 @@ class Activation:
         if has_priority and not isinstance(self.queue, RankedMailbox):
             self.queue = RankedMailbox(self.queue)  # until the mailbox is next empty
         self.queue.append(message)
-        if self._still is not None:
+        if self._arrivals is not None:
+            self._arrivals.append(message)
             _wake_up(self._still)
         wake = self._wake
         if wake is not None and not wake.done():
@@ -849,22 +852,23 @@ class Activation:
 
     # --- pausing and shutdown ---------------------------------------------------------------------
 
-    async def quiesce(self, timeout_s: float) -> bool:
+    async def quiesce(self, timeout_s: float, arrivals: list[Message]) -> bool:
         """Stop starting turns until `resume`, and return whether no turn runs.
 
         While turns run, first wait until one ends, a message arrives or `timeout_s` has passed.
+        Messages that arrive meanwhile are also appended to `arrivals`.
         """
         self.paused = True
         if self.turn is None and not self.shared_turns:
             return True
         loop = self.host.world.loop
-        self._still = loop.create_future()
+        self._still, self._arrivals = loop.create_future(), arrivals
         timer = loop.call_later(timeout_s, _wake_up, self._still)
         try:
             await self._still
         finally:
             timer.cancel()
-            self._still = None
+            self._still = self._arrivals = None
         return self.turn is None and not self.shared_turns
 
     def give_away(self) -> None:

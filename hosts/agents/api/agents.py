@@ -467,9 +467,9 @@ class Agents:
             if now.status == "placed":
                 return
             if now.status == "failed":
-                text = f"agent {name!r} did not start: it is marked as failed"
-                with OutcomeTracker(may_be_applied=True):  # its name stays taken
-                    raise StartFailed(text)
+                error = StartFailed(f"agent {name!r} did not start: it is marked as failed")
+                error.outcome = "unknown"  # its name stays taken
+                raise error
             if failed_starts.is_lost_start(self._group.machine, now):
                 raise failed_starts.host_lost(name)
             if not await self._directory.wait(name, until) and self._now() >= until:

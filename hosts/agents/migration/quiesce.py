@@ -19,6 +19,7 @@ from quorate.hosts.model.lifecycle import Happening, Status
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.model.message import Message
     from quorate.hosts.model.turn import Turn
 
 STREAMS_SHARE: Final = 0.8
@@ -91,21 +92,26 @@ async def _quiesce(activation: Activation, until: float, min_s: float = PAUSE_MI
     """
     now = activation.host.now
     earliest, left_s = now() + min_s, min(min_s, until - now())
-    while not await activation.quiesce(max(0.0, left_s)):
-        if (left_s := min(until, max(earliest, _urgent_at(activation))) - now()) <= 0:
+    arrivals, overdue_at = list(activation.queue), math.inf
+    while not await activation.quiesce(max(0.0, left_s), arrivals):
+        overdue_at = min([overdue_at, *map(_overdue_at, arrivals)])
+        arrivals.clear()
+        if (left_s := min(until, max(earliest, _urgent_at(activation, overdue_at))) - now()) <= 0:
             return False
     return True
 
 
-def _urgent_at(activation: Activation) -> float:
-    """Return when shared turns have delayed a message for half its time, or half filled the
-    mailbox.
-    """
+def _overdue_at(message: Message) -> float:
+    """Return when a message has waited for half its time, or for `PAUSE_S`."""
+    return message.came_at + min(PAUSE_S, (deadline_of(message) - message.came_at) / 2)
+
+
+def _urgent_at(activation: Activation, overdue_at: float) -> float:
+    """Return when shared turns have made a message overdue, or half filled the mailbox."""
     queue = activation.queue
     if activation.turn is not None or not queue:
         return math.inf
-    times = (one.came_at + min(PAUSE_S, (deadline_of(one) - one.came_at) / 2) for one in queue)
-    return -math.inf if 2 * len(queue) >= activation.queue_max else min(times)
+    return -math.inf if 2 * len(queue) >= activation.queue_max else overdue_at
 
 
 async def checkpoint_of(activation: Activation | None, how: str) -> list[Any]:

@@ -262,6 +262,10 @@ class LiveExecutor:
     def on_messages(self, keys: Iterable[str] | None) -> None:
         self._waits.on_messages(keys)
 
+    def unreceived_messages(self) -> list[str]:
+        """Return the names of the stored messages that no recorded `receive` has taken."""
+        return self._waits.mailbox.names()
+
     def _poll(self) -> None:
         due, unrecorded = self._waits.poll()
         for wait in due:

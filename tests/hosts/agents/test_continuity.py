@@ -217,7 +217,7 @@ BUGS = {
         quorate.QuorateError,
     ),
     "a move stays paused while callers wait": (
-        (quiesce, "_urgent_at", lambda activation: float("inf")),
+        (quiesce, "_urgent_at", lambda *_: float("inf")),
         test_a_move_ends_a_shared_call_that_outlasts_it,
         quorate.QuorateError,
     ),
@@ -227,7 +227,7 @@ BUGS = {
         quorate.Unavailable,
     ),
     "a move resumes the agent at once": (
-        (quiesce, "_urgent_at", lambda activation: 0.0),
+        (quiesce, "_urgent_at", lambda *_: 0.0),
         test_overlapping_short_shared_calls_do_not_delay_a_move,
         AssertionError,
     ),

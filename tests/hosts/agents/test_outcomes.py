@@ -246,6 +246,32 @@ def test_a_failed_revocation_still_ends_the_lease() -> None:
     assert error_of(scenario()).outcome == "unknown"
 
 
+def test_a_repeated_grant_of_an_ended_lease_does_not_deny_the_grant() -> None:
+    async def scenario() -> None:
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            leases = cluster.hosts["a"].leases
+            await (await leases.grant(30, request_id="grant")).revoke()
+            await leases.grant(30, request_id="grant")
+
+    error = error_of(scenario())
+    assert (type(error), error.outcome) == (quorate.LeaseExpired, "unknown")
+
+
+def test_a_start_that_is_marked_as_failed_has_taken_its_name(monkeypatch) -> None:
+    update = Bindings.update
+
+    async def marks_failed(bindings: Bindings, *args: Any, **options: Any) -> Any:
+        return await update(bindings, *args, **options | {"status": "failed"})
+
+    async def scenario() -> None:
+        async with one_on_b(Checkout, SlowStarter) as (cluster, _):
+            monkeypatch.setattr(Bindings, "update", marks_failed)
+            await cluster.hosts["a"].agents.start(SlowStarter, "two", timeout=60)
+
+    error = error_of(scenario())
+    assert (type(error), error.outcome) == (quorate.StartFailed, "unknown")
+
+
 def test_injected_bug_a_started_run_or_an_arrival_is_forgotten(monkeypatch) -> None:
     monkeypatch.setattr(OutcomeTracker, "__exit__", lambda *_: None)
     for expected in (quorate.Stopped, quorate.NotFound):

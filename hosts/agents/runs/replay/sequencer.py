@@ -32,6 +32,11 @@ TIMEOUT_MIN_S: Final = 0.002
 """Durations are recorded in milliseconds, and zero means that the deadline had passed."""
 
 
+def _wait_key(kind: Kind, message: str, previous_step: str) -> str:
+    """Return the text that identifies a wait within its task. Its digest is stored."""
+    return f"{kind} {message} {previous_step}"
+
+
 class Sequencer:
     """Drives one execution of a body.
 
@@ -158,7 +163,7 @@ class Sequencer:
             self._version,
             before,
             asked=-1 if self._has_unrecorded_timeout else history.position,
-            place=strand.id if call else strand.place(f"{request.kind} {request.of} {before}"),
+            place=strand.id if call else strand.place(_wait_key(request.kind, request.of, before)),
             code=self._code,
             io_ms=math.ceil(scheduler.io_s * 1000),
             raced=history.raced,
@@ -187,8 +192,10 @@ class Sequencer:
         strand, before = self.scheduler.current, last_step.get()
         if strand is None:
             return seconds
-        had_time = self._history.had_time_left(strand.next_place(f"timer  {before}"), before)
+        place = strand.next_place(_wait_key("timer", "", before))
+        had_time = self._history.had_time_left(place, before)
         has_time = seconds > 0 if had_time is None else had_time
+        # asyncio creates the timer, so this cannot reach `_timer` as an argument.
         self._is_overdue = has_time and seconds <= 0
         return max(seconds, TIMEOUT_MIN_S) if has_time else 0.0
 
