@@ -257,16 +257,14 @@ def test_a_repeated_grant_of_an_ended_lease_does_not_deny_the_grant() -> None:
     assert (type(error), error.outcome) == (quorate.LeaseExpired, "unknown")
 
 
-def test_a_start_that_is_marked_as_failed_has_taken_its_name(monkeypatch) -> None:
-    update = Bindings.update
-
-    async def marks_failed(bindings: Bindings, *args: Any, **options: Any) -> Any:
-        return await update(bindings, *args, **options | {"status": "failed"})
-
+def test_a_start_that_is_marked_as_failed_has_taken_its_name() -> None:
     async def scenario() -> None:
         async with one_on_b(Checkout, SlowStarter) as (cluster, _):
-            monkeypatch.setattr(Bindings, "update", marks_failed)
-            await cluster.hosts["a"].agents.start(SlowStarter, "two", timeout=60)
+            host = cluster.hosts["a"]
+            starting = asyncio.ensure_future(host.agents.start(SlowStarter, "two"))
+            await pause(1)
+            await host.runtime.agents.parts.bindings.update("two", 0, status="failed")
+            await starting
 
     error = error_of(scenario())
     assert (type(error), error.outcome) == (quorate.StartFailed, "unknown")
