@@ -23,7 +23,6 @@ RECORD_OVERHEAD_BYTES = 120
 
 ABSENT = object()
 
-_FIRST_CHUNK_RECORDS = 64
 _CHUNK_RECORDS_MAX = 2048
 
 ChunkScan = Callable[[bytes, bytes | None, int | None], list[Record]]
@@ -108,7 +107,8 @@ def in_chunks(
     scan: ChunkScan, start: bytes, stop: bytes | None, *, reverse: bool, limit: int | None
 ) -> Iterator[Entry]:
     """Scan a store lazily, starting with about `limit` records and doubling the chunk size."""
-    chunk = None if limit is None else max(_FIRST_CHUNK_RECORDS, min(limit, _CHUNK_RECORDS_MAX))
+    # A record can have megabytes, so read no more than the limit unless tombstones hide some.
+    chunk = None if limit is None else max(1, min(limit, _CHUNK_RECORDS_MAX))
     while True:
         records = scan(start, stop, chunk)
         yield from records

@@ -387,3 +387,24 @@ def test_a_flush_overtakes_a_writer_that_fills_every_turn() -> None:
         write(1000)
         time.step()
     assert store.dirty_records <= 15_000
+
+
+@pytest.mark.parametrize(("deleted", "reads_max"), [(0, 2), (10, 24)])
+def test_a_limited_scan_reads_few_more_records_than_it_returns(deleted, reads_max) -> None:
+    class CountingEngine(MemoryEngine):
+        reads = 0
+
+        def scan(self, *args, **options):
+            records = super().scan(*args, **options)
+            self.reads += len(records)
+            return records
+
+    time = VirtualTime()
+    engine = CountingEngine(TABLES, time, DiskModel(random.Random(3)))
+    store, keys = StateStore(engine, time, tables=TABLES), [b"%03d" % at for at in range(200)]
+    store.put_many("kv", dict.fromkeys(keys, b"value"))
+    store.flush_blocking()
+    for key in keys[:deleted]:
+        store.delete("kv", key)
+    assert [key for key, _ in store.scan("kv", limit=2)] == keys[deleted : deleted + 2]
+    assert engine.reads <= reads_max
