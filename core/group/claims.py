@@ -29,7 +29,9 @@ RELEASE_WAIT_S = 2.0
 """How long the end of a block waits for the release, which then continues in the background."""
 HOLDER_BYTES_MAX = 128
 WHO_WAIT_S = 0.25
-"""How long a rejected client waits to leave the queue, and to learn who holds the claim."""
+"""How long a rejected client waits to learn who holds the claim."""
+WITHDRAW_WAIT_S = 0.25
+"""How long it waits to leave the queue. After that, the outcome of its call is unknown."""
 
 
 @dataclass(slots=True)
@@ -190,7 +192,7 @@ class Claim:
             self._claims.leave(self.kind, self.name, release := self._give_up())
             if release is not None and outcome.may_be_applied and isinstance(error, Exception):
                 # The group can grant the claim until it has applied the release.
-                await asyncio.wait([release], timeout=WHO_WAIT_S)
+                await asyncio.wait([release], timeout=WITHDRAW_WAIT_S)
                 has_ended = release.done() and not release.cancelled()
                 outcome.may_be_applied = not (has_ended and release.result())
             if isinstance(error, QuorateError) or not isinstance(error, TimeoutError):

@@ -96,6 +96,9 @@ async def _quiesce(activation: Activation, until: float, min_s: float = PAUSE_MI
     while not await activation.quiesce(max(0.0, left_s), arrivals):
         overdue_at = min([overdue_at, *map(_overdue_at, arrivals)])
         arrivals.clear()
+        if activation.turn is None and now() >= max(earliest, overdue_at):
+            # That message may have left the mailbox since.
+            overdue_at = min(map(_overdue_at, activation.queue), default=math.inf)
         if (left_s := min(until, max(earliest, _urgent_at(activation, overdue_at))) - now()) <= 0:
             return False
     return True

@@ -275,7 +275,7 @@ class BodyScope:
             self._displaced.add(link.content)
             self._body.warn_of_arguments(name)
 
-    def _check_method(self, name: str) -> None:
+    def _forbid_if_displacing(self, name: str) -> None:
         """Forbid a new child to start in the place of a recorded one.
 
         The run is not suspended yet, because a recorded timeout may still cancel the call.
@@ -309,7 +309,7 @@ class BodyScope:
         return await self._body.step(name, StepCall(call, is_internal=True))
 
     async def start(self, name: str, child: Child) -> str:
-        self._check_method(name)
+        self._forbid_if_displacing(name)
         id_ = await self._step(name, lambda step: step.start(name, child))
         self.started[id_] = name, child
         link, results = self._link(name), f"{_result_label(id_)}#"
@@ -321,7 +321,7 @@ class BodyScope:
         return id_
 
     async def call(self, name: str, child: Child) -> Any:
-        self._check_method(name)
+        self._forbid_if_displacing(name)
         try:
             return await self._step(name, lambda step: step.call(name, child))
         except asyncio.CancelledError:

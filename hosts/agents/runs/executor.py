@@ -262,7 +262,7 @@ class LiveExecutor:
     def on_messages(self, keys: Iterable[str] | None) -> None:
         self._waits.on_messages(keys)
 
-    def unreceived_messages(self) -> list[str]:
+    def unreceived_names(self) -> list[str]:
         """Return the names of the stored messages that no recorded `receive` has taken."""
         return self._waits.mailbox.names()
 

@@ -132,8 +132,6 @@ class ChildCall(Invocation):
     def _child(self, args: Args, id_: str = "") -> Child:
         calls, agent, method, options = *self._to[:3], self._to[3] or {}
         check_durable(agent, method)
-        if "on_cancel" in options:
-            raise UsageError(f"the child run {method!r} takes no on_cancel=: see detached=")
         body, known = _parts(self._to, args, self._kwargs)
         method = calls.common_name(agent, method, options)
         asked_id = str(options.get("request_id", ""))
@@ -141,6 +139,13 @@ class ChildCall(Invocation):
         id_ = asked_id and check_id(id_ or asked_id)
         child = Child(agent, method, body, content, known.starts, asked_id, id_)
         return child._replace(detached=self._detached, timeout_s=options.get("timeout"))
+
+    def _name(self, scope: StepScope | BodyScope, child: Child, asked_id: str = "") -> str:
+        """Name the call in the journal, now that it is known to start a child."""
+        _, _, method, options = self._to
+        if options and "on_cancel" in options:
+            raise UsageError(f"the child run {method!r} takes no on_cancel=: see detached=")
+        return scope.name(method, child.content, asked_id)
 
     def _probes(self, scope: StepScope | BodyScope) -> bool:
         """Prepare to ask the agent whether the method is durable, or which ID the run gets."""
@@ -164,8 +169,9 @@ class ChildCall(Invocation):
             except RunStarted as started:
                 id_ = _probed_id(started)
         child = self._child(args, id_)
+        name = self._name(scope, child, child.asked_id)
         with OutcomeTracker(may_be_applied=True):  # the child may have started
-            value = await scope.call(scope.name(self._to[2], child.content, child.asked_id), child)
+            value = await scope.call(name, child)
         known = cast("Known | None", (self._to[3] or {}).get(KNOWN))
         return value if known is None or known.signature is None else known.signature.made(value)
 
@@ -181,7 +187,7 @@ class ChildCall(Invocation):
                 id_ = _probed_id(started)
         self._args = self._running = None
         child = self._child(args, id_)
-        id_ = await scope.start(scope.name(self._to[2], child.content, child.asked_id), child)
+        id_ = await scope.start(self._name(scope, child, child.asked_id), child)
         self._started = RunStarted(f"the call started run {id_!r}, which continues", run=id_)
         return await super().__anext__()
 
@@ -192,9 +198,9 @@ class ChildCall(Invocation):
         if scope is None:
             return to, args, kwargs, None
         child = self._child(args)._replace(timeout_s=None)
-        label, options, name = self._to[2], dict(to[3] or {}), ""
+        options, name = dict(to[3] or {}), ""
         if isinstance(scope, BodyScope):
-            name = scope.name(label, child.content)
+            name = self._name(scope, child)
             options.setdefault("request_id", scope.child_id(name, child))
             if KNOWN in options:  # a replay must not start the agent again
                 options[KNOWN] = options[KNOWN]._replace(starts=None)
@@ -203,7 +209,7 @@ class ChildCall(Invocation):
             if isinstance(scope, StepScope) and not scope.owns(id_):
                 return False
             whole = child._replace(id=id_, delay_s=delay_s, key=key, key_limit_runs=key_limit_runs)
-            await scope.start(name or scope.name(label, child.content, id_), whole)
+            await scope.start(name or self._name(scope, child, id_), whole)
             return True
 
         return (*to[:3], options), args, kwargs, start

@@ -17,7 +17,7 @@ from itertools import chain, count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
-from quorate.core.errors import NotCommitted, NotFound, Timeout, UsageError
+from quorate.core.errors import NotCommitted, NotFound, Refused, Timeout, UsageError
 from quorate.core.machine import commands, results
 from quorate.core.machine.effects import OPEN_RUNS
 from quorate.hosts.agents.runs import keys
@@ -30,6 +30,7 @@ from quorate.hosts.model.stored import check_id
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
+    from quorate.core.machine.machine import Machine
     from quorate.core.machine.records import KvRecord
     from quorate.hosts.model.environment import AgentWorld
 
@@ -81,13 +82,32 @@ def read_schedule(record: KvRecord) -> ScheduleRow:
     return ScheduleRow(*codec.loads(record.value)[: len(ScheduleRow._fields)])
 
 
+def _keyless_run(machine: Machine, name: str, row: ScheduleRow) -> str:
+    """Return the ID of an open run that began with `overlap=True` or before the upgrade, or ""."""
+    listed = machine.kv_rows(f"{row.agent}*{name}@", OPEN_RUNS)
+    for id_ in chain([row.last], (record.key.partition("*")[2] for record in listed)):
+        if (record := machine.kv_get(id_, RUNS)) is None:
+            continue
+        run = read_run(record.value)
+        is_scheduled = run.schedule == name or id_ == row.last  # earlier releases store only `last`
+        if is_scheduled and not run.key and run.status not in OVER:
+            return id_
+    return ""
+
+
 def with_schedule_key(group: Group, run: RunRow) -> RunRow:
-    """Return the run with the key of its schedule, if that schedule now has `overlap=False`."""
+    """Return the run with the key of its schedule, if that schedule now has `overlap=False`.
+
+    Raises:
+        Refused: The key would not make the run wait for an open one.
+    """
     if not run.schedule or not group.versions.may_use(KEYS_AND_PAUSES_VERSION):
         return run
     record = group.machine.kv_get(run.schedule, SCHEDULES)
-    if record is None or read_schedule(record).overlap:
+    if record is None or (row := read_schedule(record)).overlap:
         return run
+    if id_ := _keyless_run(group.machine, run.schedule, row):
+        raise Refused(f"schedule {run.schedule!r} has overlap=False: wait until run {id_!r} ends")
     return run._replace(key=KEY_PREFIX + run.schedule, key_limit_runs=1)
 
 
@@ -274,16 +294,7 @@ class Schedules(LeaderTask):
 
     def _has_open_run(self, name: str, row: ScheduleRow) -> bool:
         machine = self._group.machine
-        # A run has no key if it started before the upgrade, or with `overlap=True`.
-        listed = machine.kv_rows(f"{row.agent}*{name}@", OPEN_RUNS)
-        for id_ in chain([row.last], (record.key.partition("*")[2] for record in listed)):
-            if (record := machine.kv_get(id_, RUNS)) is None:
-                continue
-            run = read_run(record.value)
-            # Earlier releases record only the last run of a schedule.
-            if run.status not in OVER and (run.schedule == name or id_ == row.last):
-                return True
-        return keys.has_runs(machine, KEY_PREFIX + name)
+        return keys.has_runs(machine, KEY_PREFIX + name) or bool(_keyless_run(machine, name, row))
 
     def _run_id(self, name: str, row: ScheduleRow, following: ScheduleRow, now: times.Now) -> str:
         """Return the ID for the run that is due, or "" if this time has had its run."""

@@ -51,7 +51,7 @@ def _children_to_undo(activation: Activation, work: StepWork) -> dict[str, StepC
     group, journal = activation.host.world.group, work.children.journal
 
     async def undo(link: Link, child: Run[Any]) -> None:
-        if link.retries < journal.run.retries:  # `cancel()` was called on the ended parent
+        if link.retries < journal.run.retries:  # the parent has ended before, so retry the undo
             await child.cancel()
             await work.children.wait_ended(child.id)
         if child.not_undone():

@@ -26,7 +26,7 @@ from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.patches import Patches
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import outside_context
-from quorate.hosts.agents.runs.replay.sequencer import Sequencer
+from quorate.hosts.agents.runs.replay.sequencer import TIMEOUT_MIN_S, Sequencer
 from quorate.hosts.agents.runs.rows import (
     ENDING,
     WARNING,
@@ -297,9 +297,13 @@ class Body:
         """Whether the body has received the cancellation of its run."""
         return self.sequencer.cancelled
 
-    def recorded_timeout(self, seconds: float) -> float:
-        """See `Sequencer.recorded_timeout`."""
-        return self.sequencer.recorded_timeout(seconds)
+    def recorded_timeout(self, seconds: float, *, is_done: bool) -> float:
+        """Return the timeout for a `wait_for`. `is_done` says that its future has finished."""
+        if not is_done:
+            return self.sequencer.recorded_timeout(seconds)
+        # No row says whether this call set a timer, and later timers are numbered after it. So it
+        # always sets one, except in the runs of earlier releases.
+        return seconds if self._run.predates_links else max(seconds, TIMEOUT_MIN_S)
 
     def patched(self, name: str, caller: CodeType) -> bool:
         """See `quorate.patched`."""

@@ -146,9 +146,12 @@ class History:
         row = self.unasked.get(self._places.get(place, ""))
         if row is not None and row.code == self._code:
             return row.seconds != 0
-        expired = self._alike.get(("timer", "", before, 0.0), ())
-        if not self._ahead or any(name in self.unasked for name in expired):
+        if not self._ahead:
             return None
+        for name in self._alike.get(("timer", "", before, 0.0), ()):
+            row = self.unasked.get(name)
+            if row is not None and row.code != self._code and row.asked <= self.position:
+                return None  # other code may have given this timeout another place
         return True  # the run went on, and a deadline that had passed would have left a row
 
     def _was_clean_up(self, name: str, request: Request) -> bool:

@@ -23,7 +23,7 @@ async def wait_for(fut: Awaitable[T], timeout: float | None) -> T:
     """See `asyncio.wait_for`. Tasks are identified by this name, so it must stay the same."""
     run = current_run.get()
     if run is not None and timeout is not None and not inspect_caller(inspect.currentframe())[0]:
-        timeout = run.recorded_timeout(timeout)
+        timeout = run.recorded_timeout(timeout, is_done=asyncio.isfuture(fut) and fut.done())
     return await _original(fut, timeout)
 
 

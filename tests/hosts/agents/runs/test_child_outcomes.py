@@ -243,10 +243,25 @@ def test_run_check_lists_another_method_and_other_arguments(seconds):
     [
         ("undoing._children_to_undo", lambda *_: {}, failed_undo_shows),
         ("proxy_interceptor.OutcomeTracker", lambda **_: nullcontext(), error_has_unknown_outcome),
-        ("call_scopes.BodyScope._check_method", lambda *_: None, other_method_suspends),
+        ("call_scopes.BodyScope._forbid_if_displacing", lambda *_: None, other_method_suspends),
     ],
 )
 def test_an_injected_bug_is_found(monkeypatch, target, bug, scenario):
     monkeypatch.setattr(f"quorate.hosts.agents.runs.{target}", bug)
     with pytest.raises(AssertionError):
         run_scenario(scenario())
+
+
+def test_a_step_may_start_an_independent_run_with_on_cancel():
+    async def body(agent, worker):
+        async def start():
+            call = worker.options(on_cancel="finish").work("x")
+            return (await agent.agents.runs.start(call, request_id="independent")).id
+
+        return await quorate.step("start", start)
+
+    async def scenario():
+        async with family(body) as (_, _, run):
+            assert await run == "independent"
+
+    run_scenario(scenario())

@@ -207,6 +207,55 @@ def test_wait_for_starts_its_coroutine_only_if_it_did_at_first(times_s, is_shado
     play(scenario, 1)
 
 
+@pytest.mark.parametrize("times_s", [(0, 0), (0, 5), (5, 0), (5, -1)])
+def test_wait_for_of_a_finished_task_leaves_later_timers_their_rows(times_s):
+    timeouts = iter(times_s)
+
+    async def body(_):
+        task = asyncio.create_task(step("first"))
+        await task
+        await asyncio.wait_for(task, next(timeouts))
+        await pause(3)
+        await step("second")
+        await quorate.receive("close")
+
+    async def scenario(stage):
+        await stage.start(body, wait_s=5)
+        await stage.replay()
+        await stage.run.send("close")
+        await pause(1)
+        assert (stage.run.status, EFFECTS) == ("done", ["first", "second"])
+
+    play(scenario, 1)
+
+
+def test_a_loop_with_a_deadline_replays_the_messages_that_it_received():
+    batches = []
+
+    async def now():
+        return asyncio.get_running_loop().time()
+
+    async def body(_):
+        deadline, batch = await quorate.step("now", now) + 3, []
+        with contextlib.suppress(TimeoutError):
+            while True:
+                batch.append(await asyncio.wait_for(quorate.receive("in"), deadline - await now()))
+                await pause(2)
+        batches.append(batch)
+        await step("store")
+        await quorate.receive("close")
+
+    async def scenario(stage):
+        await stage.start(body, wait_s=0.1)
+        for number in (1, 2):
+            await stage.run.send("in", number)
+        await pause(10)
+        await stage.replay()
+        assert batches == [[1, 2], [1, 2]]
+
+    play(scenario, 1)
+
+
 def test_polling_without_time_does_not_starve_a_step():
     async def body(_):
         task = asyncio.create_task(step("slow", 0.2))

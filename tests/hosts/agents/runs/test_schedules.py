@@ -114,6 +114,26 @@ def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, m
     assert (Exports.most > 1) is is_injected
 
 
+def test_a_retry_is_refused_while_a_run_from_before_the_switch_is_open():
+    Exports.started = Exports.most = 0
+
+    async def scenario():
+        async with one_on_b(Clerk) as (cluster, clerk):
+            runs = cluster.hosts["a"].runs
+            await runs.schedule("export", clerk.export(), every=2)
+            await pause(5)
+            await runs.schedule("export", clerk.export(), every=2, overlap=False)
+            (failed,) = await runs.list(status="failed")
+            with pytest.raises(quorate.Refused, match="overlap=False: wait until run"):
+                await failed.retry()
+            await pause(20)
+            await failed.retry()
+            await failed
+
+    run_scenario(scenario())
+    assert Exports.most == 1
+
+
 @pytest.mark.parametrize("forgets", [False, True])
 def test_a_switch_to_no_overlap_waits_for_all_open_runs(forgets):
     async def scenario():
