@@ -18,7 +18,7 @@ from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, WaitingStep
 from quorate.hosts.agents.runs.replay.interface import Outcome
-from quorate.hosts.agents.runs.replay.strands import digest
+from quorate.hosts.agents.runs.replay.strands import Blocked, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.agents.runs.steps import StepCall, current_run
 from quorate.hosts.model.durable import fitting_id
@@ -201,12 +201,17 @@ class BodyScope:
         self.started: dict[str, tuple[str, Child]] = {}
         self._displaced: set[str] = set()
         """The contents of the links at whose positions this execution made other calls."""
-        self._recorded_contents, self._recorded_methods = set[str](), set[str]()
+        self._recorded_methods = set[str]()
+        self._unmatched: dict[str, set[str]] = {}
+        """For the content of each recorded call, the links that the body has yet to reach."""
         self._sent_before_retry: dict[str, list[str]] = {}
         """The names of the earlier jobs and messages that no call has matched yet, by content."""
         for name in sorted(name.removeprefix(LINK) for name in rows if name.startswith(LINK)):
             if (link := self._link(name)) is not None and link.step == name:
-                self._recorded_contents.add(link.content)
+                unmatched = self._unmatched.setdefault(link.content, set())
+                is_inherited = link.child and link.generation < run.generation
+                if link.retries == run.retries and not is_inherited:
+                    unmatched.add(name)
                 if link.child:
                     self._recorded_methods.add(name.partition("#")[0])
                 elif link.retries < run.retries:
@@ -260,6 +265,8 @@ class BodyScope:
             if link.child and (link.content == content or not self._body.is_recorded(name)):
                 break
             name += "+"
+        if link is not None and link.content in self._unmatched:
+            self._unmatched[link.content].discard(name)
         if link is None or (link.content != content and link.retries == self._run.retries):
             self._check_changed(name, content, link)
         return name
@@ -269,23 +276,36 @@ class BodyScope:
         recipient = _recipient(content)
         if link is not None and (recorded := _recipient(link.content)) != recipient:
             self._suspend(f"it has called {recorded} at this point, not {recipient}")
-        elif content in (self._displaced if link is None else self._recorded_contents):
+        elif content in (self._displaced if link is None else self._unmatched):
             self._suspend(f"it has made the call {name!r} to {recipient} at another position")
         elif link is not None:
             self._displaced.add(link.content)
             self._body.warn_of_arguments(name)
 
-    def _forbid_if_displacing(self, name: str) -> None:
-        """Forbid a new child to start in the place of a recorded one.
+    def _check_position(self, name: str, content: str, *, is_child: bool) -> None:
+        """Keep a new call from starting in the place of a recorded child, or as a moved call.
 
-        The run is not suspended yet, because a recorded timeout may still cancel the call.
+        The run is not suspended yet: a recorded timeout may still cancel the call, and another task
+        may still make the recorded one.
         """
         if LINK + name in self._rows:
             return
-        for method in sorted(self._recorded_methods):
-            if (link := self._link(self._next(method)[1])) and link.retries == self._run.retries:
-                why = f"it has called {method!r} at this point, not {name!r}. {_HINT}"
-                self._body.sequencer.forbidden[name] = why
+        sequencer = self._body.sequencer
+        replaced = [
+            method
+            for method in sorted(self._recorded_methods if is_child else ())
+            if (link := self._link(self._next(method)[1])) and link.retries == self._run.retries
+        ]
+
+        def check() -> str:
+            if replaced:
+                return f"it has called {replaced[-1]!r} at this point, not {name!r}. {_HINT}"
+            if self._unmatched[content] and sequencer.scheduler.blocked() is Blocked.INSIDE:
+                return f"it has made the call {name!r} in another task. {_HINT}"
+            return ""
+
+        if replaced or self._unmatched.get(content):
+            sequencer.start_checks[name] = check
 
     def _suspend(self, why: str) -> None:
         self._body.sequencer.end(Outcome(mismatch=f"{why}. {_HINT}"))
@@ -309,7 +329,7 @@ class BodyScope:
         return await self._body.step(name, StepCall(call, is_internal=True))
 
     async def start(self, name: str, child: Child) -> str:
-        self._forbid_if_displacing(name)
+        self._check_position(name, child.content, is_child=True)
         id_ = await self._step(name, lambda step: step.start(name, child))
         self.started[id_] = name, child
         link, results = self._link(name), f"{_result_label(id_)}#"
@@ -321,7 +341,7 @@ class BodyScope:
         return id_
 
     async def call(self, name: str, child: Child) -> Any:
-        self._forbid_if_displacing(name)
+        self._check_position(name, child.content, is_child=True)
         try:
             return await self._step(name, lambda step: step.call(name, child))
         except asyncio.CancelledError:
@@ -338,6 +358,7 @@ class BodyScope:
         return await self._step(self.name(_result_label(id_), ""), result)
 
     async def put(self, name: str, content: str, change: Change, put: Put) -> str:
+        self._check_position(name, content, is_child=False)
         return await self._step(name, lambda step: step.put(name, content, change, put))
 
     async def job_result(self, id_: str, wait: Callable[[], Awaitable[Any]]) -> Any:

@@ -104,11 +104,15 @@ class LiveExecutor:
             if (value := marks.pop(name)) is None:
                 await journal.erase_step(name)
                 continue
-            await journal.keep_step(name, journal.plain_row(value))
-            if name == WARNING:
-                warning = f"run {journal.id!r}: {codec.decode_value(value)}"
-                self._activation.host.world.on_problem(warning)
+            await self.write_mark(name, value)
         self._was_suspended = self._is_preparing = False
+
+    async def write_mark(self, name: str, value: bytes) -> None:
+        """Write one of `Sequencer.marks`, and log it if it is the run's warning."""
+        await self._journal.keep_step(name, self._journal.plain_row(value))
+        if name == WARNING:
+            warning = f"run {self._journal.id!r}: {codec.decode_value(value)}"
+            self._activation.host.world.on_problem(warning)
 
     def start(self, request: Request) -> None:
         if request.kind == "cancel":

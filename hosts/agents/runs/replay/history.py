@@ -146,13 +146,13 @@ class History:
         row = self.unasked.get(self._places.get(place, ""))
         if row is not None and row.code == self._code:
             return row.seconds != 0
-        if not self._ahead:
-            return None
+        if not self._ahead and self.position > self._last:
+            return None  # no earlier execution got here
         for name in self._alike.get(("timer", "", before, 0.0), ()):
             row = self.unasked.get(name)
             if row is not None and row.code != self._code and row.asked <= self.position:
                 return None  # other code may have given this timeout another place
-        return True  # the run went on, and a deadline that had passed would have left a row
+        return True  # a deadline that had passed would have left a row before any further work
 
     def _was_clean_up(self, name: str, request: Request) -> bool:
         """Whether a `finally` block did the step for a failure that `retry()` has overcome."""

@@ -63,8 +63,8 @@ class Sequencer:
         self.outcome: asyncio.Future[Outcome] = self._loop.create_future()
         self.marks: dict[str, bytes | None] = {}
         """Rows that must be written, or with None erased, before new work starts."""
-        self.forbidden: dict[str, str] = {}
-        """Steps that suspend the run instead of starting, with the reasons."""
+        self.start_checks: dict[str, Callable[[], str]] = {}
+        """Checks before a step starts. One that returns a reason suspends the run instead."""
         self.on_first_start: Callable[[dict[str, bytes | None]], None] | None = None
         """Adds to `marks` before this execution starts any work."""
         self.final_timeout: tuple[str, set[str]] | None = None
@@ -252,9 +252,9 @@ class Sequencer:
             return self._stall(history.missing, "")
         if history.unasked and (objection := history.objection(self._new)):
             return self._stall(*objection)
-        for request in self._startable() if self.forbidden else ():
-            if request.name in self.forbidden:
-                self.end(Outcome(mismatch=self.forbidden[request.name]))
+        for request in self._startable() if self.start_checks else ():
+            if (check := self.start_checks.get(request.name)) and (reason := check()):
+                self.end(Outcome(mismatch=reason))
                 return False
         if self._executor is not None:
             self._end_stall()

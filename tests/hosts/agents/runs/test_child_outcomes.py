@@ -243,7 +243,7 @@ def test_run_check_lists_another_method_and_other_arguments(seconds):
     [
         ("undoing._children_to_undo", lambda *_: {}, failed_undo_shows),
         ("proxy_interceptor.OutcomeTracker", lambda **_: nullcontext(), error_has_unknown_outcome),
-        ("call_scopes.BodyScope._forbid_if_displacing", lambda *_: None, other_method_suspends),
+        ("call_scopes.BodyScope._check_position", lambda *_, is_child: None, other_method_suspends),
     ],
 )
 def test_an_injected_bug_is_found(monkeypatch, target, bug, scenario):

@@ -84,6 +84,52 @@ def test_other_arguments_only_give_a_warning(call):
     run_scenario(scenario())
 
 
+@pytest.mark.parametrize("call", [child, job])
+def test_a_call_that_moves_into_another_task_suspends_the_run(call):
+    async def moved(agent, worker):
+        await asyncio.gather(call(agent, "worker", "charge"), call(agent, "worker", "fee"))
+
+    async def scenario():
+        async with family(body_of(call, "charge")) as (_, host, run):
+            await pause(2)
+            HERE["body"] = moved
+            await replay(host, 1)
+            await pause(2)
+            assert (run.status, await effects(host)) == ("suspended", ["charge"])
+
+    run_scenario(scenario())
+
+
+def test_an_unfinished_child_that_moves_into_another_task_is_not_started_again():
+    async def body(agent, worker):
+        await worker.work("charge", 60)
+
+    async def moved(agent, worker):
+        await asyncio.gather(body(agent, worker))
+
+    async def scenario():
+        async with family(body) as (_, host, run):
+            await pause(2)
+            HERE["body"] = moved
+            await replay(host, 1)
+            await pause(90)
+            assert (run.status, await effects(host)) == ("suspended", ["charge"])
+
+    run_scenario(scenario())
+
+
+def test_a_run_that_ends_with_its_replay_keeps_the_warning():
+    async def scenario():
+        async with family(body_of(child, "charge")) as (_, host, run):
+            await pause(2)
+            HERE["body"] = lambda agent, _: child(agent, "worker", "other")
+            await replay(host, 1)
+            await run
+            assert "other arguments" in str((await run.timeline())["warning"])
+
+    run_scenario(scenario())
+
+
 @pytest.mark.parametrize("by_name", [False, True])
 def test_an_exactly_once_ask_is_refused_in_a_body_and_handled_once_in_a_step(by_name):
     async def body(agent, worker):
@@ -212,6 +258,11 @@ OUTLASTS = test_the_result_of_a_job_outlasts_its_queue
         ("call_scopes._recipient", lambda _: "", lambda: SUSPENDS(job, "elsewhere ship")),
         ("call_scopes.BodyScope._check_changed", nothing, lambda: SUSPENDS(tell, "ship")),
         ("call_scopes.BodyScope._suspend", nothing, lambda: SUSPENDS(child, "fraud charge ship")),
+        (
+            "call_scopes.BodyScope._check_position",
+            lambda *_, is_child: None,
+            test_an_unfinished_child_that_moves_into_another_task_is_not_started_again,
+        ),
         ("replay.body.Body.warn_of_arguments", nothing, lambda: WARNS(child)),
         ("proxy_interceptor.check_unrecorded", nothing, lambda: ASKS_ONCE(False)),
         ("call_scopes.StepScope.request_id", lambda *_: uuid.uuid4().hex, lambda: ASKS_ONCE(False)),

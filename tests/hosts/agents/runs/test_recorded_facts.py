@@ -256,6 +256,25 @@ def test_a_loop_with_a_deadline_replays_the_messages_that_it_received():
     play(scenario, 1)
 
 
+def test_a_wait_for_that_left_no_row_keeps_the_branch_of_a_started_step():
+    timeouts = iter([5, -1])
+
+    async def body(_):
+        try:
+            await asyncio.wait_for(asyncio.Lock().acquire(), next(timeouts))
+        except TimeoutError:
+            return await step("refund")
+        return await quorate.step("ship", slow_charge, "ship")
+
+    async def scenario(stage):
+        await stage.start(body, wait_s=1)
+        await stage.replay()
+        await stage.run
+        assert EFFECTS == ["ship", "ship"]
+
+    play(scenario, 1)
+
+
 def test_polling_without_time_does_not_starve_a_step():
     async def body(_):
         task = asyncio.create_task(step("slow", 0.2))
