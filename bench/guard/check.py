@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal, cast
 
-from quorate.bench.guard import tasks
+from quorate.bench.guard import celery_counts
 from quorate.bench.guard.count import count, python_version
 from quorate.bench.guard.operations import count_operations
 from quorate.bench.report.blocks import Table
@@ -59,7 +59,7 @@ class Finding:
 
 def limit_percent(name: str) -> float:
     """Return how far a metric may rise, in percent."""
-    if name.endswith(tasks.NAME):
+    if name.endswith(celery_counts.NAME):
         return TASK_LIMIT_PERCENT
     is_steps = name.startswith(("steps", "calls"))
     return STEPS_LIMIT_PERCENT if is_steps else COUNTS_LIMIT_PERCENT
@@ -149,7 +149,7 @@ def spin(steps: float) -> Callable[[], object]:
 
 def count_all(extra: Callable[[], object] | None = None) -> dict[str, float]:
     """Return every count. `extra` runs with each strong write, to inject a slowdown."""
-    return count(extra) | count_operations() | asyncio.run(tasks.count_task())
+    return count(extra) | count_operations() | asyncio.run(celery_counts.count_task())
 
 
 def main(arguments: list[str] | None = None) -> int:

@@ -23,7 +23,7 @@ DIRECT = ("ask", "eventual turn")
 OPERATIONS = (*DIRECT, "strong turn", "step", "job")
 
 
-class Size(NamedTuple):
+class ClusterSize(NamedTuple):
     """A cluster of `hosts` members, of which `learners` do not vote."""
 
     hosts: int
@@ -31,16 +31,16 @@ class Size(NamedTuple):
 
 
 RATIOS = {
-    "turn_64_vs_9": ("eventual turn", "total_cpu_us", Size(64), Size(9)),
-    "job_learners_vs_3": ("job", "leader_cpu_us", Size(27, 22), Size(3)),
-    "job_voters_vs_3": ("job", "leader_cpu_us", Size(27), Size(3)),
+    "turn_64_vs_9": ("eventual turn", "total_cpu_us", ClusterSize(64), ClusterSize(9)),
+    "job_learners_vs_3": ("job", "leader_cpu_us", ClusterSize(27, 22), ClusterSize(3)),
+    "job_voters_vs_3": ("job", "leader_cpu_us", ClusterSize(27), ClusterSize(3)),
 }
 
 
 async def ask(context: Context) -> None:
     """Measure every operation in the clusters of the plan."""
     plan = context.plan
-    sizes = [*map(Size, plan.simulated_hosts), Size(*plan.simulated_with_learners)]
+    sizes = [*map(ClusterSize, plan.simulated_hosts), ClusterSize(*plan.simulated_with_learners)]
     context.figures["commit_wait_ms"] = {"value": await simulate(context, "commit_wait_ms")}
     async with AsyncExitStack() as stack:
         children = {size: await stack.enter_async_context(_simulation(context)) for size in sizes}
@@ -58,7 +58,9 @@ async def ask(context: Context) -> None:
             context.say(f"scaling: {operation} measured")
 
 
-def _record(context: Context, operation: str, bursts: dict[Size, list[dict[str, float]]]) -> None:
+def _record(
+    context: Context, operation: str, bursts: dict[ClusterSize, list[dict[str, float]]]
+) -> None:
     for size, each in bursts.items():
         means = {field: fmean(burst[field] for burst in each) for field in each[0]}
         row = {"operation": operation, **size._asdict(), **means}

@@ -10,7 +10,7 @@ from typing import Any
 from quorate.bench.simulated import costs
 from quorate.chaos.process.worker import Handler, serve
 
-BURSTS = costs.Bursts()
+BURSTS = costs.BurstRunner()
 MEASUREMENTS: tuple[Callable[..., Any], ...] = (
     *(BURSTS.start, BURSTS.prepare, BURSTS.burst),
     *(costs.idle_leader_percent, costs.commands_per_job, costs.commit_wait_ms),

@@ -47,7 +47,7 @@ def _idle_per_s(cluster: MeteredCluster, seconds: float) -> dict[str, Usage]:
     return {host: Usage(*(total / seconds for total in used[host])) for host in used}
 
 
-class Bursts:
+class BurstRunner:
     """One cluster's side of a paired comparison.
 
     Virtual time stands still between two bursts, so together they are one continuous load.

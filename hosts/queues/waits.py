@@ -31,7 +31,7 @@ NEXT_WAITERS: Final = 8
 """The hosts of this many waiters at the front of a list ask to hear of each commit at once."""
 
 
-class HostJobs(Protocol):
+class JobService(Protocol):
     """The parts of `Jobs` that `Waits` uses."""
 
     @property
@@ -55,7 +55,7 @@ class _Turn:
 class Waits:
     """The waiting callers of one host. `is_up` says whether it can reach another host."""
 
-    def __init__(self, group: Group, jobs: HostJobs, is_up: Callable[[str], bool]) -> None:
+    def __init__(self, group: Group, jobs: JobService, is_up: Callable[[str], bool]) -> None:
         self._group, self._jobs, self._is_up = group, jobs, is_up
         self._ends: dict[tuple[str, str], list[asyncio.Future[None]]] = {}
         self._turns: dict[str, dict[_Turn, None]] = {}

@@ -10,7 +10,7 @@ import quorate
 from quorate.bench.guard import check as guard
 from quorate.bench.guard.operations import OPERATIONS, SHAPES
 from quorate.bench.simulated.cluster import metered_cluster
-from quorate.bench.simulated.costs import Bursts, commands_per_job, commit_wait_ms
+from quorate.bench.simulated.costs import BurstRunner, commands_per_job, commit_wait_ms
 from quorate.bench.simulated.loads import Subject, perform, start_agents
 
 
@@ -57,7 +57,7 @@ def test_the_commands_of_a_job_are_the_same_in_every_run() -> None:
 
 
 def test_learners_join_and_apply_every_job() -> None:
-    with closing(Bursts()) as bursts:
+    with closing(BurstRunner()) as bursts:
         bursts.start(hosts=3, learners=2)
         bursts.prepare("job", bursts=2)
         first, last = bursts.burst(), bursts.burst()
