@@ -30,7 +30,7 @@ QUICK := $(addprefix tests/,core/machine/test_commands.py core/machine/test_lock
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs mermaid screenshot test test-quick test-python test-live test-computed check check-types check-rules soak bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs mermaid screenshot test test-quick test-python test-frameworks test-live test-computed check check-types check-rules soak bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -61,6 +61,9 @@ test-quick: $(READY) ## a sample of every layer, in under two minutes
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 test-python: ## run the whole suite on another Python: make test-python PYTHON=/path/to/python3.14
 	@$(MAKE) --no-print-directory test PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
+
+test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run them on quorate (needs redis-server)
+	$(PY) -m tests.suites
 
 test-live: $(READY)
 	$(PY) -m pytest $(CLOCK); clock=$$?; \

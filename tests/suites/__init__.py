@@ -1,0 +1,1 @@
+"""Runs the test suites of Celery and LangGraph on quorate: `make test-frameworks`."""
