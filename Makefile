@@ -17,14 +17,14 @@ LAYERS := core hosts consistency chaos bench
 MEASURED := tests/live/test_agents.py
 CLOCK := $(addprefix tests/,hosts/admin hosts/host core/wire)
 WHOLE := $(addprefix tests/,live/test_chaos_runs.py live/test_kill.py live/test_store_kill.py live/test_command.py \
-	chaos/report/test_browser.py bench live hosts/cli hosts/client chaos/demo chaos/live/lab \
+	chaos/report/test_browser.py bench live hosts/cli hosts/client chaos/demo chaos/live/cluster \
 	hosts/operate readme hosts/sync chaos/live/toxiproxy)
 # A few fast files from each layer, from core upwards. Together they must stay under two minutes.
 QUICK := $(addprefix tests/,core/machine/test_commands.py core/machine/test_locks.py core/raft/test_journal.py \
 	core/storage/test_engine_contract.py core/wire/test_frames.py core/wire/test_handshake.py core/group/test_reads.py \
 	consistency/crdt/test_by_hand.py consistency/store/test_api.py consistency/check/test_known.py \
 	hosts/host/test_api.py hosts/agents/test_calls.py hosts/agents/runs/test_runs.py hosts/queues/test_queues.py \
-	hosts/topics/test_watches.py hosts/admin/test_kv.py hosts/cli/test_ask.py hosts/client/test_same.py hosts/sync/test_calls.py \
+	hosts/topics/test_watches.py hosts/admin/test_kv.py hosts/cli/test_dispatch.py hosts/client/test_same.py hosts/sync/test_calls.py \
 	chaos/virtual/test_loop.py chaos/virtual/test_agent_scenarios.py chaos/workloads/test_checked.py bench/test_histogram.py \
 	released/test_opens.py tidy/test_tidy.py readme/test_docstrings.py readme/test_links.py)
 BY_ONE := --dist load --maxschedchunk 1
@@ -80,7 +80,7 @@ check: $(READY) ## lint, format, strict types, layer rules, the documentation si
 # The modules that call the operating system are also checked against the API of macOS.
 SYSTEM_CODE := $(addprefix quorate/,core/platform.py core/clock.py core/forks.py \
 	core/storage/folder.py core/storage/redo_files.py core/wire/accept.py core/wire/dial.py \
-	hosts/admin/listener.py hosts/agents/placement/probe.py hosts/backup/saving.py hosts/queues/sigterm.py)
+	hosts/admin/listener.py hosts/agents/placement/probe.py hosts/backup/atomic_save.py hosts/queues/sigterm.py)
 check-types:
 	$(PY) -m basedpyright
 	$(PY) -m basedpyright --pythonplatform Darwin $(SYSTEM_CODE)
@@ -111,7 +111,7 @@ soak: $(READY) ## add the long tests: tests/slow.txt, 500 kill -9 crashes, more 
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-computed
 	$(PY) -m tests.hosts.admin.fuzz
 	$(PY) -m quorate chaos suite --seconds 20 --jobs 3 --page chaos/RESULTS.md
-	$(PY) -m quorate.chaos.live.running.storm
+	$(PY) -m quorate.chaos.live.runner.storm
 	$(PY) -m quorate.chaos.virtual.endurance --minutes 60
 	$(PY) -m tests.live.churn --minutes 20
 

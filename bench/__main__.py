@@ -14,8 +14,8 @@ import sys
 from pathlib import Path
 
 from quorate.bench import estimate, plots, results_file, tradeoffs
+from quorate.bench.cases import QUESTIONS, TOGETHER, about_agents, measures, op_of
 from quorate.bench.plan import FULL, QUICK, Plan
-from quorate.bench.questions import QUESTIONS, TOGETHER, about_agents, measures, op_of
 from quorate.bench.report.blocks import as_text
 from quorate.bench.report.compare import compare
 from quorate.bench.report.document import report

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from quorate.bench.cases import about_agents, op_of
 from quorate.bench.plan import Plan
-from quorate.bench.questions import about_agents, op_of
 from quorate.bench.systems import AGENT_SYSTEMS
 
 START_S = 3.0

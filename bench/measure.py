@@ -11,8 +11,8 @@ from functools import partial
 from typing import Any
 
 from quorate.bench import results_file
+from quorate.bench.cases import QUESTIONS, tradeoffs
 from quorate.bench.plan import PUBLISHED
-from quorate.bench.questions import QUESTIONS, tradeoffs
 from quorate.bench.report.blocks import as_text
 from quorate.bench.report.document import report
 from quorate.bench.report.publish import BENCHMARKS, RESULT

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorate.bench import plots, results_file
+from quorate.bench.cases.tradeoffs import Settings, ask
 from quorate.bench.plan import FULL
-from quorate.bench.questions.tradeoffs import Settings, ask
 from quorate.bench.report import tradeoffs as report
 from quorate.bench.report.blocks import as_text
 from quorate.bench.report.document import was_busy

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.running.options import RunResult
+    from quorate.chaos.live.runner.options import RunResult
 
 
 async def run(**options: Any) -> RunResult:
     """Run one chaos test against real host processes behind Toxiproxy.
 
     Args:
-        **options: The fields of `quorate.chaos.live.running.options.RunOptions`, such as
+        **options: The fields of `quorate.chaos.live.runner.options.RunOptions`, such as
             `workload`, `nemesis`, `hosts`, `seconds` and `seed`. The extra option `say` is a
             function that receives each progress line.
 
@@ -32,9 +32,9 @@ async def run(**options: Any) -> RunResult:
             assert result.verdict == "held", result.text()
         ```
     """
-    from quorate.chaos.live.running.options import RunOptions
-    from quorate.chaos.live.running.progress import quiet
-    from quorate.chaos.live.running.runner import run as run_one
+    from quorate.chaos.live.runner.options import RunOptions
+    from quorate.chaos.live.runner.progress import quiet
+    from quorate.chaos.live.runner.runner import run as run_one
 
     say = options.pop("say", quiet)
     return await run_one(RunOptions(**options), say)

@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.cluster import LabCluster
-    from quorate.chaos.live.running.runner import Run
+    from quorate.chaos.live.cluster.cluster import LabCluster
+    from quorate.chaos.live.runner.runner import Run
     from quorate.consistency.check.history import History
     from quorate.consistency.check.verdict import Verdict
 
@@ -169,7 +169,7 @@ class ChaosCluster:
         Raises:
             UsageError: A host is unknown or in two groups, or all hosts are in one group.
         """
-        from quorate.chaos.live.lab.links import Condition
+        from quorate.chaos.live.cluster.links import Condition
         from quorate.core.errors import UsageError
 
         sides = [[group] if isinstance(group, str) else list(group) for group in groups]
@@ -192,7 +192,7 @@ class ChaosCluster:
         Raises:
             UsageError: There is no such link.
         """
-        from quorate.chaos.live.lab.links import Condition
+        from quorate.chaos.live.cluster.links import Condition
 
         await self.lab.links.apply({(sender, receiver): Condition("black_hole")})
 
@@ -207,7 +207,7 @@ class ChaosCluster:
         Raises:
             UsageError: There is no such link, or `ms` is below 1.
         """
-        from quorate.chaos.live.lab.links import Condition
+        from quorate.chaos.live.cluster.links import Condition
         from quorate.core.errors import UsageError
 
         if not ms >= 1:
@@ -330,7 +330,7 @@ class ChaosHistory:
             One verdict per checker. If `Workload.check` raises an exception, the verdict is
             `unknown`.
         """
-        from quorate.chaos.live.running.verdicts import ask
+        from quorate.chaos.live.runner.verdicts import ask
 
         return ask(self._run.workload.check, self.so_far())
 
@@ -372,8 +372,8 @@ class ChaosHistory:
 
 @pytest.fixture
 def _chaos_run(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Any]:
-    from quorate.chaos.live.running.manual import ManualRun
-    from quorate.chaos.live.running.options import RunOptions
+    from quorate.chaos.live.runner.manual import ManualRun
+    from quorate.chaos.live.runner.options import RunOptions
 
     test: Any = request.node
     marker = test.get_closest_marker("chaos")

@@ -23,7 +23,8 @@ import cbor2
 
 from quorate.core.clock import fresh_random  # tidy-ok: the mark that tells leftover bytes
 from quorate.core.errors import Unreadable, UsageError  # tidy-ok: errors lie below everything
-from quorate.core.fitting import (  # tidy-ok: the half of this file that needs no cbor2
+from quorate.core.typed import as_plain  # tidy-ok: the half of this file that needs no cbor2
+from quorate.core.value_checks import (  # tidy-ok: the half of this file that needs no cbor2
     INT_BITS_MAX,
     READ_DEPTH_MAX,
     SCALARS,
@@ -32,7 +33,6 @@ from quorate.core.fitting import (  # tidy-ok: the half of this file that needs 
     fits,
     is_odd_time,
 )
-from quorate.core.typed import as_plain  # tidy-ok: the half of this file that needs no cbor2
 
 WRAP_BYTES_MAX: Final = 64 * 1024
 

@@ -18,7 +18,7 @@ from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.traceparent import Parent, read_parent, read_state
 
 if TYPE_CHECKING:
-    from quorate.core.spans import Span
+    from quorate.core.otel import Span
 
 Carried = dict[str, Any] | None
 """Captured context. c: correlation ID, t: traceparent, s: tracestate, v: encoded variables."""
@@ -120,9 +120,9 @@ def checked_id() -> str:
 def trace() -> tuple[str, str]:
     """Return the current task's (traceparent, tracestate), which are empty outside a trace."""
     if _has_spans():
-        from quorate.core import spans
+        from quorate.core import otel
 
-        if (found := spans.current()) is not None:
+        if (found := otel.current()) is not None:
             return str(found[0]), read_state(found[1])
     passing = _passing.get() or {}
     return passing.get("t", ""), passing.get("s", "")
@@ -198,7 +198,7 @@ def handling(
     span = failure = None
     try:
         if _has_spans():
-            from quorate.core.spans import Span
+            from quorate.core.otel import Span
 
             named = {"quorate.correlation_id": id_} if id_ else {}
             span = Span(parent, state, what, kind, about() | named)
@@ -241,9 +241,9 @@ def clear() -> None:
     for variable, default in _variables.values():
         variable.set(default)
     if _has_spans():
-        from quorate.core import spans
+        from quorate.core import otel
 
-        spans.clear()
+        otel.clear()
 
 
 # --- HTTP -----------------------------------------------------------------------------------------

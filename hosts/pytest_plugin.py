@@ -25,11 +25,11 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 import pytest
 
 from quorate.core.errors import UsageError
-from quorate.hosts.host_programs import HostPrograms, StartHook
+from quorate.hosts.testing.cluster_programs import HostPrograms, StartHook
 
 if TYPE_CHECKING:
-    from quorate.hosts.cluster import Cluster
     from quorate.hosts.host import Host
+    from quorate.hosts.testing.cluster import Cluster
 
 T = TypeVar("T")
 Test = Callable[..., Coroutine[Any, Any, None]]
@@ -70,7 +70,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     test = pyfuncitem.obj
     if FIXTURE not in pyfuncitem.fixturenames or not inspect.iscoroutinefunction(test):
         return None
-    from quorate.core.typed.scopes import call_signature
+    from quorate.core.typed.type_hints import call_signature
 
     names = call_signature(test).parameters
     arguments = {name: value for name, value in pyfuncitem.funcargs.items() if name in names}
@@ -272,6 +272,6 @@ def _open(count: int, settings: dict[str, Any], request: pytest.FixtureRequest) 
         settings.pop("seeds", None)
         make: Callable[..., RunningCluster] = request.getfixturevalue("_quorate_virtual")
         return make(count, settings, seed=getattr(request, "param", settings.pop("seed", 0)))
-    from quorate.hosts.cluster import Cluster
+    from quorate.hosts.testing.cluster import Cluster
 
     return RunningCluster(asyncio.new_event_loop(), Cluster.local(count, **settings))

@@ -16,13 +16,13 @@ from quorate.core import aliases as _aliases
 from quorate.core.version import VERSION as __version__
 
 if TYPE_CHECKING:
+    from quorate.consistency.cache.cached import Cache
+    from quorate.consistency.cache.records import ComputationFailed
     from quorate.consistency.events.event import VersionConflict
     from quorate.consistency.events.log import EventLog
-    from quorate.consistency.layers.cached import Cache
-    from quorate.consistency.layers.records import ComputationFailed
     from quorate.consistency.store.conflicts import ConflictEntry
     from quorate.consistency.store.levels import Bounded, bounded
-    from quorate.consistency.store.merging import semantic_merge
+    from quorate.consistency.store.merge_functions import semantic_merge
     from quorate.consistency.store.receipts import Entry, StoreReceipt, Version
     from quorate.consistency.store.session import Session
     from quorate.consistency.store.store import Store
@@ -87,13 +87,13 @@ if TYPE_CHECKING:
     )
     from quorate.core.group.barriers import Barrier
     from quorate.core.group.elections import Election, Leader, Leadership
-    from quorate.core.group.followed import Followed
     from quorate.core.group.guards.breaker import Breaker
     from quorate.core.group.guards.limit import Budget, Limit
     from quorate.core.group.holders import Holder
     from quorate.core.group.kv import KV, Deleted, Receipt, Record, TxnResult
     from quorate.core.group.leases import Lease
     from quorate.core.group.locks import Lock
+    from quorate.core.group.mirror import Followed
     from quorate.core.group.registry import Name, Registry
     from quorate.core.group.sequences import Numbers
     from quorate.core.group.txn import (
@@ -113,38 +113,38 @@ if TYPE_CHECKING:
         version,
     )
     from quorate.core.group.watch import Event, Watch
-    from quorate.core.pages import Page, Pages
+    from quorate.core.pagination import Page, Pages
     from quorate.core.retry import Retry
     from quorate.core.tracing import carry, correlation_id, trace_headers, traced
     from quorate.hosts.agents.api.agent import Agent
     from quorate.hosts.agents.api.pool import Pool
     from quorate.hosts.agents.api.supervisor import Child, Supervisor
     from quorate.hosts.agents.directory.directory import Location
-    from quorate.hosts.agents.runs.following import Progress
     from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.agents.runs.schedules import Schedule
     from quorate.hosts.agents.runs.steps import continue_as_new, emit, patched, receive, sleep, step
+    from quorate.hosts.agents.runs.watch import Progress
     from quorate.hosts.backup.info import BackupInfo, Recovery
-    from quorate.hosts.backup.recovering import recover
+    from quorate.hosts.backup.recover import recover
     from quorate.hosts.backup.restoring import restore
-    from quorate.hosts.client.connected import connect
+    from quorate.hosts.client.client import connect
     from quorate.hosts.client.interface import Client
-    from quorate.hosts.cluster import Cluster
     from quorate.hosts.health.answer import Health, Problem
     from quorate.hosts.host import Host, host_of
     from quorate.hosts.model.blocking import blocking
     from quorate.hosts.model.durable import TakenBack, durable, request_id
+    from quorate.hosts.model.former_names import former_names
     from quorate.hosts.model.hooks import options, shared
-    from quorate.hosts.model.published import Message, on
-    from quorate.hosts.model.renaming import former_names
     from quorate.hosts.model.timing import Goal, within
-    from quorate.hosts.program import run
+    from quorate.hosts.model.topic_messages import Message, on
+    from quorate.hosts.queues.handler_runner import Stage
     from quorate.hosts.queues.job import Job
     from quorate.hosts.queues.queue import Queue
-    from quorate.hosts.queues.working import Stage
+    from quorate.hosts.run_main import run
     from quorate.hosts.settings.config import Settings, TlsFiles
     from quorate.hosts.settings.keywords import HostSettings
+    from quorate.hosts.testing.cluster import Cluster
     from quorate.hosts.topics.dead_letters import FailedMessage
     from quorate.hosts.topics.topic import Topic, TopicWatch
 
@@ -153,11 +153,11 @@ _aliases.install()
 _HOMES = {
     "quorate.consistency.events.event": ("VersionConflict",),
     "quorate.consistency.events.log": ("EventLog",),
-    "quorate.consistency.layers.cached": ("Cache",),
-    "quorate.consistency.layers.records": ("ComputationFailed",),
+    "quorate.consistency.cache.cached": ("Cache",),
+    "quorate.consistency.cache.records": ("ComputationFailed",),
     "quorate.consistency.store.conflicts": ("ConflictEntry",),
     "quorate.consistency.store.levels": ("Bounded", "bounded"),
-    "quorate.consistency.store.merging": ("semantic_merge",),
+    "quorate.consistency.store.merge_functions": ("semantic_merge",),
     "quorate.consistency.store.receipts": ("Entry", "StoreReceipt", "Version"),
     "quorate.consistency.store.session": ("Session",),
     "quorate.consistency.store.store": ("Store",),
@@ -247,7 +247,7 @@ _HOMES = {
         "version",
     ),
     "quorate.core.group.watch": ("Event", "Watch"),
-    "quorate.core.pages": ("Page", "Pages"),
+    "quorate.core.pagination": ("Page", "Pages"),
     "quorate.core.retry": ("Retry",),
     "quorate.core.tracing": ("carry", "correlation_id", "trace_headers", "traced"),
     "quorate.hosts.model.timing": ("Goal", "within"),
@@ -255,19 +255,19 @@ _HOMES = {
     "quorate.hosts.agents.directory.directory": ("Location",),
     "quorate.hosts.model.durable": ("TakenBack", "durable", "request_id"),
     "quorate.hosts.model.hooks": ("options", "shared"),
-    "quorate.hosts.model.renaming": ("former_names",),
-    "quorate.hosts.model.published": ("Message", "on"),
+    "quorate.hosts.model.former_names": ("former_names",),
+    "quorate.hosts.model.topic_messages": ("Message", "on"),
     "quorate.hosts.topics.dead_letters": ("FailedMessage",),
     "quorate.hosts.topics.topic": ("Topic", "TopicWatch"),
     "quorate.hosts.agents.runs.run": ("Run",),
-    "quorate.hosts.agents.runs.following": ("Progress",),
+    "quorate.hosts.agents.runs.watch": ("Progress",),
     "quorate.hosts.agents.runs.schedules": ("Schedule",),
     "quorate.hosts.queues.queue": ("Queue",),
     "quorate.hosts.queues.job": ("Job",),
-    "quorate.hosts.queues.working": ("Stage",),
+    "quorate.hosts.queues.handler_runner": ("Stage",),
     "quorate.hosts.agents.api.pool": ("Pool",),
     "quorate.hosts.agents.api.supervisor": ("Child", "Supervisor"),
-    "quorate.core.group.followed": ("Followed",),
+    "quorate.core.group.mirror": ("Followed",),
     "quorate.hosts.settings.keywords": ("HostSettings",),
     "quorate.hosts.agents.runs.runs": ("Runs",),
     "quorate.hosts.agents.runs.steps": (
@@ -276,15 +276,15 @@ _HOMES = {
     ),
     "quorate.hosts.model.blocking": ("blocking",),
     "quorate.hosts.backup.info": ("BackupInfo", "Recovery"),
-    "quorate.hosts.backup.recovering": ("recover",),
+    "quorate.hosts.backup.recover": ("recover",),
     "quorate.hosts.backup.restoring": ("restore",),
-    "quorate.hosts.client.connected": ("connect",),
+    "quorate.hosts.client.client": ("connect",),
     "quorate.hosts.client.interface": ("Client",),
-    "quorate.hosts.cluster": ("Cluster",),
+    "quorate.hosts.testing.cluster": ("Cluster",),
     "quorate.hosts.settings.config": ("Settings", "TlsFiles"),
     "quorate.hosts.health.answer": ("Health", "Problem"),
     "quorate.hosts.host": ("Host", "host_of"),
-    "quorate.hosts.program": ("run",),
+    "quorate.hosts.run_main": ("run",),
 }
 _HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
 

@@ -20,14 +20,14 @@ from typing import (
     overload,
 )
 
+from quorate.consistency.cache.cache_commands import Applied
+from quorate.consistency.cache.options import CacheOptions
+from quorate.consistency.cache.options import Level as Level_
 from quorate.consistency.events.event import Event as Event_
 from quorate.consistency.events.event import Version
 from quorate.consistency.events.folds import FoldFunction
 from quorate.consistency.events.log import AppendReceipt, Place
 from quorate.consistency.events.log import Level as Level__
-from quorate.consistency.layers.flights import Applied
-from quorate.consistency.layers.options import CacheOptions
-from quorate.consistency.layers.options import Level as Level_
 from quorate.consistency.store.conflicts import ConflictEntry
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.keyspace import Among
@@ -37,39 +37,39 @@ from quorate.consistency.store.receipts import Receipt as Receipt_
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import QuorateError
 from quorate.core.group.elections import Leader
-from quorate.core.group.followed import Followed
 from quorate.core.group.guards.breaker import Failures
 from quorate.core.group.guards.circuit import State as State_
 from quorate.core.group.holders import Holder
+from quorate.core.group.idempotency import Change
 from quorate.core.group.kv import Level
-from quorate.core.group.kv_answers import Deleted, Receipt, Record, TxnResult
-from quorate.core.group.lease_hold import Leased
-from quorate.core.group.lines import Kind
-from quorate.core.group.once import Change
+from quorate.core.group.kv_results import Deleted, Receipt, Record, TxnResult
+from quorate.core.group.lease_validity import Leased
+from quorate.core.group.mirror import Followed
 from quorate.core.group.registry import Name
 from quorate.core.group.txn import Else, If, Then
+from quorate.core.group.wait_queue import Kind
 from quorate.core.group.watch import Event
 from quorate.core.machine.commands import Policy
-from quorate.core.pages import Page
+from quorate.core.pagination import Page
 from quorate.core.raft.members import Member
 from quorate.core.retry import Retry
 from quorate.core.typed import V
 from quorate.hosts.agents.api.agents import A, C, Start
-from quorate.hosts.agents.api.pages import AgentInfo
+from quorate.hosts.agents.api.listing import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
-from quorate.hosts.agents.runs.following import Progress
 from quorate.hosts.agents.runs.listing import Order
 from quorate.hosts.agents.runs.schedules import Schedule
+from quorate.hosts.agents.runs.watch import Progress
 from quorate.hosts.backup.info import BackupInfo
 from quorate.hosts.health.answer import Health
 from quorate.hosts.host import State
 from quorate.hosts.membership.members import Role
-from quorate.hosts.model.published import Message
+from quorate.hosts.model.topic_messages import Message
 from quorate.hosts.partition.partition import Stores
 from quorate.hosts.partition.reconciliation import Reconciliation
 from quorate.hosts.partition.view import PartitionEvent, PartitionStatus
+from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.queue import QueueOptions
-from quorate.hosts.queues.working import Stage
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.settings.keywords import CacheKeywords, HostSettings
 from quorate.hosts.topics.dead_letters import FailedMessage

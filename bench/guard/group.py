@@ -20,15 +20,15 @@ from quorate.core import codec
 from quorate.core.clock import Scheduler
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV
-from quorate.core.group.own_loop import OwnLoop
+from quorate.core.group.loop_guard import OwnLoop
 from quorate.core.machine.store import TABLES as STATE_TABLES
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.hooks import Hooks
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.journal_records import TABLES as LOG_TABLES
 from quorate.core.raft.members import Configuration, Member
-from quorate.core.raft.replicated import MachineState
 from quorate.core.raft.state import Results
+from quorate.core.raft.state_adapter import MachineState
 from quorate.core.wire.frames import FROM_DIALLER, Decoder, Kind, frame
 from quorate.core.wire.limits import WireLimits
 

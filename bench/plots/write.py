@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from matplotlib.figure import Figure
 
-from quorate.bench.plots import pictures, style, tradeoff
+from quorate.bench.plots import load_plots, style, tradeoff
 from quorate.bench.plots.page import Shown, page
 from quorate.bench.report.blocks import Block, Heading, Prose, as_markdown
 from quorate.bench.report.document import report
@@ -31,18 +31,18 @@ class Picture(NamedTuple):
 
 PICTURES = (
     Picture("tradeoff", "What each guarantee costs", tradeoff.picture, "tradeoffs"),
-    Picture("delays", "With a delay on every link", pictures.delays, "delays"),
-    Picture("partition", "During a network partition", pictures.partition, "partition"),
-    Picture("staleness", "How stale reads are", pictures.staleness, "staleness"),
-    Picture("paced", "At a fixed rate", pictures.paced, "paced"),
-    Picture("overload", "Under overload", pictures.overload, "overload"),
-    Picture("growth", "Cost by number of items", pictures.growth, "growth"),
-    Picture("hosts", "Strong writes by number of hosts", pictures.hosts, "growth"),
-    Picture("sizes", "Cost by value size", pictures.sizes, "sizes"),
+    Picture("delays", "With a delay on every link", load_plots.delays, "delays"),
+    Picture("partition", "During a network partition", load_plots.partition, "partition"),
+    Picture("staleness", "How stale reads are", load_plots.staleness, "staleness"),
+    Picture("paced", "At a fixed rate", load_plots.paced, "paced"),
+    Picture("overload", "Under overload", load_plots.overload, "overload"),
+    Picture("growth", "Cost by number of items", load_plots.growth, "growth"),
+    Picture("hosts", "Strong writes by number of hosts", load_plots.hosts, "growth"),
+    Picture("sizes", "Cost by value size", load_plots.sizes, "sizes"),
     Picture(
         "times",
         "Recovery and move times",
-        pictures.times,
+        load_plots.times,
         "failover, transfer, heal, agents_moves",
     ),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.bench.questions.langgraph import CASES
+from quorate.bench.cases.langgraph import CASES
 from quorate.bench.report.blocks import Block, Row, Table
 from quorate.bench.report.columns import number, whole
 from quorate.bench.report.headline import latency, rate

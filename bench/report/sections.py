@@ -6,9 +6,9 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from quorate.bench.questions.agents_delivery import OPS
-from quorate.bench.questions.agents_runs import MANY, ONE, WRITE
-from quorate.bench.questions.topics import IN_FLIGHT
+from quorate.bench.cases.agents_delivery import OPS
+from quorate.bench.cases.agents_runs import MANY, ONE, WRITE
+from quorate.bench.cases.topics import IN_FLIGHT
 from quorate.bench.report import adapters, tradeoffs
 from quorate.bench.report.blocks import Block, Column, Heading, Lines, Row, Table
 from quorate.bench.report.columns import (

@@ -13,7 +13,7 @@ from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems.processes import HOSTS
 from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.workers.usage import cpu_s
-from quorate.chaos.live.lab.relay import RelayLinks
+from quorate.chaos.live.cluster.relay import RelayLinks
 from quorate.chaos.process.errors import ChildFailed
 
 COVER_WITHIN_S = 60.0

@@ -13,7 +13,7 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from quorate.bench.questions import agents_calls, agents_delivery, agents_state
+from quorate.bench.cases import agents_calls, agents_delivery, agents_state
 from quorate.bench.systems import AgentGroup
 from quorate.bench.tools.profiler import report, running, sample, window
 

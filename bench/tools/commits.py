@@ -17,8 +17,8 @@ from functools import partial
 from pathlib import Path
 
 from quorate.bench import paired
+from quorate.bench.cases import headline
 from quorate.bench.plan import FULL
-from quorate.bench.questions import headline
 from quorate.bench.report.blocks import Table
 from quorate.bench.report.targets import Target
 from quorate.chaos.process.child import Child
@@ -96,7 +96,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--only", action="append", choices=[*STEPS, *LOADS], help="by default, both kinds of step"
     )
-    parser.add_argument("--pairs", type=int, default=30, help="bursts of each version (30)")
+    parser.add_argument("--pairs", "--runs", type=int, default=30, help="bursts per version (30)")
+    parser.add_argument("--processes", type=int, help=argparse.SUPPRESS)  # released in `step_cost`
     parser.add_argument("--limit", type=float, default=1.15, help="the highest good ratio (1.15)")
     args = parser.parse_args(argv)
     if args.pairs < 2:

@@ -12,7 +12,7 @@ import argparse
 import asyncio
 from typing import Any
 
-from quorate.bench.questions.levels import KEYS, VALUE_BYTES
+from quorate.bench.cases.levels import KEYS, VALUE_BYTES
 from quorate.bench.systems.store_group import StoreGroup
 from quorate.bench.tools.profiler import report, running, sample, window
 

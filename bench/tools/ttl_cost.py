@@ -12,7 +12,7 @@ import time
 from statistics import median
 
 from quorate.core.group.kv import KV
-from quorate.hosts.cluster import Cluster
+from quorate.hosts.testing.cluster import Cluster
 
 WRITERS = (1, 64)
 TTL_S = 3600

@@ -24,10 +24,10 @@ from quorate.consistency.store import handles
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.invocation import Invocation
-from quorate.hosts.agents.runs.doing import Job, StepWork
 from quorate.hosts.agents.runs.replay.body import Body
+from quorate.hosts.agents.runs.step_runner import Job, StepWork
 from quorate.hosts.agents.state.agent_state import AgentState
-from quorate.hosts.queues.working import Worker
+from quorate.hosts.queues.handler_runner import Worker
 
 Role = Literal["start", "ask", "state", "write", "work", "other"]
 """Starting or calling an agent, accessing state, a write that is not strong, a job or a step."""

@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from quorate.chaos.application.aiming import AIMED, EARLY, OPENING, Aimed, Aimer
 from quorate.chaos.application.calls import Call, Role, observing
+from quorate.chaos.application.targeted_faults import AIMED, EARLY, OPENING, Aimed, Aimer
 from quorate.chaos.application.timeline import Timeline
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import FAULTS, KILLS, PER_S, PLAN_S, VirtualCluster

@@ -173,7 +173,7 @@ def _result(item: pytest.Item, run: VirtualRun, error: BaseException | None) -> 
 
 def _identity(run: VirtualRun, error: BaseException) -> str:
     """Identify a failure by its class and the application's lines that it passed through."""
-    from quorate.chaos.virtual.reduce import kind_of
+    from quorate.chaos.virtual.shrink import kind_of
 
     tools = ("quorate", "asyncio", "_pytest", "pluggy", "contextlib")
     lines = [

@@ -21,7 +21,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.chaos.virtual.reduce import fewest
+from quorate.chaos.virtual.shrink import fewest
 
 REPLAYS_MAX = 30
 TEARDOWN_S = 30.0

@@ -7,7 +7,7 @@ import json
 from functools import partial
 from typing import Any
 
-from quorate.chaos.live.running.options import EXIT_CODES, RunOptions
+from quorate.chaos.live.runner.options import EXIT_CODES, RunOptions
 from quorate.core.errors import UsageError
 from quorate.hosts.cli.parser import Parser
 

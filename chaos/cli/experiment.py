@@ -14,11 +14,11 @@ from pathlib import Path
 from quorate.chaos.experiment.examples import copy_example, examples
 from quorate.chaos.experiment.live import run_live
 from quorate.chaos.experiment.load import SEED_BITS_MAX, load
-from quorate.chaos.experiment.phrases import integer
+from quorate.chaos.experiment.parse_values import integer
 from quorate.chaos.experiment.source import ExperimentError
 from quorate.chaos.experiment.virtual import run_virtual
-from quorate.chaos.live.running.options import RunResult
-from quorate.chaos.live.running.progress import Say
+from quorate.chaos.live.runner.options import RunResult
+from quorate.chaos.live.runner.progress import Say
 from quorate.core.errors import UsageError
 from quorate.hosts.cli.loop import run as run_loop
 

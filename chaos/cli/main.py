@@ -16,13 +16,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from quorate.chaos.cli import arguments, by_hand
-from quorate.chaos.live.running.apart import run_apart
-from quorate.chaos.live.running.ending import body_of
-from quorate.chaos.live.running.options import RunOptions, RunResult
-from quorate.chaos.live.running.progress import Say
-from quorate.chaos.live.running.runner import Run
-from quorate.chaos.live.running.suite import MIXES, Suite, cells
+from quorate.chaos.cli import arguments, manual
+from quorate.chaos.live.runner.child_run import run_apart
+from quorate.chaos.live.runner.options import RunOptions, RunResult
+from quorate.chaos.live.runner.output_files import body_of
+from quorate.chaos.live.runner.progress import Say
+from quorate.chaos.live.runner.runner import Run
+from quorate.chaos.live.runner.suite import MIXES, Suite, cells
 from quorate.chaos.workloads.catalogue import WORKLOADS, workload_of
 from quorate.core.errors import QuorateError, UsageError
 from quorate.hosts.cli.loop import run as run_loop
@@ -84,13 +84,13 @@ async def _command(args: argparse.Namespace, argv: list[str]) -> int:
     if args.command == "list":
         return _list()
     if args.command == "up":
-        return await by_hand.up(args.hosts, args.folder, say)
+        return await manual.up(args.hosts, args.folder, say)
     if args.command == "partition":
-        return await by_hand.partition(
+        return await manual.partition(
             args.folder, arguments.across(arguments.groups_of(args.groups)), say
         )
     if args.command == "heal":
-        return await by_hand.heal(args.folder, say)
+        return await manual.heal(args.folder, say)
     if args.command == "serve":
         from quorate.chaos.report.serve import serve
 

@@ -178,7 +178,7 @@ class ControlHost:
         }
 
     def look(self) -> dict[str, Any]:
-        """Return counters in the format of `quorate.chaos.live.lab.host_faults.look`.
+        """Return counters in the format of `quorate.chaos.live.cluster.host_faults.look`.
 
         Byte counts are estimates, and unavailable counters are zero.
         """

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, cast
 from quorate.chaos.workloads.register import RegisterWorkload
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client, Op
+    from quorate.chaos.live.cluster.client import Client, Op
 
 
 class ControlRegister(RegisterWorkload):

@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from quorate.chaos.live.lab.cluster import LabCluster
-from quorate.chaos.live.running import runner
-from quorate.chaos.live.running.options import RunOptions, RunResult
-from quorate.chaos.live.running.progress import Say, quiet
+from quorate.chaos.live.cluster.cluster import LabCluster
+from quorate.chaos.live.runner import runner
+from quorate.chaos.live.runner.options import RunOptions, RunResult
+from quorate.chaos.live.runner.progress import Say, quiet
 from quorate.chaos.patches import changed
 
 WORKLOAD = "quorate.chaos.control.register:ControlRegister"

@@ -1,6 +1,6 @@
 """The worker process for a plain PySyncObj node and its clients.
 
-It uses the same protocol as `quorate.chaos.live.lab.worker`, but supports no in-process faults.
+It uses the same protocol as `quorate.chaos.live.cluster.worker`, but supports no in-process faults.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, cast
 
 from quorate.chaos.control.host import ControlHost
-from quorate.chaos.live.lab.worker import Answer, LabWorker, tell_error
+from quorate.chaos.live.cluster.worker import Answer, LabWorker, tell_error
 from quorate.chaos.process.worker import Command
 from quorate.chaos.workloads.catalogue import workload_of
 from quorate.core.errors import QuorateError, UsageError

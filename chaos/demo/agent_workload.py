@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, ClassVar
 
-from quorate.chaos.live.lab.client import Client
+from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.workloads.agents import Teller
 from quorate.chaos.workloads.workload import Workload
 from quorate.core.errors import AgentNotFound, QuorateError, Timeout

@@ -16,7 +16,7 @@ from typing import Any, ClassVar
 from quorate.chaos.demo.agent_record import Record, acknowledged, check, guarantees
 from quorate.chaos.demo.agent_workload import START_S, AgentWorkload
 from quorate.chaos.demo.view import Row, View
-from quorate.chaos.live.running.scenario import Scenario
+from quorate.chaos.live.runner.scenario import Scenario
 from quorate.consistency.check.history import History, Operation
 from quorate.core.errors import Timeout
 

@@ -12,7 +12,7 @@ from typing import Any
 from quorate.chaos.demo.view import Row, Snapshot, View
 from quorate.chaos.demo.write_record import Copy, Ledger, Verdict
 from quorate.chaos.demo.write_workload import WriteWorkload
-from quorate.chaos.live.running.scenario import Scenario
+from quorate.chaos.live.runner.scenario import Scenario
 
 WRITERS = 128
 UNLIMITED = 1e9

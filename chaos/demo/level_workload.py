@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from typing import Any, ClassVar
 
-from quorate.chaos.live.lab.client import Client
+from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.store.levels import bounded
 from quorate.consistency.store.receipts import Receipt

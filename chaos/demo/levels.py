@@ -12,8 +12,8 @@ from quorate.chaos.demo.level_record import Record, guarantees
 from quorate.chaos.demo.level_tables import tables
 from quorate.chaos.demo.level_workload import LevelWorkload
 from quorate.chaos.demo.view import View
-from quorate.chaos.live.lab.cluster import Network
-from quorate.chaos.live.running.scenario import POLL_S, Scenario
+from quorate.chaos.live.cluster.cluster import Network
+from quorate.chaos.live.runner.scenario import POLL_S, Scenario
 from quorate.core.errors import Timeout
 
 SIDES = {"a": "majority", "b": "majority", "c": "minority"}

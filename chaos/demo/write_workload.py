@@ -22,7 +22,7 @@ from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.core.errors import QuorateError
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 REPORT_S = 0.02
 REFUSED_PAUSE_S = 0.05

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, cast
 
-from quorate.chaos.experiment import phrases
+from quorate.chaos.experiment import parse_values
 from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action, ActionKind
 from quorate.chaos.experiment.source import Source
 from quorate.core.errors import UsageError
@@ -17,7 +17,7 @@ ACTIONS_MAX: Final = 1000
 SYNC_DELAY_MAX_S: Final = 10.0
 """A delayed sync outlasts the end of its fault, and must not hold up the final reads."""
 ENTRY: Final = re.compile(
-    rf"at (\S+(?: (?:{'|'.join(phrases.UNITS)}))?),? (\S+) ?(.*?)(?: ?\bfor (.+))?"
+    rf"at (\S+(?: (?:{'|'.join(parse_values.UNITS)}))?),? (\S+) ?(.*?)(?: ?\bfor (.+))?"
 )
 FORMS: Final = {
     "isolate": (r"(.+)", "isolate HOSTS"),
@@ -56,7 +56,7 @@ def read_timeline(source: Source, hosts: Sequence[str], duration_s: float) -> tu
     found: list[tuple[int, Action]] = []
     entries: list[object] = []
     with source.at("timeline"):
-        listed = phrases.items(source.values.get("timeline", []), "timeline")
+        listed = parse_values.items(source.values.get("timeline", []), "timeline")
         if len(listed) > ACTIONS_MAX:
             raise UsageError(f"the timeline must have at most {ACTIONS_MAX} entries")
         entries = listed
@@ -75,35 +75,35 @@ def read_timeline(source: Source, hosts: Sequence[str], duration_s: float) -> tu
 
 def parse_action(entry: object, hosts: Sequence[str]) -> Action:
     """Parse one entry of the timeline. Raises `UsageError`."""
-    text = phrases.sentence(entry, "an entry of the timeline")
+    text = parse_values.sentence(entry, "an entry of the timeline")
     text = text.replace("rolling restart", "rolling-restart")
     parts = ENTRY.fullmatch(text)
     if parts is None:
         if ENTRY.fullmatch(text.lower()):
             raise UsageError(f"write {text!r} in lower case")
         raise UsageError(f'write "at TIME ACTION", as in "at 5 s kill the leader", not {text!r}')
-    at_s = phrases.seconds(parts[1], "the time", zero=True)
-    verb = phrases.choice(parts[2], "action", FORMS)
-    for_s = None if parts[4] is None else phrases.seconds(parts[4], "the time after 'for'")
+    at_s = parse_values.seconds(parts[1], "the time", zero=True)
+    verb = parse_values.choice(parts[2], "action", FORMS)
+    for_s = None if parts[4] is None else parse_values.seconds(parts[4], "the time after 'for'")
     pattern, form = FORMS[verb]
     rest = re.fullmatch(pattern, parts[3])
     usage = f'write "at TIME {form}", not {text!r}'
     if rest is None or (for_s is not None and verb in ("heal", "start")):
         raise UsageError(usage)
-    targets = partial(phrases.targets, known=(*hosts, *ROLES), usage=usage)
+    targets = partial(parse_values.targets, known=(*hosts, *ROLES), usage=usage)
     action = Action(cast(ActionKind, KINDS.get(verb, verb)), at_s, for_s)
     if verb == "add":
-        delay_s = phrases.seconds(rest[1], "the latency")
-        jitter_s = phrases.seconds(rest[2] or "0 s", "the jitter", zero=True)
+        delay_s = parse_values.seconds(rest[1], "the latency")
+        jitter_s = parse_values.seconds(rest[2] or "0 s", "the jitter", zero=True)
         if jitter_s > delay_s:
             raise UsageError("the jitter must not be above the latency")
         groups = tuple(targets(side) for side in rest.groups()[2:])
         action = replace(action, groups=groups, delay_s=delay_s, jitter_s=jitter_s)
     elif verb == "limit":
         groups = tuple(targets(side) for side in rest.groups()[1:])
-        action = replace(action, groups=groups, rate_kb_s=phrases.kilobytes_per_s(rest[1]))
+        action = replace(action, groups=groups, rate_kb_s=parse_values.kilobytes_per_s(rest[1]))
     elif verb == "slow":
-        delay_s = phrases.seconds(rest[2], "the delay of each sync")
+        delay_s = parse_values.seconds(rest[2], "the delay of each sync")
         if delay_s > SYNC_DELAY_MAX_S:
             raise UsageError(
                 f"the delay of each sync must be at most {SYNC_DELAY_MAX_S:g} s, not {rest[2]}: "

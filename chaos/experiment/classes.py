@@ -10,8 +10,8 @@ from importlib import invalidate_caches
 from pathlib import Path
 from typing import Any
 
+from quorate.core.class_loader import load_class
 from quorate.core.errors import UnknownClass, UsageError
-from quorate.core.loading import load_class
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.model.classes import Base, look_at

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.chaos.experiment.model import Expectation, Experiment
-from quorate.chaos.experiment.statements import STOP_MIN_S, concerns, interval_s
+from quorate.chaos.experiment.parse_expectations import STOP_MIN_S, concerns, interval_s
 from quorate.chaos.report import units
 from quorate.chaos.report.faults import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure

@@ -11,11 +11,11 @@ from typing import ClassVar
 from quorate.chaos.experiment import worker
 from quorate.chaos.experiment.model import Experiment
 from quorate.chaos.experiment.run import ExperimentRun, options_for
+from quorate.chaos.live.cluster.cluster import LabCluster
+from quorate.chaos.live.cluster.links import Condition, Pair
 from quorate.chaos.live.faults.fault import inject_fault
-from quorate.chaos.live.lab.cluster import LabCluster
-from quorate.chaos.live.lab.links import Condition, Pair
-from quorate.chaos.live.running.options import RunResult
-from quorate.chaos.live.running.progress import Say, quiet
+from quorate.chaos.live.runner.options import RunResult
+from quorate.chaos.live.runner.progress import Say, quiet
 from quorate.chaos.process.errors import LabError
 
 

@@ -9,18 +9,18 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, cast
 
-from quorate.chaos.experiment import phrases
+from quorate.chaos.experiment import parse_values
 from quorate.chaos.experiment.actions import read_timeline
 from quorate.chaos.experiment.classes import agent_class
 from quorate.chaos.experiment.mix import read_mix
 from quorate.chaos.experiment.model import Experiment
+from quorate.chaos.experiment.parse_expectations import read_expectations
 from quorate.chaos.experiment.source import Place, Source
-from quorate.chaos.experiment.statements import read_expectations
-from quorate.chaos.live.running.options import HOSTS_MAX
+from quorate.chaos.live.runner.options import HOSTS_MAX
 from quorate.core.errors import UsageError
+from quorate.hosts.runtime.wiring import raft_config_of
 from quorate.hosts.settings.config import Settings, check_host_id, make_settings
 from quorate.hosts.settings.value_checks import checked_path
-from quorate.hosts.wiring import raft_config_of
 
 KEYS: Final = (
     *("description", "hosts", "duration", "seed", "replicas", "agents", "timeline", "expect"),
@@ -59,11 +59,11 @@ def load(path: str | Path) -> Experiment:
     with source.at("duration"):
         if "duration" not in values:
             raise UsageError('the duration is missing: add a line such as duration = "20 s"')
-        duration_s = phrases.seconds(values["duration"], "duration")
+        duration_s = parse_values.seconds(values["duration"], "duration")
     with source.at("seed"):
-        seed = phrases.integer(values.get("seed", 1), "seed", 0, 2**SEED_BITS_MAX - 1)
+        seed = parse_values.integer(values.get("seed", 1), "seed", 0, 2**SEED_BITS_MAX - 1)
     with source.at("description"):
-        description = phrases.string(values.get("description", ""), "description")
+        description = parse_values.string(values.get("description", ""), "description")
     if not hosts:  # everything else refers to them
         source.raise_mistakes()
     agents = _agents(source, file.parent)
@@ -71,7 +71,7 @@ def load(path: str | Path) -> Experiment:
     if "replicas" in values:
         with source.at("replicas"):
             what = f"replicas, in a cluster of {len(hosts)},"
-            replicas = phrases.integer(values["replicas"], what, 1, len(hosts))
+            replicas = parse_values.integer(values["replicas"], what, 1, len(hosts))
             mix = mix and tuple(dataclasses.replace(entry, replicas=replicas) for entry in mix)
     experiment = Experiment(
         name=re.sub(r"[^\w.-]+", "-", file.stem)[:NAME_CHARS_MAX],
@@ -106,9 +106,9 @@ def _lift_misplaced(source: Source) -> None:
 
 def _hosts(value: object) -> tuple[str, ...]:
     if not isinstance(value, list):
-        count = phrases.integer(value, "hosts, unless it is a list of names,", 1, HOSTS_MAX)
+        count = parse_values.integer(value, "hosts, unless it is a list of names,", 1, HOSTS_MAX)
         return tuple(string.ascii_lowercase[:count])
-    names = [phrases.string(name, "a host's name") for name in cast("list[Any]", value)]
+    names = [parse_values.string(name, "a host's name") for name in cast("list[Any]", value)]
     if not 1 <= len(names) <= HOSTS_MAX:
         raise UsageError(f"there must be 1 to {HOSTS_MAX} hosts, not {len(names)}")
     for name in names:
@@ -116,7 +116,7 @@ def _hosts(value: object) -> tuple[str, ...]:
             raise UsageError(
                 f"the host name {name!r} must start with a letter, and consist of a-z, 0-9 and -"
             )
-        if check_host_id(name) in phrases.RESERVED:
+        if check_host_id(name) in parse_values.RESERVED:
             raise UsageError(f"{name!r} has a meaning in the timeline: choose another host name")
         if names.count(name) > 1:
             raise UsageError(f"the host {name!r} is listed twice")
@@ -126,9 +126,9 @@ def _hosts(value: object) -> tuple[str, ...]:
 def _agents(source: Source, folder: Path) -> list[str]:
     found: list[str] = []
     with source.at("agents"):
-        for index, name in enumerate(phrases.items(source.values.get("agents", []), "agents")):
+        for index, name in enumerate(parse_values.items(source.values.get("agents", []), "agents")):
             with source.at("agents", index):
-                agent_class(phrases.string(name, "an agent class"), folder)
+                agent_class(parse_values.string(name, "an agent class"), folder)
                 found.append(name)
     return found
 
@@ -137,11 +137,13 @@ def _host_settings(source: Source, hosts: Sequence[str]) -> dict[str, dict[str, 
     shared = _settings(source, ("settings",), source.values.get("settings", {}), {})
     found = {host: dict(shared) for host in hosts}
     with source.at("host_settings"):
-        tables = phrases.table(source.values.get("host_settings", {}), "host_settings")
+        tables = parse_values.table(source.values.get("host_settings", {}), "host_settings")
         for host, own in tables.items():
             place = ("host_settings", host)
             with source.at(*place):
-                found[phrases.choice(host, "host", hosts)] = _settings(source, place, own, shared)
+                found[parse_values.choice(host, "host", hosts)] = _settings(
+                    source, place, own, shared
+                )
     return found
 
 
@@ -152,11 +154,11 @@ def _settings(
     own: dict[str, Any] = {}
     names = {one.name for one in dataclasses.fields(Settings)} - {*MANAGED, "agents"}
     with source.at(*place):
-        for key, value in phrases.table(table, ".".join(map(str, place))).items():
+        for key, value in parse_values.table(table, ".".join(map(str, place))).items():
             with source.at(*place, key):
                 if key in MANAGED:
                     raise UsageError(f"the setting {key!r} is chosen by the experiment's runner")
-                make_settings({phrases.choice(key, "setting", names): value})
+                make_settings({parse_values.choice(key, "setting", names): value})
                 own[key] = value
     try:
         raft_config_of(make_settings({**shared, **own}))

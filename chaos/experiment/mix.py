@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, cast
 
-from quorate.chaos.experiment import phrases
+from quorate.chaos.experiment import parse_values
 from quorate.chaos.experiment.classes import agent_class, check_call
 from quorate.chaos.experiment.model import READ_LEVELS, WRITE_LEVELS, Operation, OperationKind
 from quorate.chaos.experiment.source import Source
@@ -39,7 +39,7 @@ def read_mix(
     """Return the operations, or None if one of them is too wrong to say what it does."""
     entries: list[object] = []
     with source.at("operations"):
-        listed = phrases.items(source.values.get("operations", []), "[[operations]]")
+        listed = parse_values.items(source.values.get("operations", []), "[[operations]]")
         if not 1 <= len(listed) <= ENTRIES_MAX:
             raise UsageError(
                 f'an experiment needs 1 to {ENTRIES_MAX} [[operations]], such as write = "strong"'
@@ -48,7 +48,7 @@ def read_mix(
     found: list[Operation] = []
     for index, entry in enumerate(entries):
         with source.at("operations", index):
-            table = phrases.table(entry, "an operation")
+            table = parse_values.table(entry, "an operation")
             found += _operation(source, index, table, hosts, folder)
     if not found or len(found) < len(entries):
         return None
@@ -88,12 +88,12 @@ def _operation(
             found.append(_call(table[kind], fields, folder))
         elif kind == "read":
             name = "linearizable" if table[kind] == "strong" else table[kind]
-            level = phrases.choice(name, "read level", READ_LEVELS)
+            level = parse_values.choice(name, "read level", READ_LEVELS)
             if (level == "bounded") != ("staleness" in table):
                 raise UsageError('a bounded read, and only that, needs staleness = "500 ms" or so')
             found.append(Operation(kind, level, **fields))
         else:
-            level = phrases.choice(table[kind], "write level", WRITE_LEVELS)
+            level = parse_values.choice(table[kind], "write level", WRITE_LEVELS)
             found.append(Operation(kind, level, store=level, **fields))
     return found
 
@@ -103,22 +103,27 @@ def _parsers(hosts: Sequence[str]) -> dict[str, tuple[str, Callable[[Any], Any]]
     return {
         "hosts": ("hosts", lambda value: _hosts(value, hosts)),
         "rate": ("rate", _rate),
-        "clients": ("clients", lambda value: phrases.integer(value, "clients", 1, CLIENTS_MAX)),
+        "clients": (
+            "clients",
+            lambda value: parse_values.integer(value, "clients", 1, CLIENTS_MAX),
+        ),
         "timeout": ("timeout_s", _timeout),
-        "keys": ("keys", lambda value: phrases.integer(value, "keys", 1, KEYS_MAX)),
+        "keys": ("keys", lambda value: parse_values.integer(value, "keys", 1, KEYS_MAX)),
         "value_bytes": (
             "value_bytes",
-            lambda value: phrases.integer(value, "value_bytes", 0, VALUE_BYTES_MAX),
+            lambda value: parse_values.integer(value, "value_bytes", 0, VALUE_BYTES_MAX),
         ),
-        "store": ("store", lambda value: phrases.choice(value, "store", WRITE_LEVELS)),
-        "staleness": ("staleness_s", lambda value: phrases.seconds(value, "staleness")),
-        "args": ("args", lambda value: tuple(phrases.items(value, "args"))),
-        "kwargs": ("kwargs", lambda value: phrases.table(value, "kwargs")),
+        "store": ("store", lambda value: parse_values.choice(value, "store", WRITE_LEVELS)),
+        "staleness": ("staleness_s", lambda value: parse_values.seconds(value, "staleness")),
+        "args": ("args", lambda value: tuple(parse_values.items(value, "args"))),
+        "kwargs": ("kwargs", lambda value: parse_values.table(value, "kwargs")),
     }
 
 
 def _hosts(value: object, hosts: Sequence[str]) -> tuple[str, ...]:
-    names = [phrases.choice(name, "host", hosts) for name in phrases.items(value, "hosts")]
+    names = [
+        parse_values.choice(name, "host", hosts) for name in parse_values.items(value, "hosts")
+    ]
     if not names:
         raise UsageError("hosts must name at least one host")
     return tuple(dict.fromkeys(names))
@@ -134,14 +139,14 @@ def _rate(value: object) -> float:
 
 
 def _timeout(value: object) -> float:
-    timeout_s = phrases.seconds(value, "timeout")
+    timeout_s = parse_values.seconds(value, "timeout")
     if timeout_s > TIMEOUT_MAX_S:
         raise UsageError(f"timeout must be at most {TIMEOUT_MAX_S:g} s, not {value}")
     return timeout_s
 
 
 def _call(value: object, fields: Mapping[str, Any], folder: Path) -> Operation:
-    module, _, rest = phrases.string(value, "call").partition(":")
+    module, _, rest = parse_values.string(value, "call").partition(":")
     name, _, method = rest.rpartition(".")
     if not (module and name and method):
         raise UsageError(f'write call = "module:Class.method", not {value!r}')

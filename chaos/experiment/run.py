@@ -12,10 +12,10 @@ from quorate.chaos.experiment.expect import evaluate, never_acknowledged
 from quorate.chaos.experiment.model import Experiment
 from quorate.chaos.experiment.timeline import Stage, Timeline
 from quorate.chaos.experiment.workload import workload_for
-from quorate.chaos.live.running import verdicts
-from quorate.chaos.live.running.options import RunOptions
-from quorate.chaos.live.running.progress import Say
-from quorate.chaos.live.running.runner import Run
+from quorate.chaos.live.runner import verdicts
+from quorate.chaos.live.runner.options import RunOptions
+from quorate.chaos.live.runner.progress import Say
+from quorate.chaos.live.runner.runner import Run
 from quorate.chaos.report.recorded import Recorded, calls_of, faults_of
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict, Word

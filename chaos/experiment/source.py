@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from quorate.core.errors import ConfigError, UsageError
 from quorate.hosts.settings.config import suggestion
-from quorate.hosts.settings.saved_text import NO_TEXT, likely_cause, read_bytes, text_of
+from quorate.hosts.settings.text_files import NO_TEXT, likely_cause, read_bytes, text_of
 
 Place = tuple[str | int, ...]
 """The keys and list positions that lead to a value."""

@@ -19,8 +19,8 @@ from math import inf
 from typing import Any, Protocol
 
 from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action
-from quorate.chaos.live.faults.cuts import around, between
-from quorate.chaos.live.lab.links import OPEN, Condition, Pair
+from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
+from quorate.chaos.live.faults.partitions import around, between
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.report import units
 

@@ -14,22 +14,22 @@ from typing import ClassVar
 
 from quorate.chaos.experiment.model import Experiment
 from quorate.chaos.experiment.run import ExperimentRun, options_for
-from quorate.chaos.live.lab.client import Client
-from quorate.chaos.live.lab.links import Condition, Pair
-from quorate.chaos.live.running.options import RunResult
-from quorate.chaos.live.running.progress import Say, quiet
-from quorate.chaos.live.running.runner import DOUBTS_MAX
-from quorate.chaos.live.running.verdicts import Summary
+from quorate.chaos.live.cluster.client import Client
+from quorate.chaos.live.cluster.links import Condition, Pair
+from quorate.chaos.live.runner.options import RunResult
+from quorate.chaos.live.runner.progress import Say, quiet
+from quorate.chaos.live.runner.runner import DOUBTS_MAX
+from quorate.chaos.live.runner.verdicts import Summary
 from quorate.chaos.mutants.catalogue import live_mutant, virtual_mutants
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.virtual import run as simulator
-from quorate.chaos.virtual.ambient import Ambient
-from quorate.chaos.virtual.heap import collected_once
+from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.loop import LifeLoop, where
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.network import SILENCE_S, Weather
 from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.stdlib_patches import Ambient
 from quorate.chaos.virtual.time import Hardware, Process
 from quorate.chaos.virtual.workload import WorkloadSubject
 from quorate.chaos.virtual.world import World

@@ -1,4 +1,4 @@
-"""The process of one host of a live experiment. It is `lab/worker.py` with the operation mix."""
+"""The process of one host of a live experiment: `cluster/worker.py` with the operation mix."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.workload import workload_for
-from quorate.chaos.live.lab import worker
+from quorate.chaos.live.cluster import worker
 from quorate.hosts.cli.loop import run as run_loop
 
 

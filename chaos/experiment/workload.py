@@ -25,7 +25,7 @@ from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.store.levels import bounded
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
     from quorate.consistency.store.receipts import Entry, Version
     from quorate.consistency.store.store import Store
 

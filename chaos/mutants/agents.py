@@ -13,13 +13,13 @@ from quorate.chaos.mutants.mutant import (
 )
 from quorate.core.errors import Cancelled, Moved, NotCommitted, OutcomeUnknown
 from quorate.core.group import lease_keeper
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands, lease_clock, machine
 from quorate.core.machine.agent_commit import AgentCommit
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result
-from quorate.hosts.agents import parts
+from quorate.hosts.agents import components as parts
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.directory import host_lease
 from quorate.hosts.agents.directory.directory import Change, Directory
@@ -35,11 +35,11 @@ from quorate.hosts.agents.messaging.routing import Finder
 from quorate.hosts.agents.messaging.streams import Streams
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
+from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.reminders import Reminders
-from quorate.hosts.agents.reminders.schedule import Delivery
 from quorate.hosts.agents.reminders.timers import Timer, Timers
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.environment import AgentWorld
+from quorate.hosts.model.context import AgentWorld
 from quorate.hosts.model.message import Message
 
 OVERTAKEN_OF = 7

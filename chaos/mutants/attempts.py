@@ -6,7 +6,7 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.patches import Change
-from quorate.core import attempts
+from quorate.core import retry_policy
 from quorate.core.group.cluster_time import ClusterTime
 from quorate.hosts.model.crashes import CrashRecord
 
@@ -33,12 +33,12 @@ def _mutant(name: str, change: Change, **world: object) -> Mutant:
 
 MUTANTS: tuple[Mutant, ...] = (
     _mutant(
-        "permanent-error-retried", (attempts, "is_permanent", _never), behaviours=["permanent"]
+        "permanent-error-retried", (retry_policy, "is_permanent", _never), behaviours=["permanent"]
     ),
     _mutant(
-        "waiting-counts-as-attempt", (attempts, "retry_after_s", _never), behaviours=["waiting"]
+        "waiting-counts-as-attempt", (retry_policy, "retry_after_s", _never), behaviours=["waiting"]
     ),
-    _mutant("backoff-skipped", (attempts, "backoff_s", _no_wait_s), behaviours=["failing"]),
+    _mutant("backoff-skipped", (retry_policy, "backoff_s", _no_wait_s), behaviours=["failing"]),
     _mutant(
         "crashes-not-counted",
         (CrashRecord, "is_given_up", _never),

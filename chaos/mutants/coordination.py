@@ -9,9 +9,9 @@ from typing import Any
 from quorate.chaos.mutants.mutant import HOLDING, NO_SUBJECT, Live, Mutant
 from quorate.core.errors import Unavailable
 from quorate.core.group import barriers, lease_keeper, leases
+from quorate.core.group.coordination_rows import Row
 from quorate.core.group.guards import guards, ledger, local_quota
-from quorate.core.group.lease_hold import LeaseHold
-from quorate.core.group.rows import Row
+from quorate.core.group.lease_validity import LeaseHold
 from quorate.core.machine import owners
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import Claimant

@@ -12,12 +12,12 @@ from quorate.consistency.replica.vouching import Vouching
 from quorate.core.raft.entries import pack_configuration
 from quorate.core.raft.leader import LeaderRules
 from quorate.core.raft.members import Configuration
-from quorate.hosts.backup import recovering, revisions
+from quorate.hosts.backup import recover, revisions
+from quorate.hosts.backup.create import Making
 from quorate.hosts.backup.info import Recovery
-from quorate.hosts.backup.making import Making
 
 
-def keeps_the_old_log(survivor: recovering.Survivor, *more: Any) -> None:
+def keeps_the_old_log(survivor: recover.Survivor, *more: Any) -> None:
     """The new group continues the old log, so a host that joins reads the old group ID from it."""
     journal = survivor.journal
     reset_to = journal.reset_to
@@ -27,12 +27,12 @@ def keeps_the_old_log(survivor: recovering.Survivor, *more: Any) -> None:
         reset_to(index, term, configuration, generation)  # a log that agrees with it is kept
 
     journal.reset_to = append
-    recovering.go_alone(survivor, *more)
+    recover.go_alone(survivor, *more)
 
 
-def drops_the_tail(survivor: recovering.Survivor) -> Recovery:
+def drops_the_tail(survivor: recover.Survivor) -> Recovery:
     """A recovery keeps the survivor's saved state, but not the log entries after it."""
-    plan, last = recovering.plan_for(survivor), survivor.applied_index
+    plan, last = recover.plan_for(survivor), survivor.applied_index
     return replace(plan, committed_index=last, last_index=last)
 
 

@@ -16,11 +16,11 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from quorate.chaos.live.running import runner
-from quorate.chaos.live.running.options import RunOptions, RunResult
+from quorate.chaos.live.runner import runner
+from quorate.chaos.live.runner.options import RunOptions, RunResult
 from quorate.chaos.mutants.catalogue import LIVE_MUTANTS, live_mutant
 from quorate.chaos.mutants.mutant import Live
-from quorate.consistency.check.lines import load
+from quorate.consistency.check.jsonl import load
 from quorate.consistency.check.verdict import Anomaly
 
 SECONDS_S = 12.0

@@ -12,7 +12,7 @@ from quorate.core.machine import job_queue, machine
 from quorate.core.machine import jobs as machine_jobs
 from quorate.core.machine.job_rows import JobRow
 from quorate.core.machine.results import Result
-from quorate.hosts.agents import parts
+from quorate.hosts.agents import components
 from quorate.hosts.queues import maintenance, queue
 from quorate.hosts.queues.jobs import Jobs
 from quorate.hosts.queues.reports import How, Shown
@@ -91,11 +91,11 @@ def finds_no_turn(delivery: str | None) -> None:
 MUTANTS: tuple[Mutant, ...] = (
     Mutant("job-unfenced", "jobs", ((JobRow, "accepts", accepts_any_token),)),
     Mutant("job-id-forgotten", "jobs", ((machine, "Jobs", PutsAgain),)),
-    Mutant("job-acknowledged-unsure", "jobs", ((parts, "Jobs", PutsHopefully),)),
+    Mutant("job-acknowledged-unsure", "jobs", ((components, "Jobs", PutsHopefully),)),
     Mutant("take-never-runs-out", "jobs", ((maintenance, "Countdown", NeverRunsOut),)),
     Mutant("job-key-limit-exceeded", "jobs", ((machine, "Jobs", RaisesKeyLimit),)),
     Mutant("job-overtakes-retry", "jobs", ((job_queue.Queue, "update_holder", holds_no_key),)),
-    Mutant("job-deadline-dropped", "jobs", ((parts, "Jobs", DropsDeadline),)),
-    Mutant("jobs-acknowledged-unsure", "jobs", ((parts, "Jobs", PutsManyHopefully),)),
+    Mutant("job-deadline-dropped", "jobs", ((components, "Jobs", DropsDeadline),)),
+    Mutant("jobs-acknowledged-unsure", "jobs", ((components, "Jobs", PutsManyHopefully),)),
     Mutant("job-leaves-before-commit", "jobs", ((queue, "committing_turn", finds_no_turn),)),
 )

@@ -18,7 +18,6 @@ from quorate.chaos.mutants.mutant import (
     Mutant,
 )
 from quorate.core.machine import machine, ops, txn
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.line import Line
 from quorate.core.machine.locks import Queues
@@ -27,6 +26,7 @@ from quorate.core.machine.records import Registration
 from quorate.core.machine.results import Result
 from quorate.core.machine.sessions import Session, Sessions
 from quorate.core.machine.txn import Transactions
+from quorate.core.machine.write_batch import Effects
 
 TOKEN = 7
 LATE_TRANSACTIONS = 4

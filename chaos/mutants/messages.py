@@ -9,16 +9,16 @@ from quorate.chaos.mutants.mutant import (
     Mutant,
 )
 from quorate.core import retry as retries
-from quorate.core.machine.effects import TOLD
+from quorate.core.machine.write_batch import TOLD
 from quorate.core.retry import OutcomeTracker, Retry
-from quorate.hosts.agents import parts
+from quorate.hosts.agents import components
 from quorate.hosts.agents.directory.directory import Change
 from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.messaging.guaranteed import Guaranteed
+from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
-from quorate.hosts.agents.reminders.schedule import Delivery
 from quorate.hosts.agents.state import commit
-from quorate.hosts.agents.state.requests import Requests
+from quorate.hosts.agents.state.deduplication import Requests
 from quorate.hosts.model.durable_message import target_of
 from quorate.hosts.model.turn import Turn, current_turn
 
@@ -91,8 +91,10 @@ FEW: dict[str, Any] = {"clerks": 8, "seconds": 3.0}
 MUTANTS = (
     Mutant("request-forgotten-on-moves", "messages", ((commit, "Requests", ForgetsOnMoves),), FEW),
     Mutant("told-before-the-commit", "messages", ((calls, "Guaranteed", SendsEarly),), FEW),
-    Mutant("told-and-settled-later", "messages", ((parts, "DurableMessages", SettlesLater),), FEW),
-    Mutant("told-all-at-once", "messages", ((parts, "DurableMessages", NoLines),), FEW),
+    Mutant(
+        "told-and-settled-later", "messages", ((components, "DurableMessages", SettlesLater),), FEW
+    ),
+    Mutant("told-all-at-once", "messages", ((components, "DurableMessages", NoLines),), FEW),
     Mutant(
         "last-attempt-decides", "messages", ((retries, "OutcomeTracker", ForgetsAttempts),), FEW
     ),

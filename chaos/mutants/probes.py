@@ -12,7 +12,7 @@ from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 LOCKS = 5
 TTL_S = 1.5

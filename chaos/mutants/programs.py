@@ -12,16 +12,16 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import NO_SUBJECT, Mutant
 from quorate.core import codec
-from quorate.hosts.agents.runs import child_links, children, undoing
+from quorate.hosts.agents.runs import child_links, children, compensation
 from quorate.hosts.agents.runs.call_scopes import BodyScope
+from quorate.hosts.agents.runs.execution import Running
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.replay.sequencer import Sequencer
-from quorate.hosts.agents.runs.replay.strands import Blocked
+from quorate.hosts.agents.runs.replay.tasks import Blocked
 from quorate.hosts.agents.runs.rows import kind_of
-from quorate.hosts.agents.runs.running import Running
-from quorate.hosts.agents.runs.waiting import Wait, Waits
+from quorate.hosts.agents.runs.waits import Wait, Waits
 
 MUTANTS: list[Mutant] = []
 Bug = Callable[..., Any]
@@ -90,7 +90,7 @@ def undo_only_seen_results(fail: Bug, running: Running, body: Body, run: Any) ->
     return fail(running, body, run)
 
 
-@_replaces(undoing, "steps_to_undo", "undo-oldest-first", "undo")
+@_replaces(compensation, "steps_to_undo", "undo-oldest-first", "undo")
 def undo_oldest_first(steps_to_undo: Bug, *args: Any) -> list[str]:
     """Steps are undone in the order in which they were done."""
     return steps_to_undo(*args)[::-1]

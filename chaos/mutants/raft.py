@@ -17,7 +17,7 @@ from quorate.chaos.patches import Change
 from quorate.core.group import submitter
 from quorate.core.group.pending import Batch, Ended, Pending
 from quorate.core.group.proposer import Proposer
-from quorate.core.raft import maintenance
+from quorate.core.raft import compaction
 from quorate.core.raft.driver import OnReadPoint, RaftDriver
 from quorate.core.raft.engine import HardenedRaft
 from quorate.core.raft.engine_base import LEADER
@@ -26,11 +26,11 @@ from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.messages import Message
 from quorate.core.raft.progress import Mode, Progress, committed_by
+from quorate.core.raft.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from quorate.core.raft.state import Snapshot
-from quorate.core.raft.transfer import SnapshotReceiver, SnapshotSender
 from quorate.core.storage.folder import make_folder
-from quorate.hosts import runtime
 from quorate.hosts.datadir import folder
+from quorate.hosts.runtime import runtime
 
 LATE_S = 0.5
 """How late the bugs that acknowledge early write. A kill does not lose unsynced writes on a real
@@ -321,7 +321,7 @@ CONFLICT = "conflicts with committed"
 """Part of the error with which a host stops when its committed log would be overwritten."""
 TOGETHER: dict[str, Any] = {"election_min_s": 0.4, "election_max_s": 0.45}
 """Makes hosts start elections at nearly the same time."""
-NO_STATE_FLUSH = (maintenance, "FLUSH_INTERVAL_S", 3600.0)
+NO_STATE_FLUSH = (compaction, "FLUSH_INTERVAL_S", 3600.0)
 """A host whose saved state is ahead of its log would not start."""
 
 

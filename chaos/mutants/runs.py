@@ -12,11 +12,11 @@ from quorate.chaos.mutants.mutant import (
 from quorate.core.machine import commands
 from quorate.core.retry import Retry
 from quorate.core.shielding import shield
-from quorate.hosts.agents.runs import running, runs_here
-from quorate.hosts.agents.runs.doing import Job, StepWork
+from quorate.hosts.agents.runs import execution, local_runs
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.rows import StepRow, stamped
-from quorate.hosts.model.stored import encoded
+from quorate.hosts.agents.runs.step_runner import Job, StepWork
+from quorate.hosts.model.validation import encoded
 
 
 class BeginsUnsure(StepWork):
@@ -69,7 +69,7 @@ class ForgetsTheLast(Journal):
             del self.steps[max(self.steps, key=lambda name: self.steps[name].number)]
 
 
-class StaysBehind(running.Running):
+class StaysBehind(execution.Running):
     """A run continues on the host that its agent has left."""
 
     def leave(self) -> None:
@@ -84,22 +84,22 @@ class BeginsAnywhere(StepWork):
 
 
 TWO_HOSTS = (
-    (runs_here, "Running", StaysBehind),
-    (running, "StepWork", BeginsAnywhere),
-    (runs_here, "Journal", KeepsUnfenced),
+    (local_runs, "Running", StaysBehind),
+    (execution, "StepWork", BeginsAnywhere),
+    (local_runs, "Journal", KeepsUnfenced),
 )
 ALONE: dict[str, Any] = {"kinds": ("isolate",), "per_s": 1.0, "hosts": 3}
 """Faults under which hosts lose their leases but keep running."""
 
 
 MUTANTS = (
-    Mutant("step-begun-unsure", "runs", ((running, "StepWork", BeginsUnsure),), ALONE),
-    Mutant("result-unfenced", "runs", ((runs_here, "Journal", KeepsUnfenced),), ALONE),
+    Mutant("step-begun-unsure", "runs", ((execution, "StepWork", BeginsUnsure),), ALONE),
+    Mutant("result-unfenced", "runs", ((local_runs, "Journal", KeepsUnfenced),), ALONE),
     Mutant("two-hosts-on-one-run", "runs", TWO_HOSTS),
     Mutant(
         "result-before-its-writes",
         "runs",
-        ((running, "StepWork", KeepsFirst),),
+        ((execution, "StepWork", KeepsFirst),),
         live=Live(
             "the result of a step is committed before what the step wrote",
             "runs",
@@ -107,11 +107,11 @@ MUTANTS = (
             ("recorded the wrong steps",),
         ),
     ),
-    Mutant("steps-forgotten", "runs", ((runs_here, "Journal", ForgetsOnMoves),)),
+    Mutant("steps-forgotten", "runs", ((local_runs, "Journal", ForgetsOnMoves),)),
     Mutant(
         "last-step-forgotten",
         "runs",
-        ((runs_here, "Journal", ForgetsTheLast),),
+        ((local_runs, "Journal", ForgetsTheLast),),
         live=Live(
             "the next host of a run does not see the step that ended last",
             "runs",

@@ -35,10 +35,10 @@ from quorate.core.machine.store import META
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.journal_records import KEY
-from quorate.core.raft.replicated import MachineState
 from quorate.core.raft.state import Done, Results
+from quorate.core.raft.state_adapter import MachineState
 from quorate.core.wire.frames import chunk_frame
-from quorate.core.wire.lanes import Lanes
+from quorate.core.wire.send_queues import Lanes
 
 # --- the disks of the Raft group ------------------------------------------------------------------
 

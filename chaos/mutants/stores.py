@@ -13,15 +13,15 @@ from quorate.chaos.mutants.mutant import NO_SUBJECT, REMOVING, Live, Mutant
 from quorate.chaos.mutants.raft import LATE_S
 from quorate.consistency.crdt.counters import PnCounter
 from quorate.consistency.merkle.exchange import Exchange
-from quorate.consistency.replica import parts
+from quorate.consistency.replica import components as parts
 from quorate.consistency.replica.collector import Collector
+from quorate.consistency.replica.components import ReplicaParts
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.holding import Holding
 from quorate.consistency.replica.incoming import Incoming
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import Outgoing
-from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import Vector
@@ -30,8 +30,8 @@ from quorate.consistency.store.forward import Forward
 from quorate.consistency.store.tokens import Past
 from quorate.hosts.datadir import folder
 from quorate.hosts.datadir.folder import STORES, StoreFolder
-from quorate.hosts.stores import parts as store_parts
-from quorate.hosts.stores.parts import StoreParts
+from quorate.hosts.stores import components as store_parts
+from quorate.hosts.stores.components import StoreParts
 
 Entry = tuple[int, int, int, int]
 SKIPPED_OF = 20

@@ -9,14 +9,14 @@ from quorate.chaos.mutants.mutant import (
     Live,
     Mutant,
 )
-from quorate.hosts.agents import parts
+from quorate.hosts.agents import components
 from quorate.hosts.topics import topics
-from quorate.hosts.topics.early import Early
-from quorate.hosts.topics.logs import Log
 from quorate.hosts.topics.members import Member
-from quorate.hosts.topics.publishing import Publisher
+from quorate.hosts.topics.message_index import Log
+from quorate.hosts.topics.publisher import Publisher
 from quorate.hosts.topics.rows import Row
-from quorate.hosts.topics.watching import Reader
+from quorate.hosts.topics.unsequenced import Early
+from quorate.hosts.topics.watch import Reader
 
 
 class ShortCursor(Reader):
@@ -91,5 +91,7 @@ MUTANTS = (
         SHORT,
         live=Live("a turn publishes before it commits", "topics", "none", ("rolled",)),
     ),
-    Mutant("topic-settled-later", "topics", ((parts, "DurableMessages", SettlesLater),), KILLS),
+    Mutant(
+        "topic-settled-later", "topics", ((components, "DurableMessages", SettlesLater),), KILLS
+    ),
 )

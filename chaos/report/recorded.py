@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from quorate.chaos.report.faults import Fault, spans
-from quorate.consistency.check import lines as history_lines
+from quorate.consistency.check import jsonl as history_lines
 from quorate.consistency.check.history import (
     Event,
     History,

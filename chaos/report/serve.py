@@ -15,7 +15,7 @@ from typing import Any, cast
 
 from aiohttp import web
 
-from quorate.chaos.live.running.folder import running_lab
+from quorate.chaos.live.runner.folder import running_lab
 from quorate.chaos.report import overview
 from quorate.chaos.report.page import REPORT, page
 from quorate.chaos.report.png import PNG

@@ -20,11 +20,11 @@ from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
 from quorate.core.clock import Scheduler
 from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.storage.engine import Engine
-from quorate.hosts.backup.disks import Disks
+from quorate.hosts.backup.create import Making
+from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.info import Recovery
-from quorate.hosts.backup.making import Making
-from quorate.hosts.backup.reading import BackupFile
-from quorate.hosts.backup.recovering import go_alone, plan_for, read_survivor
+from quorate.hosts.backup.reader import BackupFile
+from quorate.hosts.backup.recover import go_alone, plan_for, read_survivor
 from quorate.hosts.backup.restoring import Restored, Restoring
 from quorate.hosts.datadir.folder import LOG, STORES
 from quorate.hosts.host import Host

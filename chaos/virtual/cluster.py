@@ -15,19 +15,19 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.ambient import Ambient
+from quorate.chaos.virtual.cleanup import Leftovers
 from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
-from quorate.chaos.virtual.leftovers import Leftovers
 from quorate.chaos.virtual.loop import Act, LifeLoop
 from quorate.chaos.virtual.machine import PLACE, Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis, plan
 from quorate.chaos.virtual.processes import HostProcess, Processes
+from quorate.chaos.virtual.stdlib_patches import Ambient
 from quorate.chaos.virtual.time import Hardware, Process
 from quorate.chaos.virtual.world import HOST_IDS, World
 from quorate.core.errors import ConfigError, UsageError
-from quorate.hosts.cluster import Cluster
 from quorate.hosts.host import Host
-from quorate.hosts.host_programs import HostPrograms
+from quorate.hosts.testing.cluster import Cluster
+from quorate.hosts.testing.cluster_programs import HostPrograms
 
 T = TypeVar("T")
 

@@ -22,7 +22,7 @@ from quorate.core.clock import Scheduler
 from quorate.core.errors import CorruptStorage
 from quorate.core.machine.store import TABLES as MACHINE_TABLES
 from quorate.core.raft.journal import TABLES, Journal
-from quorate.core.raft.replicated import MachineState
+from quorate.core.raft.state_adapter import MachineState
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.storage.state_store import StateStore

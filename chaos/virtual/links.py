@@ -13,10 +13,10 @@ from quorate.chaos.virtual.network import MeshNetwork
 from quorate.chaos.virtual.time import Process
 from quorate.core import codec
 from quorate.core.errors import InvariantBroken
-from quorate.core.wire.about import About
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.handshake import Code
 from quorate.core.wire.limits import Lane
+from quorate.core.wire.peer_metadata import About
 
 RTT_S = 0.002
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, Protocol
 
-from quorate.chaos.virtual.copies import VirtualCopies
+from quorate.chaos.virtual.backup_copies import VirtualCopies
 from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
 from quorate.chaos.virtual.links import EntryPoint, VirtualLinks
 from quorate.chaos.virtual.loop import LifeLoop
@@ -23,7 +23,7 @@ from quorate.core.errors import StorageFailed, StorageFull
 from quorate.core.storage.faults import StorageFaults
 from quorate.hosts.agents.placement.placement import nothing_measured
 from quorate.hosts.host import Host
-from quorate.hosts.seams import Seams
+from quorate.hosts.runtime.dependencies import Seams
 from quorate.hosts.settings.config import Settings
 
 PLACE = Path("on-a-simulated-disk")

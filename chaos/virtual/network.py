@@ -19,9 +19,9 @@ from quorate.chaos.virtual.transcript import Transcript
 from quorate.core import codec
 from quorate.core.raft.forwarding import FORWARDED
 from quorate.core.wire.frames import FROM_DIALLER, Decoder, Kind, ProtocolError, number_of
-from quorate.core.wire.lanes import Lanes
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.pacer import Pacer
+from quorate.core.wire.send_queues import Lanes
 
 SIM_LIMITS = WireLimits(
     chunk_bytes=4 * 1024,

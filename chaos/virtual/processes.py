@@ -22,12 +22,12 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.time import Act, EventQueue, Hardware, Life, Process
-from quorate.core.group.own_loop import OwnLoop
+from quorate.core.group.loop_guard import OwnLoop
 from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
-from quorate.hosts.agents.runs.replay.strands import StrandTask
+from quorate.hosts.agents.runs.replay.tasks import StrandTask
 from quorate.hosts.host import Host
-from quorate.hosts.host_programs import is_library
 from quorate.hosts.queues.queue import Queue
+from quorate.hosts.testing.cluster_programs import is_library
 from quorate.hosts.topics.topic import TopicWatch
 
 Task = asyncio.Task[Any]

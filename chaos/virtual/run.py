@@ -9,7 +9,7 @@ from typing import Literal
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual import learners
 from quorate.chaos.virtual.faults import KINDS
-from quorate.chaos.virtual.heap import collected_once
+from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.membership import Operator
 from quorate.chaos.virtual.nemesis import Kind, Nemesis, OnDisk

@@ -22,7 +22,7 @@ from quorate.chaos.virtual.attempts import configuration as attempts
 from quorate.chaos.virtual.catalogue import MUTANTS, subject_of
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.faults import possible
-from quorate.chaos.virtual.heap import collected_once
+from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.liveness import configuration as liveness
 from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration, draw_options
 from quorate.chaos.virtual.options import SECONDS, Options

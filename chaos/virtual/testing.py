@@ -11,7 +11,6 @@ from typing import Any
 
 from quorate.chaos.application.injection import Injection
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.ambient import MISSING, has_time_machine
 from quorate.chaos.virtual.cluster import (
     PER_S,
     RunningHosts,
@@ -19,7 +18,8 @@ from quorate.chaos.virtual.cluster import (
     VirtualPrograms,
     kinds_of,
 )
-from quorate.chaos.virtual.guard import Guard
+from quorate.chaos.virtual.invariants import Guard
+from quorate.chaos.virtual.stdlib_patches import MISSING, has_time_machine
 from quorate.core.errors import QuorateError
 from quorate.hosts.pytest_plugin import RunningCluster, Test
 

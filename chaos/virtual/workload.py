@@ -14,11 +14,11 @@ from math import ceil
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from quorate.chaos.live.lab import client as clients
-from quorate.chaos.live.lab.client import Client
-from quorate.chaos.live.lab.resource import Ledger, Resource
-from quorate.chaos.live.running.options import FAST
-from quorate.chaos.live.running.verdicts import acknowledged, ask
+from quorate.chaos.live.cluster import client as clients
+from quorate.chaos.live.cluster.client import Client
+from quorate.chaos.live.cluster.resource import Ledger, Resource
+from quorate.chaos.live.runner.options import FAST
+from quorate.chaos.live.runner.verdicts import acknowledged, ask
 from quorate.chaos.virtual.loop import where
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
@@ -26,7 +26,7 @@ from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
 from quorate.chaos.workloads.catalogue import workload_of
 from quorate.chaos.workloads.workload import Workload
-from quorate.consistency.check import lines
+from quorate.consistency.check import jsonl
 from quorate.consistency.check.history import Event, History
 from quorate.consistency.check.verdict import Verdict
 from quorate.core.errors import QuorateError
@@ -105,7 +105,7 @@ class WorkloadSubject(Subject):
 
         def record(event: Event) -> None:
             if not life.over:  # a killed process still runs its `finally` blocks when it is freed
-                self._lines.append(line := lines.dump(event))
+                self._lines.append(line := jsonl.dump(event))
                 self.world.transcript.trace(self.name, "line", len(self._lines), line.rstrip())
 
         return Client(
@@ -215,7 +215,7 @@ class WorkloadSubject(Subject):
     @cached_property
     def history(self) -> History:
         """The recorded operations. Read it only at the end of the run."""
-        return lines.load(self._lines)
+        return jsonl.load(self._lines)
 
     @cached_property
     def _verdicts(self) -> list[Verdict]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from quorate.chaos.live.lab.client import here
+from quorate.chaos.live.cluster.client import here
 from quorate.chaos.workloads.fencing import check_fencing
 from quorate.chaos.workloads.outcomes import failed_but_applied
 from quorate.chaos.workloads.turns import check_turns
@@ -20,7 +20,7 @@ from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.model.hooks import shared
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 TELLERS = 9
 ACTS = 3

@@ -15,7 +15,7 @@ from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 PARTIES = 3
 TTL_S = 1.5

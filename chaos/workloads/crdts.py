@@ -13,7 +13,7 @@ from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 STORE = "crdts"
 KEYS = 8

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from quorate.chaos.workloads.books import BOOK, committed_books, move, start_missing
+from quorate.chaos.workloads.agent_ledger import BOOK, committed_books, move, start_missing
 from quorate.chaos.workloads.workload import CALL_S
 from quorate.consistency.check.history import Operation
 from quorate.core.errors import AgentError, QuorateError
@@ -15,7 +15,7 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
     from quorate.hosts.queues.job import Job
     from quorate.hosts.queues.queue import Queue
 

@@ -21,7 +21,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.retry import Retry
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
     from quorate.hosts.agents.api.agent import Agent
     from quorate.hosts.queues.queue import Queue
 

@@ -16,7 +16,7 @@ from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 ELECTIONS = 4
 TTL_S = 2.0

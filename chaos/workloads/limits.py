@@ -14,7 +14,7 @@ from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 AMOUNTS = {"tight": 60, "wide": 3000}
 PER_S = 2.0

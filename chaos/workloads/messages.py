@@ -14,7 +14,7 @@ from functools import cached_property
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from quorate.chaos.workloads.books import (
+from quorate.chaos.workloads.agent_ledger import (
     BOOK,
     RETRY,
     committed_books,
@@ -27,15 +27,15 @@ from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.core.errors import QuorateError
-from quorate.core.machine.effects import TOLD
 from quorate.core.machine.machine import Machine as GroupState
+from quorate.core.machine.write_batch import TOLD
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.model.durable_message import read_told
 from quorate.hosts.model.hooks import shared
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 STARTERS = 32
 TARGETS_MAX = 3

@@ -16,7 +16,7 @@ from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.model.hooks import shared
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 QUEUES = 8
 BURST = 4

@@ -14,9 +14,9 @@ from functools import cached_property
 from random import Random
 from typing import Any, ClassVar, NamedTuple
 
-from quorate.chaos.live.lab.client import Client, here
+from quorate.chaos.live.cluster.client import Client, here
 from quorate.chaos.process.errors import LabError
-from quorate.chaos.workloads.books import (
+from quorate.chaos.workloads.agent_ledger import (
     BOOK,
     RETRY,
     committed_books,

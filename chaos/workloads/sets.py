@@ -15,7 +15,7 @@ from quorate.consistency.check.verdict import Verdict
 from quorate.core.errors import Refused
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 SETS = 12
 COUNTERS = 6

@@ -16,7 +16,7 @@ from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.store.levels import bounded
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
 
 STORE = "staleness"
 BOUNDS_MS = (100, 300, 1000)

@@ -19,10 +19,10 @@ from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.core.errors import AgentError, QuorateError
 from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.model.published import Message, on
+from quorate.hosts.model.topic_messages import Message, on
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
     from quorate.hosts.host import Host
 
 TOPIC = "news"

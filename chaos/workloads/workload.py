@@ -9,7 +9,7 @@ from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.verdict import Verdict
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.lab.client import Client
+    from quorate.chaos.live.cluster.client import Client
     from quorate.hosts.agents.api.agent import Agent
 
 CALL_S = 3.0

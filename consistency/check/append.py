@@ -21,8 +21,8 @@ from typing import Any, NamedTuple, cast
 from quorate.consistency.check import cycles, shrink
 from quorate.consistency.check.graph import Graph
 from quorate.consistency.check.history import History, Operation
-from quorate.consistency.check.shapes import listed, malformed, rows
 from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.validation import listed, malformed, rows
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 

@@ -21,10 +21,10 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from quorate.consistency.check import algebra
-from quorate.consistency.check.algebra import elements, name
+from quorate.consistency.check import sets_and_counters
 from quorate.consistency.check.history import History, Key, MalformedHistory, Operation
 from quorate.consistency.check.registers import check_feed, check_register, check_siblings
+from quorate.consistency.check.sets_and_counters import elements, name
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
@@ -136,7 +136,9 @@ def _lost_or_found(one: Replicated, *, remove_wins: bool) -> list[Anomaly]:
     if one.words & {*ADDS, "remove"}:
         return _collection(one, remove_wins=remove_wins)
     if one.words & set(COUNTS):
-        wrong = [algebra.wrong_count(read, one.updates, final=True) for read in one.finals]
+        wrong = [
+            sets_and_counters.wrong_count(read, one.updates, final=True) for read in one.finals
+        ]
         return [anomaly for anomalies in wrong for anomaly in anomalies]
     if "write" in one.words:
         return check_register(one.updates, one.finals)

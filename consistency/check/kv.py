@@ -20,7 +20,7 @@ from typing import Any, cast
 
 from quorate.consistency.check.history import NEVER, MalformedHistory, Operation
 from quorate.consistency.check.model import Compiled, Rounds
-from quorate.consistency.check.shapes import listed, malformed, pair, rows
+from quorate.consistency.check.validation import listed, malformed, pair, rows
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly
 from quorate.consistency.check.wgl import Code, State

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
-from quorate.consistency.check.algebra import by_key, name
 from quorate.consistency.check.history import History, MalformedHistory, Operation
+from quorate.consistency.check.sets_and_counters import by_key, name
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 

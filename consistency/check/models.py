@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from quorate.consistency.check import (
-    algebra,
     append,
     convergence,
-    linear,
+    linearizability,
     locks,
     session,
+    sets_and_counters,
     shrink,
     staleness,
 )
@@ -48,9 +48,9 @@ TRIES_MAX = 200
 Checker = Callable[[History, Options], Verdict]
 
 CHECKERS: dict[str, Checker] = {
-    "register": lambda history, told: linear.check(Register(), history, told.steps_max),
+    "register": lambda history, told: linearizability.check(Register(), history, told.steps_max),
     "append": lambda history, _: append.check(history),
-    "kv": lambda history, told: linear.check(KeyValue(), history, told.steps_max),
+    "kv": lambda history, told: linearizability.check(KeyValue(), history, told.steps_max),
     "session": lambda history, _: session.check(history),
     "staleness": lambda history, told: staleness.check(
         history,
@@ -58,8 +58,8 @@ CHECKERS: dict[str, Checker] = {
         bound_versions=told.bound_versions,
         clock_error_ms=told.clock_error_ms,
     ),
-    "set": lambda history, _: algebra.check_set(history),
-    "counter": lambda history, _: algebra.check_counter(history),
+    "set": lambda history, _: sets_and_counters.check_set(history),
+    "counter": lambda history, _: sets_and_counters.check_counter(history),
     "crdt": lambda history, told: convergence.check(history, remove_wins=told.remove_wins),
     "locks": lambda history, _: locks.check(history),
 }

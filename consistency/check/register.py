@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, cast
 
-from quorate.consistency.check import zones
+from quorate.consistency.check import unique_registers
 from quorate.consistency.check.history import NEVER, MalformedHistory, Operation
 from quorate.consistency.check.model import Compiled, Rounds
-from quorate.consistency.check.shapes import pair
+from quorate.consistency.check.validation import pair
 from quorate.consistency.check.values import Numbers
 from quorate.consistency.check.verdict import Anomaly
 from quorate.consistency.check.wgl import Code, State
@@ -83,7 +83,7 @@ class Register:
         numbers = Numbers()
         initial = numbers.of(self._initial)
         kept, codes = self._codes(operations, numbers)
-        return zones.check(kept, codes, initial, numbers.values)
+        return unique_registers.check(kept, codes, initial, numbers.values)
 
     def removable(self, operations: Sequence[Operation]) -> Rounds:
         """Offer reads and failed swaps for removal first.

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 
-from quorate.consistency.check.algebra import elements, name
 from quorate.consistency.check.history import Key, Operation
-from quorate.consistency.check.shapes import pair
+from quorate.consistency.check.sets_and_counters import elements, name
+from quorate.consistency.check.validation import pair
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly
 

@@ -9,7 +9,8 @@ They are from Terry et al., "Session Guarantees for Weakly Consistent Replicated
 
 A session inherits the obligations of every write that it sees, so the last two also hold across
 keys. A read obliges later reads to see its `shown` dots if they were recorded, and otherwise all
-that it saw (`seen.py`). Only operations with a session and a level in `LEVELS` are checked.
+that it saw (`version_vectors.py`). Only operations with a session and a level in `LEVELS` are
+checked.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from quorate.consistency.check.history import History, Key, Operation
-from quorate.consistency.check.seen import Sight, is_read, is_write
 from quorate.consistency.check.timeline import describe
 from quorate.consistency.check.values import Actor, Versions, covers, join_into, missing, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
+from quorate.consistency.check.version_vectors import Sight, is_read, is_write
 
 LEVELS = (None, "session", "strong", "linearizable")
 """The levels to which the guarantees apply. Operations at other levels are ignored."""

@@ -6,7 +6,7 @@ always allowed.
 
 The bound applies to reads with the level `bounded`, or to all reads if there are none. A read's
 argument may override it, as in {"ms": 200, "versions": 10}. Its "unreachable": [actor, ...] exempts
-the writes of those actors. `seen.py` determines what each read saw.
+the writes of those actors. `version_vectors.py` determines what each read saw.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from dataclasses import dataclass, field
 from typing import Any, cast
 
 from quorate.consistency.check.history import History, Key, MalformedHistory, Operation
-from quorate.consistency.check.seen import Sight, is_read, is_write
-from quorate.consistency.check.shapes import number
 from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.validation import number
 from quorate.consistency.check.values import Actor, Versions
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
+from quorate.consistency.check.version_vectors import Sight, is_read, is_write
 
 
 @dataclass(slots=True)

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar, Self
 
-from quorate.consistency.crdt.dotted import Dotted
+from quorate.consistency.crdt.dot_store import Dotted
 from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, TOTAL_BITS_MAX
 from quorate.consistency.crdt.values import listed, named, natural, whole
 from quorate.consistency.versions.context import GREATEST_ACTOR, GREATEST_SEQ, inside

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from quorate.consistency.crdt.dotted import Dotted
+from quorate.consistency.crdt.dot_store import Dotted
 from quorate.consistency.crdt.limits import REGISTER_BYTES_MAX
 from quorate.consistency.crdt.values import element_bytes, listed, natural, shown, value_bytes
 from quorate.core.codec import Malformed

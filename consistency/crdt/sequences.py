@@ -1,8 +1,8 @@
 """A list CRDT for concurrent editing.
 
-An item keeps its position identifier permanently (`places.py`) and exists while it has a live dot.
-`set` replaces the item's dots with a new one. Of concurrent `set` calls the last by stamp is shown,
-and a `set` survives a concurrent deletion. Deleted items leave no tombstones.
+An item keeps its position identifier permanently (`positions.py`) and exists while it has a live
+dot. `set` replaces the item's dots with a new one. Of concurrent `set` calls the last by stamp is
+shown, and a `set` survives a concurrent deletion. Deleted items leave no tombstones.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from collections.abc import Mapping
 from collections.abc import Sequence as Items
 from typing import Any, ClassVar, cast
 
-from quorate.consistency.crdt.dotted import Dotted
+from quorate.consistency.crdt.dot_store import Dotted
 from quorate.consistency.crdt.limits import (
     ELEMENT_BYTES_MAX,
     INSERT_ITEMS_MAX,
     PATH_LEVELS_MAX,
     SEQUENCE_ITEMS_MAX,
 )
-from quorate.consistency.crdt.places import LEVEL, Place, between
-from quorate.consistency.crdt.runs import read_items, write_items
+from quorate.consistency.crdt.positions import LEVEL, Place, between
+from quorate.consistency.crdt.sequence_encoding import read_items, write_items
 from quorate.consistency.crdt.values import element_bytes, shown
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import LimitExceeded, UsageError

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from typing import Any, ClassVar
 
-from quorate.consistency.crdt.dotted import Dotted
+from quorate.consistency.crdt.dot_store import Dotted
 from quorate.consistency.crdt.limits import ELEMENT_BYTES_MAX, SET_ELEMENTS_MAX
 from quorate.consistency.crdt.values import element_bytes, shown, value_bytes
 from quorate.consistency.versions.context import CausalContext

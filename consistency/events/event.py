@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.core import fitting
+from quorate.core import value_checks
 from quorate.core.codec import show_parts
 from quorate.core.errors import CompareFailed, LimitExceeded, UsageError
 
@@ -192,7 +192,7 @@ def check_log_name(name: object) -> str:
     """Validate a log name. Raises `UsageError` or `LimitExceeded`."""
     if not isinstance(name, str) or not name or "\0" in name:
         raise UsageError(f"a log's name must be a non-empty string without NUL, not {name!r:.80}")
-    if len(fitting.check_text(name, "a log's name").encode()) > NAME_BYTES_MAX:
+    if len(value_checks.check_text(name, "a log's name").encode()) > NAME_BYTES_MAX:
         raise LimitExceeded(f"a log's name has at most {NAME_BYTES_MAX} bytes")
     return name
 
@@ -205,7 +205,7 @@ def check_text(name: str, value: object) -> str | None:
         raise UsageError(f"{name} must be a non-empty string, not {value!r:.80}")
     if (
         len(value) > TEXT_CHARS_MAX
-        or len(fitting.check_text(value, name).encode()) > NAME_BYTES_MAX // 2
+        or len(value_checks.check_text(value, name).encode()) > NAME_BYTES_MAX // 2
     ):
         raise LimitExceeded(f"{name} has at most {NAME_BYTES_MAX // 2} bytes")
     return value

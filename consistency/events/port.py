@@ -1,4 +1,4 @@
-"""The interface through which an event log uses its store. `binding.py` implements it."""
+"""The interface through which an event log uses its store. `store_adapter.py` implements it."""
 
 from __future__ import annotations
 

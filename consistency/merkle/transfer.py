@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from quorate.consistency.merkle import messages
-from quorate.consistency.merkle.parts import GiveStep, SeenStep, TakeStep, absorb, pushed
+from quorate.consistency.merkle.chunks import GiveStep, SeenStep, TakeStep, absorb, pushed
 from quorate.consistency.merkle.ports import Message
 from quorate.consistency.merkle.steps import (
     BUCKET_KEYS_MAX,

@@ -5,5 +5,5 @@ Invariants:
 - `applied[actor]` never claims an update that is not on this disk.
 - The same updates give identical states, in any order of arrival.
 
-Start with `parts.py`, then `writing.py`, `redo_log.py` and `outgoing.py`.
+Start with `components.py`, then `local_writes.py`, `redo_log.py` and `outgoing.py`.
 """

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from quorate.consistency.replica.definitions import ReplicaConfig
+from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.outgoing import Outgoing, Send, message
-from quorate.consistency.replica.writing import Writer
 from quorate.consistency.versions.hlc import ClockAhead, HybridClock
 from quorate.core.codec import Malformed
 

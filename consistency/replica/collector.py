@@ -12,8 +12,8 @@ from collections import deque
 
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates, StoreStates
-from quorate.consistency.replica.knowledge import Knowledge
 from quorate.consistency.replica.merge import StateMerger
+from quorate.consistency.replica.progress import Knowledge
 from quorate.consistency.replica.states import RegisterState, Vector
 from quorate.core.clock import Scheduler
 

@@ -12,14 +12,16 @@ from typing import Any, cast
 
 from quorate.consistency.merkle.ports import Absorbed
 from quorate.consistency.replica import batches
-from quorate.consistency.replica.carried import seen_by
 from quorate.consistency.replica.definitions import ReplicaConfig, check_key, check_store_name
 from quorate.consistency.replica.flusher import Flusher
 from quorate.consistency.replica.freshness import Freshness
+from quorate.consistency.replica.import_export import seen_by
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates
-from quorate.consistency.replica.knowledge import Knowledge
+from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
+from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.quarantine import Unread
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.staging import Staging
 from quorate.consistency.replica.states import (
@@ -28,8 +30,6 @@ from quorate.consistency.replica.states import (
     state_of,
     vector_from,
 )
-from quorate.consistency.replica.unread import Unread
-from quorate.consistency.replica.writing import Writer
 from quorate.consistency.versions.hlc import ClockAhead, HybridClock
 from quorate.core.clock import Scheduler
 from quorate.core.codec import Malformed

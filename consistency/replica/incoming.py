@@ -26,16 +26,16 @@ from operator import itemgetter
 from typing import Any, cast
 
 from quorate.consistency.replica import batches
-from quorate.consistency.replica.announcing import Announcements
+from quorate.consistency.replica.announcements import Announcements
 from quorate.consistency.replica.clock_agreement import ClockAgreement
 from quorate.consistency.replica.flusher import Flusher
 from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.holding import Holding
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.identity import Identity
-from quorate.consistency.replica.knowledge import Knowledge, Report
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import Outgoing, Send, message
+from quorate.consistency.replica.progress import Knowledge, Report
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.rescans import Rescans
 from quorate.consistency.replica.states import Vector, joined, vector_from

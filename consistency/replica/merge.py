@@ -19,6 +19,7 @@ from quorate.consistency.replica import batches
 from quorate.consistency.replica.conflict_feed import ConflictFeed
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.key_states import KeyStates, StoreStates
+from quorate.consistency.replica.quarantine import Unread
 from quorate.consistency.replica.states import (
     CrdtState,
     KeyState,
@@ -30,7 +31,6 @@ from quorate.consistency.replica.states import (
     new_entry,
     stronger_kind,
 )
-from quorate.consistency.replica.unread import Unread
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN
 from quorate.core import codec
 from quorate.core.errors import UsageError

@@ -13,8 +13,8 @@ from quorate.consistency.replica import batches
 from quorate.consistency.replica.flusher import MARK, Mark
 from quorate.consistency.replica.identity import Identity
 from quorate.consistency.replica.key_states import META, KeyStates
-from quorate.consistency.replica.knowledge import Knowledge
 from quorate.consistency.replica.merge import StateMerger
+from quorate.consistency.replica.progress import Knowledge
 from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
 
 

@@ -14,18 +14,18 @@ from quorate.consistency.crdt import Crdt
 from quorate.consistency.merkle.ports import Absorbed, BucketRows, Place
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.consistency.replica import splitting
+from quorate.consistency.replica.components import ReplicaParts
 from quorate.consistency.replica.definitions import (
     Conflict,
     StoreDef,
 )
 from quorate.consistency.replica.exchange_states import GONE
 from quorate.consistency.replica.key_states import STATE_TABLES
+from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.outgoing import HURRY_S, message
-from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.redo_log import LOG_TABLES
 from quorate.consistency.replica.routes import Routes
 from quorate.consistency.replica.states import KeyState, Vector
-from quorate.consistency.replica.writing import Update
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Ring, bucket_of
 from quorate.core.errors import ConfigError, Unavailable
 

@@ -11,8 +11,8 @@ from functools import partial
 
 from quorate.consistency.replica.flusher import Flusher
 from quorate.consistency.replica.key_owners import KeyOwners
+from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.outgoing import Outgoing
-from quorate.consistency.replica.writing import Writer
 
 
 class Rescans:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, cast
 
-from quorate.consistency.crdt.portions import START, Place, alive_bytes, portion
+from quorate.consistency.crdt.delta_chunks import START, Place, alive_bytes, portion
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.states import CrdtState, KeyState, RegisterState
 from quorate.consistency.versions.context import CausalContext

@@ -22,10 +22,10 @@ from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.identity import Identity
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import META
-from quorate.consistency.replica.knowledge import Knowledge
+from quorate.consistency.replica.local_writes import Writer
+from quorate.consistency.replica.progress import Knowledge
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.states import Vector, vector_from
-from quorate.consistency.replica.writing import Writer
 from quorate.core import codec
 from quorate.core.storage.state_store import StateStore
 

@@ -18,17 +18,17 @@ from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
 from quorate.consistency.store.backlog import StoreBacklog
 from quorate.consistency.store.catalog import NAMESPACE, Catalog
-from quorate.consistency.store.hidden import HiddenValues
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
-from quorate.consistency.store.losses import Losses
-from quorate.consistency.store.silence import Silence
+from quorate.consistency.store.lost_keys import Losses
+from quorate.consistency.store.owner_timeouts import Silence
+from quorate.consistency.store.shadowed_values import HiddenValues
 from quorate.consistency.store.waits import DurableQueue, HeldQueue, MakeFuture, Notifier
-from quorate.consistency.strong import StrongPlane
+from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout, Unavailable
+from quorate.core.group.failure_rules import Ending, ending_error
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
-from quorate.core.group.outcomes import Ending, ending_error
-from quorate.core.prefixes import Prefixes
+from quorate.core.prefix_index import Prefixes
 
 VOLATILE_TURN_UPDATES = 64
 

@@ -13,7 +13,7 @@ from quorate.consistency.replica.states import GROUP, CrdtState
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.receipts import Receipt, new_past, new_receipt, new_version
-from quorate.consistency.strong import raise_refusal
+from quorate.consistency.strong_plane import raise_refusal
 from quorate.core.machine.results import FAILED
 
 OPTION_NAMES: Final = frozenset(("consistency", "timeout"))

@@ -38,12 +38,12 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.fitting import VALUE_DEPTH_MAX, fits
-from quorate.core.group.once import check_request_id
-from quorate.core.group.own_loop import fail_soon
-from quorate.core.group.requests import STORE_WRITE, Reply
-from quorate.core.group.requests import answer as answer_request
+from quorate.core.group.idempotency import check_request_id
+from quorate.core.group.loop_guard import fail_soon
+from quorate.core.group.rpc import STORE_WRITE, Reply
+from quorate.core.group.rpc import answer as answer_request
 from quorate.core.old_releases import MALFORMED, Unsupported, refuses_request_id
+from quorate.core.value_checks import VALUE_DEPTH_MAX, fits
 
 READ, WRITE, FETCH, KEYS = "store.read", STORE_WRITE, "store.fetch", "store.keys"
 VERSION = "store.version"

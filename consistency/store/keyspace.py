@@ -12,11 +12,11 @@ from quorate.consistency.replica.states import GROUP, CrdtState, joined
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.key_versions import version_of
 from quorate.consistency.store.levels import OnPartition, UpdateLevel
-from quorate.consistency.store.merging import Merger
+from quorate.consistency.store.merge_functions import Merger
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.views import View, view_of
-from quorate.consistency.strong import ABSENT, StrongRecord
+from quorate.consistency.strong_plane import ABSENT, StrongRecord
 from quorate.core.errors import NoQuorum, Partitioned, UsageError, WrongType
 from quorate.core.retry import Retry
 

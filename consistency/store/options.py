@@ -15,7 +15,7 @@ from quorate.consistency.store.keyspace import Keyspace, Wanted
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel, UpdateLevel
 from quorate.consistency.store.session import Session
 from quorate.core.errors import NotCommitted, UsageError
-from quorate.core.group.once import check_request_id
+from quorate.core.group.idempotency import check_request_id
 from quorate.core.retry import Retry, retry_of
 
 

@@ -14,17 +14,17 @@ from collections.abc import Awaitable, Callable
 from functools import lru_cache, partial
 from typing import Final
 
+from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import RegisterState
-from quorate.consistency.replica.writing import Update
 from quorate.consistency.ring.placement import TOGETHER, partition_of, point
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace, Wanted
 from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.strong import thing_of
+from quorate.consistency.strong_plane import thing_of
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, OutcomeUnknown, Overloaded
-from quorate.core.group.once import key_of
+from quorate.core.group.idempotency import key_of
 from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO, REQUESTS_SHARE_RATIO
 
 STORE: Final = TOGETHER + "requests."

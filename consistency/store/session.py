@@ -12,9 +12,9 @@ from typing import Protocol, Self
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
+from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import UsageError
-from quorate.core.group.scope import CancelScope
-from quorate.core.misuse import needs_async_with
+from quorate.core.group.cancel_scope import CancelScope
 
 
 class SessionKeys(Protocol):

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar, Unpack, overload
 
+from quorate.consistency.cache.local import LocalLayer
+from quorate.consistency.cache.views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.events.logs import Logs
 from quorate.consistency.events.port import LogPort
-from quorate.consistency.layers.local import LocalLayer
-from quorate.consistency.layers.views import Layer, persistent, shared
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
@@ -34,10 +34,10 @@ from quorate.consistency.store.views import siblings_error
 from quorate.consistency.store.writes import Writes
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
-from quorate.core.fitting import check_text
-from quorate.core.pages import Pages, paged
+from quorate.core.pagination import Pages, paged
 from quorate.core.retry import Retry
 from quorate.core.typed import V
+from quorate.core.value_checks import check_text
 
 T = TypeVar("T")
 LOCALLY: ReadOptions = {"level": "local"}

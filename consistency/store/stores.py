@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from quorate.consistency.events.binding import StorePort
+from quorate.consistency.events.store_adapter import StorePort
 from quorate.consistency.replica.definitions import (
     SIBLINGS_MAX,
     StoreDef,
@@ -22,7 +22,7 @@ from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import ReadLevel
 from quorate.consistency.store.listing import Listing
-from quorate.consistency.store.merging import check_merge, semantic_merge
+from quorate.consistency.store.merge_functions import check_merge, semantic_merge
 from quorate.consistency.store.options import Defaults
 from quorate.consistency.store.reads import Reads
 from quorate.consistency.store.request_ids import RequestIds

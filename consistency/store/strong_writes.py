@@ -10,7 +10,7 @@ from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.forward import NO_PAST, Forward
 from quorate.consistency.store.keyspace import Keyspace, Wanted
 from quorate.consistency.store.views import NOTHING, REGISTER, View
-from quorate.consistency.strong import StrongRecord, StrongWrite
+from quorate.consistency.strong_plane import StrongRecord, StrongWrite
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, Siblings, Unavailable, WrongType
 

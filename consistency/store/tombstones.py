@@ -19,10 +19,10 @@ from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.members import heads_of
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands, results
-from quorate.core.machine.effects import STORE_PREFIX
 from quorate.core.machine.limits import TOMBSTONES_MAX
 from quorate.core.machine.records import KvRecord
-from quorate.core.machine.stamped import read_stamped
+from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.machine.write_batch import STORE_PREFIX
 
 PASS_S: Final = 60.0
 """The time between passes. A pass handles the tombstones that the previous one already had."""

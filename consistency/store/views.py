@@ -19,9 +19,9 @@ from quorate.consistency.replica.states import (
     RegisterState,
     rank,
 )
-from quorate.consistency.store.merging import MergeFailed
+from quorate.consistency.store.merge_functions import MergeFailed
 from quorate.consistency.store.receipts import Version
-from quorate.consistency.strong import ABSENT, StrongRecord
+from quorate.consistency.strong_plane import ABSENT, StrongRecord
 from quorate.core import codec
 from quorate.core.errors import Siblings, TooManySiblings
 

@@ -15,8 +15,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
+from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import GROUP
-from quorate.consistency.replica.writing import Update
 from quorate.consistency.store.first_update import wait_for_actor
 from quorate.consistency.store.forward import Forward, unpacked
 from quorate.consistency.store.keyspace import Keyspace, Wanted
@@ -25,7 +25,7 @@ from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.request_ids import RequestIds, made_before
 from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.strong import StrongWrite, thing_of
+from quorate.consistency.strong_plane import StrongWrite, thing_of
 from quorate.core import codec
 from quorate.core.errors import (
     NoLeader,
@@ -39,7 +39,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.group.own_loop import fail_soon
+from quorate.core.group.loop_guard import fail_soon
 
 Vector = dict[int, int]
 Make = Callable[[Vector | None, int], Update]

@@ -9,10 +9,10 @@ from typing import Any, Final
 from quorate.core.admission import Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
 from quorate.core.group.pending import Pending
-from quorate.core.group.window import QUEUEING_S
+from quorate.core.group.send_window import QUEUEING_S
 from quorate.core.machine import ops
-from quorate.core.machine.effects import TOPICS
 from quorate.core.machine.request_ids import scope_of
+from quorate.core.machine.write_batch import TOPICS
 
 COMMAND_WORK_BYTES: Final = 1024
 """What a command costs apart from its size, for estimating waits."""

@@ -23,10 +23,10 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.claims import Claims, Gathering
+from quorate.core.group.coordination_rows import AGAIN_S, BARRIERS, Row, Rows, check_name, may_pass
 from quorate.core.group.leases import Lease
-from quorate.core.group.rows import AGAIN_S, BARRIERS, Row, Rows, check_name, may_pass
 from quorate.core.group.watch import Watch
-from quorate.core.machine import check_parts
+from quorate.core.machine import argument_checks
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.retry import OutcomeTracker
 
@@ -59,7 +59,7 @@ class Barrier:
     """
 
     def __init__(self, claims: Claims, name: str, parties: int, ttl: float | None) -> None:
-        check_parts.integer("number of parties", parties, 1, PARTIES_MAX)
+        argument_checks.integer("number of parties", parties, 1, PARTIES_MAX)
         self.name = check_name(KIND, name)
         self.parties = parties
         self._claims = claims
@@ -101,7 +101,7 @@ class Barrier:
                 its round completed.
         """
         if party is not None:
-            check_parts.text("party", party, PARTY_BYTES_MAX)
+            argument_checks.text("party", party, PARTY_BYTES_MAX)
         with OutcomeTracker() as outcome:
             try:
                 async with asyncio.timeout(None if timeout is None else self._way.seconds(timeout)):

@@ -14,12 +14,12 @@ from dataclasses import dataclass, field
 from types import TracebackType
 
 from quorate.core.errors import Held, LeaseExpired, LockLost, QuorateError, Timeout
+from quorate.core.group.cancel_scope import CancelScope
 from quorate.core.group.holders import Holder, holding, in_words
 from quorate.core.group.leases import Lease, Leases
-from quorate.core.group.lines import Kind, Place
-from quorate.core.group.scope import CancelScope
 from quorate.core.group.transport import GroupTransport
-from quorate.core.machine import check_parts, commands, owners, results
+from quorate.core.group.wait_queue import Kind, Place
+from quorate.core.machine import argument_checks, commands, owners, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker
@@ -115,7 +115,7 @@ class Claim:
         holder: str | None = None,
     ) -> None:
         if holder is not None:
-            check_parts.text("holder", holder, HOLDER_BYTES_MAX)
+            argument_checks.text("holder", holder, HOLDER_BYTES_MAX)
         self._holder = holder or claims.name
         self._slots = slots
         self._taking = False
@@ -147,7 +147,7 @@ class Claim:
         return "it is not held" if self._ended is None else await shield(self._ended)
 
     async def _holding(self, level: str, timeout: float | None) -> dict[bytes, Holder]:
-        check_parts.name(self.name)
+        argument_checks.name(self.name)
         look = Machine.lock if self.kind == "lock" else Machine.election
         return holding(await self._group.read(level, timeout, look, self.name))
 

@@ -13,7 +13,7 @@ from quorate.core.clock import Timer
 from quorate.core.errors import InvariantBroken
 from quorate.core.group.digest_watch import DigestWatch, Report, Verdict
 from quorate.core.group.group import Group
-from quorate.core.group.requests import Send
+from quorate.core.group.rpc import Send
 from quorate.core.machine.digest import DIGEST_BYTES
 
 DIGEST = "digest"

@@ -10,17 +10,17 @@ from collections.abc import AsyncIterator
 from typing import Any, NamedTuple, Unpack
 
 from quorate.core import codec
+from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import LockLost
 from quorate.core.group.claims import Claim, Claims
 from quorate.core.group.holders import Holder, holding
+from quorate.core.group.idempotency import Change
 from quorate.core.group.kv import Level
-from quorate.core.group.lines import proclaimed
-from quorate.core.group.once import Change
 from quorate.core.group.transport import GroupTransport
+from quorate.core.group.wait_queue import proclaimed
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
-from quorate.core.misuse import needs_async_with
 
 
 class Leader(NamedTuple):

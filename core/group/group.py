@@ -22,22 +22,22 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group import lines
+from quorate.core.group import wait_queue
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime
 from quorate.core.group.cluster_timers import ClusterTimers
+from quorate.core.group.crash_isolation import Suspects
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.group.elsewhere import Elsewhere
-from quorate.core.group.history import SharedHistory
-from quorate.core.group.large import LargeOnMember
-from quorate.core.group.once import Once
-from quorate.core.group.outcomes import Ending
-from quorate.core.group.own_loop import OwnLoop, fail_soon
+from quorate.core.group.failure_rules import Ending
+from quorate.core.group.history_reader import SharedHistory
+from quorate.core.group.idempotency import Once
+from quorate.core.group.large_values import LargeOnMember
+from quorate.core.group.loop_guard import OwnLoop, fail_soon
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
-from quorate.core.group.requests import HEDGE, Requests, Send
+from quorate.core.group.remote_results import Elsewhere
+from quorate.core.group.rpc import HEDGE, Requests, Send
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
-from quorate.core.group.suspects import Suspects
 from quorate.core.group.transport import KEEPALIVE, check_timeout
 from quorate.core.group.versions import CommandVersions
 from quorate.core.group.watch import Watch
@@ -182,7 +182,7 @@ class Group:
     async def propose(self, command: Command, size_bytes: int, timeout: float | None) -> Applied:
         """Propose a command, and return (index, term, result) once it is applied.
 
-        Raises the errors listed in `outcomes.py`, or `UsageError` for an invalid command.
+        Raises the errors listed in `failure_rules.py`, or `UsageError` for an invalid command.
         """
         if self.broken is not None:
             raise self.broken
@@ -249,15 +249,17 @@ class Group:
         if may_hedge and others and leader != self.host_id:
             self.requests.notify(self.rng.choice(others), HEDGE, [leader, leases])
 
-    async def wait_granted(self, place: lines.Place, lease: lines.Losable | None) -> int | None:
+    async def wait_granted(
+        self, place: wait_queue.Place, lease: wait_queue.Losable | None
+    ) -> int | None:
         """See `lines.wait_granted`."""
-        return await lines.wait_granted(self, place, lease)
+        return await wait_queue.wait_granted(self, place, lease)
 
     async def wait_elected(
         self, name: str, seen: tuple[int, bytes] | None
     ) -> ElectionRecord | None:
         """See `lines.wait_elected`."""
-        return await lines.wait_elected(self, name, seen)
+        return await wait_queue.wait_elected(self, name, seen)
 
     async def sync_time(self, timeout: float | None) -> None:
         """Get the cluster time from the leader, or learn that the group has none yet.

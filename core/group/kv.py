@@ -12,12 +12,10 @@ from typing import Any, Literal, TypeVar, overload
 
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
-from quorate.core.fitting import check_text
-from quorate.core.group import large
+from quorate.core.group import large_values
 from quorate.core.group import txn as dsl
-from quorate.core.group.expiring import check_ttl, start_ttls, write_with_ttl
-from quorate.core.group.followed import Followed, follow
-from quorate.core.group.kv_answers import (
+from quorate.core.group.idempotency import Change
+from quorate.core.group.kv_results import (
     Deleted,
     Receipt,
     Record,
@@ -27,22 +25,24 @@ from quorate.core.group.kv_answers import (
     record_of,
     txn_result,
 )
-from quorate.core.group.lease_hold import Leased, lease_id
+from quorate.core.group.lease_validity import Leased, lease_id
+from quorate.core.group.mirror import Followed, follow
 from quorate.core.group.namespaces import check_namespace, is_reserved
-from quorate.core.group.once import Change
+from quorate.core.group.read_modify_write import change
 from quorate.core.group.sequences import Numbers
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
-from quorate.core.group.updates import change
+from quorate.core.group.ttl import check_ttl, start_ttls, write_with_ttl
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command, Ttl
 from quorate.core.machine.large_values import MARK, REFERENCE_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.reads import check_key_count
-from quorate.core.pages import Page, Pages
+from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tuples import maker
+from quorate.core.value_checks import check_text
 
 __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
 
@@ -144,7 +144,7 @@ class KV:
         check_text(key)
         encoded = codec.encode_value(value)
         is_plain = request_id is None and retry is None and ttl is None
-        if is_plain and type(lease) is int and len(encoded) <= large.INLINE_BYTES_MAX:
+        if is_plain and type(lease) is int and len(encoded) <= large_values.INLINE_BYTES_MAX:
             index, term, answer = await self._group.propose(
                 commands.put(key, encoded, lease, self._ns), len(encoded) + len(key), timeout
             )
@@ -172,7 +172,7 @@ class KV:
         change: Change,
     ) -> Applied:
         """Propose `command(lease or TTL)`."""
-        if size_bytes > large.INLINE_BYTES_MAX and self._needs_chunks(command(0)):
+        if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command(0)):
             if ttl is not None:
                 check_ttl(ttl, lease_id(lease))
             short, uploads, change["timeout"] = await self._prepare(command(0), change)
@@ -192,7 +192,7 @@ class KV:
 
     def _needs_chunks(self, command: Command) -> bool:
         """Return whether a command has a large value. quorate reads its own rows directly."""
-        return large.has_large(command) and not is_reserved(self._ns)
+        return large_values.has_large(command) and not is_reserved(self._ns)
 
     async def _prepare(
         self, command: Command, change: Change
@@ -489,7 +489,7 @@ class KV:
         """
         command, then, otherwise = dsl.transaction(self._ns, parts)
         size_bytes, uploads, whole_timeout = dsl.size_bytes(command), None, timeout
-        if size_bytes > large.INLINE_BYTES_MAX and self._needs_chunks(command):
+        if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command):
             options = Change(timeout=timeout, request_id=request_id, retry=retry)
             command, uploads, timeout = await self._prepare(command, options)
             size_bytes = dsl.size_bytes(command) + len(uploads) * REFERENCE_BYTES
@@ -634,7 +634,7 @@ class KV:
         group, args = self._group, (distinct(keys), self._ns)
         found = await group.read(level, timeout, Machine.kv_many, *args)
         _, rows = await group.large.current(
-            found, large.all_fitting, timeout, Machine.kv_many, *args
+            found, large_values.all_fitting, timeout, Machine.kv_many, *args
         )
         values = {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
         if type is None:
@@ -680,7 +680,7 @@ class KV:
             rows, more, revision = page
             if any(row.value[:1] == MARK for row in rows):
                 (listed, more, revision), rows = await self._group.large.current(
-                    page, lambda page: large.fitting(page[0]), timeout, look, *args
+                    page, lambda page: large_values.fitting(page[0]), timeout, look, *args
                 )
                 more = more or len(rows) < len(listed)
             return Page(map(record_of, rows), rows[-1].key if more else None, revision + 1)

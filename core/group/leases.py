@@ -1,7 +1,7 @@
 """The holder's side of leases: granting, renewing and revoking.
 
 One loop renews all leases of a host, in as few messages as possible. Listeners are notified once
-when a lease is lost. The loss is detected by the holder's clock (`lease_hold.py`), the leader's
+when a lease is lost. The loss is detected by the holder's clock (`lease_validity.py`), the leader's
 response or the replicated expiry, whichever comes first.
 """
 
@@ -18,12 +18,12 @@ from quorate.core.errors import (
     QuorateError,
     UsageError,
 )
-from quorate.core.group.freezes import FreezeDetector
-from quorate.core.group.lease_hold import LeaseHold, lease_id
-from quorate.core.group.once import Change
+from quorate.core.group.background_release import Undoing
+from quorate.core.group.freeze_detector import FreezeDetector
+from quorate.core.group.idempotency import Change
+from quorate.core.group.lease_validity import LeaseHold, lease_id
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
-from quorate.core.group.undoing import Undoing
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine

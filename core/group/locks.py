@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import LockLost
 from quorate.core.group.claims import Claim
 from quorate.core.group.holders import Holder
 from quorate.core.group.kv import Level
-from quorate.core.machine import check_parts, owners
-from quorate.core.misuse import needs_async_with
+from quorate.core.machine import argument_checks, owners
 
 SLOTS_MAX: Final = 1000
 """Limited because the holders are also entries in the lock's queue."""
@@ -26,7 +26,7 @@ def slots_of_lock(shared: bool) -> int:
 
 def check_slots(slots: int) -> int:
     """Return `slots`, or raise `UsageError` if it is out of range."""
-    check_parts.integer("number of slots", slots, 1, SLOTS_MAX)
+    argument_checks.integer("number of slots", slots, 1, SLOTS_MAX)
     return slots
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from quorate.core.errors import LimitExceeded, QuorateError
-from quorate.core.group.outcomes import Row
+from quorate.core.group.failure_rules import Row
 
 COMMAND_OVERHEAD_BYTES = 24
 """A command's size in a batch apart from its arguments: sequence, operation and list headers."""

@@ -12,7 +12,7 @@ Invariants:
 - `ack_low` is the lowest sequence that is still waiting for its result. The state machine discards
   results below it and never applies a command below it, so a cancelled or timed-out call leaks
   nothing on either side.
-- At most a window is in flight (`window.py`). Further commands wait here, each flow in order,
+- At most a window is in flight (`send_window.py`). Further commands wait here, each flow in order,
   if they can meet their deadlines and `waiting_*_max` has room. The rest are refused.
 - Nothing is sent while no leader is known, so those calls keep a definite outcome.
 """
@@ -28,7 +28,7 @@ from typing import Any
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group.backlog import WriteBacklog, flow_of
-from quorate.core.group.outcomes import Ending, Retry, ending_error, refusal_error, row_of
+from quorate.core.group.failure_rules import Ending, Retry, ending_error, refusal_error, row_of
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,
     Batch,
@@ -39,7 +39,7 @@ from quorate.core.group.pending import (
     Session,
     Waiter,
 )
-from quorate.core.group.window import SendWindow
+from quorate.core.group.send_window import SendWindow
 from quorate.core.retry import backoff_s
 
 BACKOFF_FIRST_S = 0.005

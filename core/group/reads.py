@@ -17,7 +17,7 @@ from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.group.outcomes import Ending, Retry, ending_error, refusal_error, row_of
+from quorate.core.group.failure_rules import Ending, Retry, ending_error, refusal_error, row_of
 from quorate.core.histogram import Histogram
 
 ROUNDS_MAX = 4

@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 
 from quorate.core import codec
 from quorate.core.errors import UsageError
-from quorate.core.fitting import check_text
 from quorate.core.group.kv import Level
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
@@ -19,8 +18,9 @@ from quorate.core.machine import commands, patterns, results
 from quorate.core.machine.commands import Command, Policy
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
-from quorate.core.pages import Page, Pages
+from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry
+from quorate.core.value_checks import check_text
 
 LIST_NAMES_MAX = 10_000
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.transport import GroupTransport
-from quorate.core.machine import check_parts
+from quorate.core.machine import argument_checks
 
 BLOCK_NUMBERS_MAX: Final = 1_000_000_000
 
@@ -23,7 +23,7 @@ class Numbers:
     def __init__(
         self, way: GroupTransport, add: Callable[[int, float], Awaitable[int]], block: int
     ) -> None:
-        check_parts.integer("block", block, 1, BLOCK_NUMBERS_MAX)
+        argument_checks.integer("block", block, 1, BLOCK_NUMBERS_MAX)
         self._way = way
         self._add = add
         self._block = block

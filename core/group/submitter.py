@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import QuorateError
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.group.outcomes import Ending
+from quorate.core.group.failure_rules import Ending
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,
     Batch,

@@ -12,10 +12,10 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Any
 
-from quorate.core.machine.effects import EVENT_FIELDS
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
-from quorate.core.prefixes import Prefixes
+from quorate.core.machine.write_batch import EVENT_FIELDS
+from quorate.core.prefix_index import Prefixes
 
 Owner = bytes
 """The owner of a claim on a lock or an election. See `Claimant`."""

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from quorate.core.group.own_loop import OwnLoop
+from quorate.core.group.loop_guard import OwnLoop
 
 T = TypeVar("T")
 

@@ -22,7 +22,7 @@ from quorate.core.errors import NotLeader, QuorateError
 from quorate.core.group import wall_clocks
 from quorate.core.group.cluster_time import ASK_TIME
 from quorate.core.group.group import Group
-from quorate.core.group.requests import ANSWERING_REQUESTS_MAX, Reply
+from quorate.core.group.rpc import ANSWERING_REQUESTS_MAX, Reply
 from quorate.core.group.wall_clocks import Span
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import TIME_VERSION

@@ -12,11 +12,11 @@ from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import UsageError
-from quorate.core.group.large import Large
-from quorate.core.group.lines import Losable, Place
-from quorate.core.group.once import Named
-from quorate.core.group.own_loop import OwnLoop
+from quorate.core.group.idempotency import Named
+from quorate.core.group.large_values import Large
+from quorate.core.group.loop_guard import OwnLoop
 from quorate.core.group.submitter import Applied
+from quorate.core.group.wait_queue import Losable, Place
 from quorate.core.group.watch import Watch
 from quorate.core.lasting import LastingErrors
 from quorate.core.machine.commands import Command

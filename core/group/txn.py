@@ -14,11 +14,11 @@ from zlib import crc32
 
 from quorate.core import codec
 from quorate.core.errors import UsageError
-from quorate.core.fitting import check_text
-from quorate.core.group.expiring import check_ttl
-from quorate.core.group.lease_hold import Leased, lease_id
+from quorate.core.group.lease_validity import Leased, lease_id
+from quorate.core.group.ttl import check_ttl
 from quorate.core.machine import commands, ops
 from quorate.core.machine.commands import Command, Operator, Target
+from quorate.core.value_checks import check_text
 
 
 @dataclass(frozen=True, slots=True)

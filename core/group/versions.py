@@ -21,7 +21,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.version import COMMAND_VERSION, VERSION
-from quorate.core.wire.about import About
+from quorate.core.wire.peer_metadata import About
 
 RELEASE: Final = "release"
 COMMANDS: Final = "commands"

@@ -11,14 +11,14 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Stopped, UsageError
-from quorate.core.fitting import check_text
-from quorate.core.group.history import SharedHistory, cost_of
-from quorate.core.group.large import Large
+from quorate.core.group.history_reader import SharedHistory, cost_of
+from quorate.core.group.large_values import Large
 from quorate.core.group.subscriptions import Subscription, Subscriptions
 from quorate.core.machine import records
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space, WatchFilter
+from quorate.core.value_checks import check_text
 
 
 class Event(NamedTuple):

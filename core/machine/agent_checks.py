@@ -9,7 +9,7 @@ from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.agent_owners import AGENT_PREFIX, LEASE_PREFIX
 from quorate.core.machine.agent_rows import ORPHANS
-from quorate.core.machine.check_parts import integer, name, namespace, octets, text
+from quorate.core.machine.argument_checks import integer, name, namespace, octets, text
 
 START_POLICIES: Final = ("fail", "use_existing", "replace")
 BIND_MODES: Final = ("move", "take")

@@ -15,8 +15,7 @@ from typing import Any, NamedTuple
 from quorate.core import codec
 from quorate.core.machine.agent_rows import DOWN, REMINDER, AgentRows, number
 from quorate.core.machine.agents import placed
-from quorate.core.machine.attachments import Attachments
-from quorate.core.machine.effects import TOLD, Effects
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import AGENT_REMINDERS_MAX
 from quorate.core.machine.records import Reminder
 from quorate.core.machine.results import (
@@ -26,7 +25,8 @@ from quorate.core.machine.results import (
     Result,
     failed,
 )
-from quorate.core.machine.stamped import Stamped
+from quorate.core.machine.timestamped_records import Stamped
+from quorate.core.machine.write_batch import TOLD, Effects
 
 
 class _Marks(NamedTuple):

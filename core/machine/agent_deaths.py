@@ -25,10 +25,10 @@ from quorate.core.machine.agent_rows import (
     AgentRows,
     number,
 )
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.limits import CASCADE_THINGS_MAX, REASON_CHARS_MAX
 from quorate.core.machine.records import AgentDown, AgentRecord
 from quorate.core.machine.results import Result, failed
+from quorate.core.machine.write_batch import Effects
 
 SWEEP_LIVES_MAX = 4096
 

@@ -10,9 +10,9 @@ from typing import Any
 
 from quorate.core.machine.agent_deaths import AgentDeaths
 from quorate.core.machine.agent_rows import LINK, WATCHED, WATCHER, AgentRows, number
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import AGENT_FULL, NOT_FOUND, Result
+from quorate.core.machine.write_batch import Effects
 
 GONE_REASON = "not_found"
 

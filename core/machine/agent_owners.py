@@ -10,10 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from quorate.core.machine import attachments as attached
+from quorate.core.machine import lease_attachments as attached
 from quorate.core.machine.agent_rows import CHILD, AgentRows, number
-from quorate.core.machine.attachments import Attachments
-from quorate.core.machine.effects import Effects
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import AGENT_OWNERS_MAX
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import (
@@ -24,6 +23,7 @@ from quorate.core.machine.results import (
     Result,
     failed,
 )
+from quorate.core.machine.write_batch import Effects
 
 AGENT_PREFIX: Final = "agent:"
 LEASE_PREFIX: Final = "lease:"

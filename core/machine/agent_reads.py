@@ -18,11 +18,11 @@ from quorate.core.machine.agent_rows import (
     decode,
     number,
 )
-from quorate.core.machine.effects import AgentChange, Effects
 from quorate.core.machine.limits import NAMES_PAGE_RECORDS, READ_RECORDS
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.records import AgentDown, AgentRecord, Reminder
 from quorate.core.machine.store import AGENTS, prefix_stop
+from quorate.core.machine.write_batch import AgentChange, Effects
 
 
 class AgentReads:

@@ -13,11 +13,11 @@ from struct import Struct
 from typing import Final
 
 from quorate.core import codec
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.limits import AGENT_FENCES_KEPT, AGENT_ROWS_MAX
 from quorate.core.machine.name_index import NameIndex
 from quorate.core.machine.records import AgentRecord, Reminder
 from quorate.core.machine.store import AGENT_ROWS, AGENTS
+from quorate.core.machine.write_batch import Effects
 
 CHILD: Final = b"c"
 """An owned agent: name -> life."""

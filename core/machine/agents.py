@@ -17,11 +17,11 @@ from typing import Any
 from quorate.core.machine.agent_deaths import AgentDeaths
 from quorate.core.machine.agent_owners import AGENT_PREFIX, AgentOwners, agent_owner, answer
 from quorate.core.machine.agent_rows import CHILD, LINK, AgentRows
-from quorate.core.machine.attachments import Attachments
-from quorate.core.machine.effects import Effects
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import AGENT_ROWS_MAX
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import LEASE_EXPIRED, NOT_FOUND, Result, failed
+from quorate.core.machine.write_batch import Effects
 
 
 class Agents:

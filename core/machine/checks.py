@@ -14,11 +14,11 @@ from typing import Any, Final
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.agent_checks import AGENT_CHECKS
-from quorate.core.machine.check_parts import integer as _int
-from quorate.core.machine.check_parts import name as _name
-from quorate.core.machine.check_parts import namespace as _namespace
-from quorate.core.machine.check_parts import octets as _bytes
-from quorate.core.machine.check_parts import text as _text
+from quorate.core.machine.argument_checks import integer as _int
+from quorate.core.machine.argument_checks import name as _name
+from quorate.core.machine.argument_checks import namespace as _namespace
+from quorate.core.machine.argument_checks import octets as _bytes
+from quorate.core.machine.argument_checks import text as _text
 from quorate.core.machine.job_checks import JOB_CHECKS, check_id, check_queue
 from quorate.core.machine.large_values import is_reference
 

@@ -19,7 +19,6 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import Compacted
-from quorate.core.machine.effects import EVENT_FIELDS, STEPS, TOPICS
 from quorate.core.machine.kv import HEADER_BYTES, stored_key
 from quorate.core.machine.limits import (
     EVENTS_KEEP_BYTES,
@@ -32,6 +31,7 @@ from quorate.core.machine.limits import (
 )
 from quorate.core.machine.records import Event
 from quorate.core.machine.store import EVENTS, KV, META, Store
+from quorate.core.machine.write_batch import EVENT_FIELDS, STEPS, TOPICS
 
 GAPS_KEY: Final = b"gaps"
 LIMIT_NAMESPACE: Final = "quorate.history"

@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.core.machine.attachments import KEY
-from quorate.core.machine.effects import Effects
+from quorate.core.machine.lease_attachments import KEY
 from quorate.core.machine.limits import SCAN_PAGE_RECORDS
 from quorate.core.machine.store import ATTACHED
+from quorate.core.machine.write_batch import Effects
 
 DEADLINE: Final = 1 << 63
 TTL_LEASE: Final = int.from_bytes(b"ttl".ljust(8, b"\0"))

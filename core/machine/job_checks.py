@@ -7,12 +7,12 @@ from typing import Any, Final, cast
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.core.fitting import fits
 from quorate.core.machine import limits, ops
-from quorate.core.machine.check_parts import integer, octets, text
+from quorate.core.machine.argument_checks import integer, octets, text
 from quorate.core.machine.job_commands import CONFIRM_ALL, REPEATED
 from quorate.core.machine.job_rows import PRIORITIES, RESULTS, STATUSES
 from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
+from quorate.core.value_checks import fits
 
 _ID_BYTES_MAX: Final = limits.JOB_ID_BYTES_MAX
 _VALUE_BYTES_MAX: Final = limits.VALUE_BYTES_MAX

@@ -12,11 +12,11 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.machine import job_checks, job_records, limits
-from quorate.core.machine.check_parts import integer, text
-from quorate.core.machine.effects import Effects
+from quorate.core.machine.argument_checks import integer, text
 from quorate.core.machine.job_rows import PRIORITIES, JobRow, Rules
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.store import KV
+from quorate.core.machine.write_batch import Effects
 
 QUEUES: Final = "quorate.queues"
 JOBS: Final = "quorate.jobs"

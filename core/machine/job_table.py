@@ -12,7 +12,6 @@ from typing import Final
 from quorate.core import codec
 from quorate.core.machine import job_records as records
 from quorate.core.machine.commands import KEY_ORDER_VERSION
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.job_commands import Cursor
 from quorate.core.machine.job_index import Index, Line
 from quorate.core.machine.job_migration import OldJobs
@@ -23,6 +22,7 @@ from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.store import JOBS, Store, prefix_stop
+from quorate.core.machine.write_batch import Effects
 
 CACHED_STATES_MAX: Final = 16_384
 """The number of queues and keys in memory. The cache is cleared when it is full."""

@@ -19,7 +19,6 @@ from typing import Any, Final
 from quorate.core import codec
 from quorate.core.machine import job_migration, ops
 from quorate.core.machine.commands import FINISH_JOB_VERSION, KEY_ORDER_VERSION, KNOWN_JOBS_VERSION
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.job_commands import (
     CONFIRM_ALL,
     CONFIRM_SUSPECTS,
@@ -30,15 +29,16 @@ from quorate.core.machine.job_commands import (
     Take,
     outbox_key,
 )
-from quorate.core.machine.job_due import DueJobs
 from quorate.core.machine.job_queue import Queue, Waiter
 from quorate.core.machine.job_records import RECORD, decode, inline_value
 from quorate.core.machine.job_rows import RESULTS, JobRow, make_row, unset_options
 from quorate.core.machine.job_table import Found, JobTable, refundable_prefix
+from quorate.core.machine.job_timers import DueJobs
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
 from quorate.core.machine.results import JOBS_MOVED, MALFORMED, NOT_FOUND, Result, failure_code
 from quorate.core.machine.store import JOBS, KV
+from quorate.core.machine.write_batch import Effects
 
 Handler = Callable[[list[Any]], Result]
 

@@ -11,17 +11,17 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Any, Final
 
-from quorate.core.machine import attachments as attached
-from quorate.core.machine.attachments import Attachments
+from quorate.core.machine import lease_attachments as attached
 from quorate.core.machine.commands import Ttl
 from quorate.core.machine.compares import holds
-from quorate.core.machine.effects import STORE_PREFIX, Effects
 from quorate.core.machine.expiry import DEADLINE, TTL_LEASE, ExpiryIndex
 from quorate.core.machine.large_values import LargeValues, has_references
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import EXPIRED_BYTES_MAX, EXPIRED_KEYS_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, MALFORMED, Result, failed
 from quorate.core.machine.store import KV, TOMBSTONES, prefix_stop
+from quorate.core.machine.write_batch import STORE_PREFIX, Effects
 
 HEADER: Final = Struct(">QQQQ")
 HEADER_BYTES: Final = HEADER.size

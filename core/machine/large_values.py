@@ -18,10 +18,10 @@ from struct import Struct
 from typing import Any, Final, NamedTuple
 
 from quorate.core.machine import limits
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.expiry import ExpiryIndex
 from quorate.core.machine.results import MALFORMED, UPLOAD_GONE, Result
 from quorate.core.machine.store import LARGE, prefix_stop
+from quorate.core.machine.write_batch import Effects
 
 MAGIC: Final = b"\xfelarge\x00\x01"
 """How a reference starts. No CBOR item starts with 0xfe, so no encoded value is a reference."""

@@ -24,8 +24,8 @@ from dataclasses import dataclass
 from heapq import heapify, heappop, heappush, heapreplace
 
 from quorate.core.machine.commands import Command, lease_expire
-from quorate.core.machine.effects import LeaseChange
 from quorate.core.machine.records import LeaseRecord
+from quorate.core.machine.write_batch import LeaseChange
 
 PROPOSE_AGAIN_S = 1.0
 ENDED_DEADLINES_MAX = 64

@@ -10,8 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from quorate.core.machine.attachments import Attachments
-from quorate.core.machine.effects import Effects
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.records import LeaseRecord
 from quorate.core.machine.results import (
     LEASE_EXISTS,
@@ -20,6 +19,7 @@ from quorate.core.machine.results import (
     STALE_TERM,
     Result,
 )
+from quorate.core.machine.write_batch import Effects
 
 OnGone = Callable[[int, bytes], None]
 """Called with (lease, key of the attached item)."""

@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from typing import Any
 
 from quorate.core.machine import owners
-from quorate.core.machine.attachments import Attachments
-from quorate.core.machine.effects import Effects
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import LINES_KEPT, LINES_KEPT_WAITERS_MIN, QUEUE_WAITERS_MAX
 from quorate.core.machine.line import Line, decode
 from quorate.core.machine.records import Claimant
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, NOT_HOLDER, QUEUE_FULL, Result
+from quorate.core.machine.write_batch import Effects
 
 
 class Queues:

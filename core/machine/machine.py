@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import InvariantBroken
-from quorate.core.machine import attachments as attached
+from quorate.core.machine import lease_attachments as attached
 from quorate.core.machine import ops
 from quorate.core.machine.agent_commit import AgentCommit
 from quorate.core.machine.agent_deaths import AgentDeaths
@@ -26,17 +26,16 @@ from quorate.core.machine.agent_links import AgentLinks
 from quorate.core.machine.agent_owners import AgentOwners
 from quorate.core.machine.agent_rows import AgentRows
 from quorate.core.machine.agents import Agents
-from quorate.core.machine.attachments import Attachments
 from quorate.core.machine.checks import CHECKS, plain_puts
 from quorate.core.machine.commands import JOBS_VERSION, decode_batch
 from quorate.core.machine.digest import NOTHING, RollingDigest
-from quorate.core.machine.effects import CLOSED, Effects, LeaseChange
 from quorate.core.machine.events import EventLog
-from quorate.core.machine.job_due import DueJobs
 from quorate.core.machine.job_reads import JobReads
 from quorate.core.machine.job_table import JobTable
+from quorate.core.machine.job_timers import DueJobs
 from quorate.core.machine.jobs import Jobs
 from quorate.core.machine.kv import KvSpace
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.leases import Leases
 from quorate.core.machine.limits import EVENTS_KEEP_REVISIONS, SESSION_RESULTS_MAX
 from quorate.core.machine.locks import Queues
@@ -51,11 +50,12 @@ from quorate.core.machine.results import (
     Result,
 )
 from quorate.core.machine.sessions import Gone, Session, Sessions, when_unknown
-from quorate.core.machine.stamped import Stamped
 from quorate.core.machine.store import ELECTIONS, LOCKS, META, Store
 from quorate.core.machine.timekeeping import Timekeeping
+from quorate.core.machine.timestamped_records import Stamped
 from quorate.core.machine.tombstones import Tombstones
 from quorate.core.machine.txn import Transactions
+from quorate.core.machine.write_batch import CLOSED, Effects, LeaseChange
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION, VERSION
 
 META_KEY: Final = b"machine"
@@ -440,5 +440,5 @@ class Machine(MachineReads):
 
     @property
     def entry_events(self) -> list[Any]:
-        """The flattened events of the last applied entry. See `effects.py`."""
+        """The flattened events of the last applied entry. See `write_batch.py`."""
         return self._fx.events

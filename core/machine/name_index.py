@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.limits import NAMES_PAGE_RECORDS
 from quorate.core.machine.patterns import Pattern
+from quorate.core.machine.write_batch import Effects
 from quorate.core.sorted_names import SortedNames
 
 

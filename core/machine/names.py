@@ -11,15 +11,15 @@ from itertools import islice
 from typing import Any
 
 from quorate.core import codec
-from quorate.core.machine import attachments as attached
-from quorate.core.machine.attachments import Attachments
-from quorate.core.machine.effects import Effects
+from quorate.core.machine import lease_attachments as attached
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import NAMES_PAGE_RECORDS
 from quorate.core.machine.name_index import NameIndex
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.records import Registration
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, NOT_FOUND, Result, failed
 from quorate.core.machine.store import NAMES, prefix_stop
+from quorate.core.machine.write_batch import Effects
 
 
 class Names:

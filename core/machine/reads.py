@@ -11,7 +11,6 @@ from typing import Any, Literal
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded
 from quorate.core.machine.agent_reads import AgentReads
-from quorate.core.machine.attachments import Attachments
 from quorate.core.machine.commands import (
     COMMAND_VERSION,
     RELEASED_VERSION,
@@ -19,11 +18,11 @@ from quorate.core.machine.commands import (
     TIME_VERSION,
 )
 from quorate.core.machine.digest import RollingDigest
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.events import EventLog
 from quorate.core.machine.job_reads import JobReads
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import chunk_keys
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.leases import Leases
 from quorate.core.machine.limits import READ_RECORDS
 from quorate.core.machine.line import Line
@@ -42,7 +41,8 @@ from quorate.core.machine.sessions import Sessions
 from quorate.core.machine.store import prefix_stop
 from quorate.core.machine.timekeeping import Timekeeping, TimeRecord
 from quorate.core.machine.tombstones import Tombstones
-from quorate.core.pages import PAGE_BYTES_MAX, cut
+from quorate.core.machine.write_batch import Effects
+from quorate.core.pagination import PAGE_BYTES_MAX, cut
 
 PAGE_STEP_RECORDS = 32
 """The number of records read at a time for a page. Each can be a megabyte."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from quorate.core.machine.effects import Effects
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.request_ids import RequestIds
 from quorate.core.machine.results import STALE_TERM, Result
+from quorate.core.machine.write_batch import Effects
 
 
 class TimeRecord(NamedTuple):

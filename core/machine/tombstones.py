@@ -15,12 +15,12 @@ from typing import Any
 
 from quorate.core import codec
 from quorate.core.machine.commands import TOMBSTONES_VERSION
-from quorate.core.machine.effects import STORE_PREFIX, Effects
 from quorate.core.machine.kv import HEADER, HEADER_BYTES, KvSpace, record_of, stored_key
 from quorate.core.machine.limits import SCAN_PAGE_RECORDS, TOMBSTONES_MAX, TOMBSTONES_SCAN_BYTES_MAX
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import MALFORMED, Result
 from quorate.core.machine.store import KV, TOMBSTONES
+from quorate.core.machine.write_batch import STORE_PREFIX, Effects
 
 
 def _is_tombstone(row: bytes) -> bool:

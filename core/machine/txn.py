@@ -11,12 +11,12 @@ from typing import Any
 
 from quorate.core.machine import ops
 from quorate.core.machine.compares import compared, holds
-from quorate.core.machine.effects import OPEN_RUNS, TOLD, Effects
 from quorate.core.machine.expiry import TTL_LEASE
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import SCAN_PAGE_RECORDS, TXN_READ_BYTES_MAX
 from quorate.core.machine.results import TOO_LARGE, Result
 from quorate.core.machine.store import KV
+from quorate.core.machine.write_batch import OPEN_RUNS, TOLD, Effects
 
 
 class Transactions:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from quorate.core.machine.effects import EVENT_FIELDS
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.records import Event
+from quorate.core.machine.write_batch import EVENT_FIELDS
 
 Space = Literal["kv", "name", "lock", "election", "lease", "agent"]
 

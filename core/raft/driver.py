@@ -15,22 +15,22 @@ from typing import Any
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.errors import StorageFull
 from quorate.core.histogram import Histogram
+from quorate.core.raft.compaction import Maintenance, align
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.engine import HardenedRaft
 from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.entries import batches_of
 from quorate.core.raft.forwarding import FORWARDED, Forwarding, OnReadPoint
-from quorate.core.raft.handover import Done
 from quorate.core.raft.hooks import Hooks, Net
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.lag import SLOW_SYNC_S, LagMonitor
-from quorate.core.raft.maintenance import Maintenance, align
+from quorate.core.raft.leadership_transfer import Done
 from quorate.core.raft.members import Change, Configuration
 from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.reads import ReadPoints
-from quorate.core.raft.refusals import Refusal
+from quorate.core.raft.reject_reasons import Refusal
+from quorate.core.raft.snapshot_transfer import SnapshotReceiver, SnapshotSender, SnapshotSweeper
 from quorate.core.raft.state import ReplicatedState, Snapshot
-from quorate.core.raft.transfer import SnapshotReceiver, SnapshotSender, SnapshotSweeper
 
 STORAGE_RETRY_S = 0.5
 SNAPSHOT_CHECK_S = 1.0

@@ -20,7 +20,7 @@ from quorate.core.raft.members import Configuration
 from quorate.core.raft.membership import MembershipRules
 from quorate.core.raft.messages import Message, check_shape
 from quorate.core.raft.progress import Mode
-from quorate.core.raft.refusals import Refusal
+from quorate.core.raft.reject_reasons import Refusal
 
 FROM_STRANGERS = frozenset({"pre_vote", "vote"})
 """The messages accepted from a host outside the configuration, so it can be told of its removal."""
@@ -136,7 +136,7 @@ class HardenedRaft(MembershipRules):
         if stand:
             self.election_deadline = self._clock.monotonic()
 
-    # --- snapshots (the bytes travel in transfer.py) ----------------------------------------------
+    # --- snapshots (the bytes travel in snapshot_transfer.py) -------------------------------------
 
     def accept_leader(self, peer: str, term: int) -> bool:
         """Follow the sender of a leader's message, or return False if its term is outdated."""

@@ -22,12 +22,12 @@ from pysyncobj.syncobj import SyncObj
 
 from quorate.core.clock import Clock
 from quorate.core.errors import InvariantBroken
-from quorate.core.raft import pin
+from quorate.core.raft import pysyncobj_pin
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.outbox import Outbox
-from quorate.core.raft.refusals import FROM_FAIL_REASON, Refusal
+from quorate.core.raft.reject_reasons import FROM_FAIL_REASON, Refusal
 
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
 ROLE_NAMES = {FOLLOWER: "follower", CANDIDATE: "candidate", LEADER: "leader"}
@@ -35,7 +35,7 @@ ROLE_NAMES = {FOLLOWER: "follower", CANDIDATE: "candidate", LEADER: "leader"}
 _Waiting = tuple[bytes, Callable[[object, int], None]]
 """A command batch, and the callback for its refusal."""
 
-assert pin.AUDITED_VERSION  # importing `pin` rejects any PySyncObj but the audited one
+assert pysyncobj_pin.AUDITED_VERSION  # importing `pin` rejects any PySyncObj but the audited one
 
 
 def _alias(name: str) -> Any:

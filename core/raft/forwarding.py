@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from quorate.core.clock import Clock
 from quorate.core.raft.engine import HardenedRaft
 from quorate.core.raft.messages import MalformedMessage, Message
-from quorate.core.raft.refusals import Refusal
+from quorate.core.raft.reject_reasons import Refusal
 
 FORWARDED = frozenset({"submit", "submit_refused", "read_index", "read_point"})
 PENDING_REQUESTS_MAX = 16_384

@@ -33,10 +33,10 @@ from quorate.core import codec
 from quorate.core.errors import CorruptStorage, InvariantBroken
 from quorate.core.raft.entries import NO_OP_COMMAND, REGULAR, configuration_of
 from quorate.core.raft.entry_cache import Entry, EntryCache
+from quorate.core.raft.journal_buffer import Flight, Op, Staging
 from quorate.core.raft.journal_records import BASE_INDEX, HEAD, KEY, REPLACE, recover
 from quorate.core.raft.journal_records import TABLES as TABLES
 from quorate.core.raft.members import Configuration
-from quorate.core.raft.staging import Flight, Op, Staging
 from quorate.core.storage.engine import LogEngine
 
 _FIRST_ROWS, _ROWS_MAX = 4, 64

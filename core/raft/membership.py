@@ -21,7 +21,7 @@ from dataclasses import dataclass, replace
 from quorate.core.errors import MembershipRefused, NotLeader, OutcomeUnknown
 from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.entries import pack_configuration
-from quorate.core.raft.handover import Done, HandoverRules
+from quorate.core.raft.leadership_transfer import Done, HandoverRules
 from quorate.core.raft.members import Change, Configuration, NotNow, changed
 from quorate.core.raft.progress import Mode
 

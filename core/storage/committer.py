@@ -15,7 +15,7 @@ import lmdb
 
 from quorate.core import platform
 from quorate.core.storage.faults import StorageFaults
-from quorate.core.storage.job_thread import JobThread
+from quorate.core.storage.io_thread import JobThread
 from quorate.core.storage.lmdb_errors import reason_of
 
 Transaction: TypeAlias = "lmdb.Transaction[bytes]"

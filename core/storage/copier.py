@@ -16,7 +16,7 @@ import lmdb
 from quorate.core import platform
 from quorate.core.storage.committer import Transaction
 from quorate.core.storage.folder import sync_folder
-from quorate.core.storage.private import new_file
+from quorate.core.storage.permissions import new_file
 
 CopyReply = Callable[[BaseException | None], object]
 

@@ -24,7 +24,7 @@ from quorate.core.storage.folder import (
     remove_tree,
     sync_folder,
 )
-from quorate.core.storage.private import FOLDER_MODE, new_file
+from quorate.core.storage.permissions import FOLDER_MODE, new_file
 
 FIRST_GENERATION = "state-000001"
 

@@ -26,8 +26,8 @@ from quorate.core.errors import (
     StorageFull,
 )
 from quorate.core.forks import tell_children
-from quorate.core.storage.answers import Answers, Post
 from quorate.core.storage.committer import Committer, Reply, Transaction
+from quorate.core.storage.completions import Answers, Post
 from quorate.core.storage.copier import Copier
 from quorate.core.storage.engine import Done, Record
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults

@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from quorate.core.errors import InvariantBroken, LimitExceeded, Stopped, StorageFailed, StorageFull
 from quorate.core.forks import tell_children
-from quorate.core.storage.answers import Answers, Post
+from quorate.core.storage.completions import Answers, Post
 from quorate.core.storage.engine import (
     KEY_BYTES_MAX,
     VALUE_BYTES_MAX,

@@ -15,8 +15,8 @@ from quorate.core import platform
 from quorate.core.storage.faults import StorageFaults
 from quorate.core.storage.file_errors import damaged, file_error
 from quorate.core.storage.folder import sync_folder
-from quorate.core.storage.job_thread import JobThread
-from quorate.core.storage.private import FILE_MODE
+from quorate.core.storage.io_thread import JobThread
+from quorate.core.storage.permissions import FILE_MODE
 
 NAMES: Final = ("redo.0", "redo.1")
 GROWTH_BYTES: Final = 256 << 10

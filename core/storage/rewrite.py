@@ -22,15 +22,15 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from quorate.core.errors import Overloaded, QuorateError, Stopped, StorageFailed, StorageFull
-from quorate.core.storage.answers import Answers
 from quorate.core.storage.committer import Committer, Transaction
+from quorate.core.storage.completions import Answers
 from quorate.core.storage.engine import Done
 from quorate.core.storage.file_errors import FULL
 from quorate.core.storage.folder import DATA_FILE, free_bytes, remove_tree, sync_folder
 from quorate.core.storage.lmdb_errors import code_of
 from quorate.core.storage.lmdb_open import REWRITE_PREFIX, OpenStore
 from quorate.core.storage.lmdb_writer import LmdbWriter, Op, same_databases
-from quorate.core.storage.private import FOLDER_MODE
+from quorate.core.storage.permissions import FOLDER_MODE
 from quorate.core.storage.worker import Worker
 
 RESERVE_BYTES: Final = 32 << 20
@@ -176,7 +176,9 @@ class Rewrite:
         target = self._engine.path / DATA_FILE
         (self._folder / DATA_FILE).replace(target)
         self._is_renamed = True
-        os.utime(target)  # to `seal.py`, a change time without a write looks like an overwrite
+        os.utime(
+            target
+        )  # to `rollback_detection.py`, a change time without a write looks like an overwrite
         sync_folder(target.parent)
 
     def _on_renamed(self, transaction: Transaction, error: Exception | None) -> None:

@@ -33,7 +33,7 @@ from quorate.core.storage.folder import (
     write_durably,
 )
 from quorate.core.storage.generations import StateGenerations
-from quorate.core.storage.private import new_file
+from quorate.core.storage.permissions import new_file
 from quorate.core.storage.snapshots import (
     SNAPSHOTS_KEPT,
     Done,

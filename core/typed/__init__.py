@@ -12,12 +12,12 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from quorate.core.errors import WrongType  # tidy-ok: errors lie below everything
-from quorate.core.fitting import is_plain  # tidy-ok: it classifies values for the codec too
-from quorate.core.typed import readers
+from quorate.core.typed import deserialize
 from quorate.core.typed.compare import Tolerance, difference
 from quorate.core.typed.compiler import Compiler
-from quorate.core.typed.plain import Inspect, flatten
-from quorate.core.typed.scopes import Hint, Scope
+from quorate.core.typed.serialize import Inspect, flatten
+from quorate.core.typed.type_hints import Hint, Scope
+from quorate.core.value_checks import is_plain  # tidy-ok: it classifies values for the codec too
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -35,7 +35,7 @@ MISSING: Final = object()
 class Reader(NamedTuple):
     """Rebuilds the values of one annotation when it is called with their plain form."""
 
-    read: readers.Read
+    read: deserialize.Read
     converts: bool = True
     """False if the annotation only restricts what may be sent."""
     is_vague: bool = False
@@ -47,7 +47,7 @@ class Reader(NamedTuple):
     def of(cls, function: Callable[[Any], Any]) -> Reader:
         """Make a reader from a function that takes the plain value."""
 
-        def read(plain: Any, _: readers.Memo) -> Any:
+        def read(plain: Any, _: deserialize.Memo) -> Any:
             return function(plain)
 
         return cls(read)
@@ -159,7 +159,7 @@ def reader(wanted: Any) -> Reader | None:
     found = _compile(wanted if isinstance(wanted, Hint) else Hint(wanted, Scope()), for_call=True)
     if found.converts:
         return found
-    return found._replace(read=readers.unchanged) if found.is_vague else None
+    return found._replace(read=deserialize.unchanged) if found.is_vague else None
 
 
 def _reader_of_type(wanted: Any) -> Reader:
@@ -172,7 +172,7 @@ def _reader_of_type(wanted: Any) -> Reader:
 @lru_cache(maxsize=4096)
 def _cached_reader(wanted: Any) -> Reader:
     if isinstance(wanted, str):  # never evaluate a string of unknown origin
-        return Reader(readers.instance(None, "type= takes a type, not its name"))
+        return Reader(deserialize.instance(None, "type= takes a type, not its name"))
     return _compile(Hint(wanted, Scope()), for_call=False)
 
 
@@ -181,6 +181,6 @@ def _compile(hint: Hint, *, for_call: bool) -> Reader:
     try:
         compiled = compiler.compile(hint)
     except Exception as error:  # an annotation may be anything
-        refuse = readers.instance(None, f"the annotation is not supported ({error!r:.200})")
+        refuse = deserialize.instance(None, f"the annotation is not supported ({error!r:.200})")
         return Reader(refuse, converts=False, is_vague=True)
     return Reader(compiled, compiler.converts, compiler.is_vague, tuple(compiler.unresolved))

@@ -14,8 +14,11 @@ from enum import Enum
 from typing import Any, Final, NamedTuple
 from uuid import UUID  # tidy-ok: the type only, no id is made here
 
-from quorate.core.fitting import SCALARS, is_model  # tidy-ok: it classifies values for the codec
-from quorate.core.typed import models
+from quorate.core.typed import pydantic_support
+from quorate.core.value_checks import (  # tidy-ok: it classifies values for the codec
+    SCALARS,
+    is_model,
+)
 
 ATOMS: Final = SCALARS | {int, bytearray, datetime, date, Decimal, UUID}
 """Plain types without parts."""
@@ -84,13 +87,13 @@ def _is_equivalent(given: Any, back: Any, allowed: Tolerance) -> bool:
 
 def _in_object(given: Any, back: Any, allowed: Tolerance) -> str | None:
     kind = _class_of(given)
-    if models.origin(kind) is not models.origin(_class_of(back)):
+    if pydantic_support.origin(kind) is not pydantic_support.origin(_class_of(back)):
         return _changed(given, back)
     inside = allowed._replace(flattened=allowed.flattened_fields)
     if is_model(kind):
         # Pydantic has validated the fields already, so a conversion now is a change.
         inside = inside._replace(built=False)
-        ours, theirs = models.state_of(given), models.state_of(back)
+        ours, theirs = pydantic_support.state_of(given), pydantic_support.state_of(back)
     else:
         ours, theirs = _fields_of(given), _fields_of(back)
     for name in ours | theirs:

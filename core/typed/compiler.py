@@ -1,4 +1,4 @@
-"""Compiles an annotation into the function that reads its values (`readers.py`)."""
+"""Compiles an annotation into the function that reads its values (`deserialize.py`)."""
 
 from __future__ import annotations
 
@@ -12,11 +12,10 @@ from typing import Annotated, Any, Final, Literal, NewType, Self, TypeVar, get_a
 import msgspec
 from msgspec import inspect as shapes
 
-from quorate.core.fitting import is_pydantic  # tidy-ok: it classifies values for the codec too
-from quorate.core.typed import readers
+from quorate.core.typed import deserialize
 from quorate.core.typed.compare import ATOMS
-from quorate.core.typed.readers import Read
-from quorate.core.typed.scopes import (
+from quorate.core.typed.deserialize import Read
+from quorate.core.typed.type_hints import (
     Hint,
     Scope,
     Unresolved,
@@ -25,6 +24,7 @@ from quorate.core.typed.scopes import (
     deferred,
     scope_of,
 )
+from quorate.core.value_checks import is_pydantic  # tidy-ok: it classifies values for the codec too
 
 _QUALIFIERS: Final = ("Final", "Required", "NotRequired", "ReadOnly")
 _LISTS: Final = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
@@ -57,9 +57,9 @@ class Compiler:
             return self._once(key, hint, lambda: self.compile(hint.evaluated()))
         before = self._beyond_msgspec
         read = self._compile(*hint)
-        if before == self._beyond_msgspec and read is not readers.unchanged:
+        if before == self._beyond_msgspec and read is not deserialize.unchanged:
             if _msgspec_reads(hint.annotation):
-                return readers.native(hint.annotation)
+                return deserialize.native(hint.annotation)
             self._beyond_msgspec += 1
         return read
 
@@ -76,9 +76,9 @@ class Compiler:
     def _compile(self, annotation: Any, scope: Scope) -> Read:
         origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
         if annotation is Any or annotation is object:
-            return readers.unchanged
+            return deserialize.unchanged
         if annotation is None:
-            return readers.native(None)
+            return deserialize.native(None)
         if origin is Annotated:
             return self._annotated(arguments, scope)
         if arguments and getattr(origin, "_name", None) in _QUALIFIERS:
@@ -87,7 +87,7 @@ class Compiler:
             return self._union(arguments, scope)
         if origin is Literal:
             self.converts |= any(isinstance(one, Enum) for one in arguments)
-            return readers.choice(arguments)
+            return deserialize.choice(arguments)
         if isinstance(origin, type) and not isinstance(origin, Unresolved):
             return self._class(origin, annotation, scope)
         return self._indirect(origin, annotation, scope)
@@ -108,7 +108,7 @@ class Compiler:
         if origin is Self and scope.owner is not None:
             return self.compile(Hint(scope.owner, scope))
         if origin is typing.LiteralString:
-            return readers.native(str)
+            return deserialize.native(str)
         if type(origin).__name__ == "TypeAliasType":
             variables = bound(origin, get_args(annotation), scope)
             hint = Hint(deferred(origin, "__value__"), scope_of(origin, variables))
@@ -123,7 +123,7 @@ class Compiler:
         if isinstance(kind, Unresolved):
             self.unresolved.append(name)
             reason = f"the name {name!r} does not exist at run time: define it at module level"
-        return readers.unknown if self._for_call else readers.instance(kind, reason)
+        return deserialize.unknown if self._for_call else deserialize.instance(kind, reason)
 
     def _annotated(self, arguments: tuple[Any, ...], scope: Scope) -> Read:
         inner, *notes = arguments
@@ -131,7 +131,7 @@ class Compiler:
         limits = [note for note in notes if isinstance(note, msgspec.Meta)]
         if not limits or outer not in (list, dict):
             return read
-        has_length = readers.native(Annotated[outer, *limits])
+        has_length = deserialize.native(Annotated[outer, *limits])
         return lambda value, memo: read(has_length(value, memo), memo)
 
     def _union(self, members: tuple[Any, ...], scope: Scope) -> Read:
@@ -141,19 +141,23 @@ class Compiler:
         self.is_vague |= self.converts and len(others) > 1
         self.converts |= converted
         name = " | ".join(getattr(one, "__name__", str(one)) for one in others)
-        read = readers.union(reads, name, prefer_plain=self._for_call) if reads[1:] else reads[0]
+        read = (
+            deserialize.union(reads, name, prefer_plain=self._for_call) if reads[1:] else reads[0]
+        )
         if len(others) == len(members):
             return read
         return lambda value, memo: None if value is None else read(value, memo)
 
     def _class(self, kind: type[Any], annotation: Any, scope: Scope) -> Read:
         if kind in ATOMS:
-            return readers.native(kind)
+            return deserialize.native(kind)
         is_typed_dict = dict in kind.__mro__ and hasattr(kind, "__required_keys__")
         is_named_tuple = tuple in kind.__mro__ and hasattr(kind, "_fields")
         if issubclass(kind, Enum):
             self.converts = True
-            return readers.native(kind) if _msgspec_reads(kind) else readers.choice(list(kind))
+            return (
+                deserialize.native(kind) if _msgspec_reads(kind) else deserialize.choice(list(kind))
+            )
         if is_typed_dict or is_named_tuple or dataclasses.is_dataclass(kind):
             self.converts |= not is_typed_dict
             variables = bound(kind, get_args(annotation), scope)
@@ -169,17 +173,17 @@ class Compiler:
             self.converts = True
             arguments = get_args(annotation)
             if not hasattr(annotation, "__args__") or arguments[1:] == (...,):
-                return readers.collection(tuple, self.compile(hint.argument(0)))
+                return deserialize.collection(tuple, self.compile(hint.argument(0)))
             items = [self.compile(Hint(one, scope)) for one in arguments]
-            return readers.row(lambda *parts: parts, items, len(items))
+            return deserialize.row(lambda *parts: parts, items, len(items))
         if kind in _SETS:
             self.converts = True
-            return readers.collection(_SETS[kind], self.compile(hint.argument(0)))
+            return deserialize.collection(_SETS[kind], self.compile(hint.argument(0)))
         if kind in _LISTS or issubclass(kind, list):
-            return readers.collection(list, self.compile(hint.argument(0)))
+            return deserialize.collection(list, self.compile(hint.argument(0)))
         if kind in (abc.Mapping, abc.MutableMapping) or issubclass(kind, dict):
             item = Hint(Any, scope) if kind is Counter else hint.argument(1)
-            return readers.mapping(self.compile(hint.argument(0)), self.compile(item))
+            return deserialize.mapping(self.compile(hint.argument(0)), self.compile(item))
         return None
 
     def _leaf(self, kind: type[Any], annotation: Any) -> Read:
@@ -187,13 +191,13 @@ class Compiler:
         if is_pydantic(kind) and kind.__init__ is not object.__init__:
             self.converts = True
             self._beyond_msgspec += 1
-            return readers.pydantic(annotation)
+            return deserialize.pydantic(annotation)
         if _msgspec_reads(kind) or issubclass(kind, msgspec.Struct):  # such as `timedelta`
             self.converts = True
-            return readers.native(kind)
+            return deserialize.native(kind)
         for base in (str, int, float, bytes):
             if issubclass(kind, base):
-                return readers.native(base)
+                return deserialize.native(base)
         return self._unknown(kind)
 
     def _typed_dict(self, kind: Any, hints: dict[str, Hint]) -> Read:
@@ -205,11 +209,11 @@ class Compiler:
             elif qualifier == "Required":
                 required.add(name)
         items = {name: self.compile(hint) for name, hint in hints.items()}
-        return readers.typed_dict(items, sorted(required))
+        return deserialize.typed_dict(items, sorted(required))
 
     def _named_tuple(self, kind: Any, hints: dict[str, Hint]) -> Read:
         items = [self.compile(hints.get(name, Hint(Any, Scope()))) for name in kind._fields]
-        return readers.row(kind, items, len(items) - len(kind._field_defaults))
+        return deserialize.row(kind, items, len(items) - len(kind._field_defaults))
 
     def _dataclass(self, kind: Any, hints: dict[str, Hint]) -> Read:
         items = {one.name: self.compile(hints[one.name]) for one in dataclasses.fields(kind)}
@@ -218,9 +222,9 @@ class Compiler:
             for name, one in kind.__dataclass_fields__.items()
             if one._field_type.name == "_FIELD_INITVAR"  # dataclasses has no public way to ask
         ]
-        read = readers.dataclass(kind, items, init_only)
+        read = deserialize.dataclass(kind, items, init_only)
         is_validated = "__pydantic_validator__" in vars(kind)
-        return readers.pydantic_dataclass(kind, read) if is_validated else read
+        return deserialize.pydantic_dataclass(kind, read) if is_validated else read
 
 
 def _key(generic: Any, variables: dict[Any, Hint]) -> object:

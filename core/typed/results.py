@@ -19,8 +19,8 @@ from weakref import WeakKeyDictionary
 
 from quorate.core import typed
 from quorate.core.errors import UsageError  # tidy-ok: errors lie below everything
-from quorate.core.fitting import is_plain  # tidy-ok: it classifies values for the codec too
-from quorate.core.typed.scopes import Hint, annotations_of, function_hints, underlying
+from quorate.core.typed.type_hints import Hint, annotations_of, function_hints, underlying
+from quorate.core.value_checks import is_plain  # tidy-ok: it classifies values for the codec too
 
 ANSWER: Final = "__quorate_answer__"
 """The attribute in which a method of a proxy carries the reader of its result."""

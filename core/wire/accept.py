@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 from quorate.core.errors import ConfigError
 from quorate.core.forks import keep_from_children
 from quorate.core.wire import address as addresses
-from quorate.core.wire.about import About
 from quorate.core.wire.dial import prepare
 from quorate.core.wire.frames import (
     FROM_DIALLER,
@@ -38,12 +37,13 @@ from quorate.core.wire.handshake import (
     decode_reason,
     encode_reason,
 )
+from quorate.core.wire.mesh_state import write_if_open
 from quorate.core.wire.pacer import FIRST_MARK
-from quorate.core.wire.shared import write_if_open
+from quorate.core.wire.peer_metadata import About
 from quorate.core.wire.tls import certified_ids
 
 if TYPE_CHECKING:
-    from quorate.core.wire.shared import Shared
+    from quorate.core.wire.mesh_state import Shared
 
 log = logging.getLogger("quorate.wire")
 

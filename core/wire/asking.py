@@ -11,7 +11,7 @@ from contextlib import suppress
 from quorate.core.wire import dial
 from quorate.core.wire.frames import FROM_ACCEPTOR, Decoder, Kind, ProtocolError, frame
 from quorate.core.wire.handshake import ANYBODY, NONCE_BYTES, Code, Dialler, decode_reason
-from quorate.core.wire.shared import Shared
+from quorate.core.wire.mesh_state import Shared
 
 
 class _Question(asyncio.Protocol):

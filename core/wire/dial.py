@@ -17,7 +17,7 @@ from quorate.core.shielding import shield
 from quorate.core.wire import address as addresses
 
 if TYPE_CHECKING:
-    from quorate.core.wire.shared import Shared
+    from quorate.core.wire.mesh_state import Shared
 
 NOT_SENT_BYTES: Final = 32 * 1024
 """The limit on unsent bytes in the kernel, where urgent messages can no longer overtake them."""

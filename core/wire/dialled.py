@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
-from quorate.core.wire.about import About
 from quorate.core.wire.frames import FROM_ACCEPTOR, Decoder, Kind, ProtocolError, frame, number_of
 from quorate.core.wire.handshake import (
     PASSING,
@@ -21,11 +20,12 @@ from quorate.core.wire.handshake import (
     decode_reason,
     encode_reason,
 )
-from quorate.core.wire.shared import write_if_open
+from quorate.core.wire.mesh_state import write_if_open
+from quorate.core.wire.peer_metadata import About
 from quorate.core.wire.tls import certified_ids
 
 if TYPE_CHECKING:
-    from quorate.core.wire.shared import Shared
+    from quorate.core.wire.mesh_state import Shared
 
 
 NOTICES_MAX: Final = 16

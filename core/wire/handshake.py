@@ -25,8 +25,8 @@ from enum import Enum, StrEnum
 from typing import Any, Final, cast
 
 from quorate.core import codec
-from quorate.core.wire.about import About, checked
 from quorate.core.wire.auth import Auth, prove, verify
+from quorate.core.wire.peer_metadata import About, checked
 
 PROTOCOL_VERSION: Final = 1
 NONCE_BYTES: Final = 32

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.core.wire.about import About
+from quorate.core.wire.peer_metadata import About
 
 KEY: Final = "deputy"
 KNOWS: Final = 1

@@ -2,7 +2,7 @@
 
 All messages for the peer are sent here, and only handshake replies, acks and notices are read. When
 the link goes down, its queued messages are dropped and counted, and their senders must retry. The
-decisions are in `handshake.py`, `lanes.py`, `pacer.py` and `reach.py`.
+decisions are in `handshake.py`, `send_queues.py`, `pacer.py` and `liveness.py`.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from typing import Final
 from quorate.core.retry import backoff_s
 from quorate.core.shielding import shield
 from quorate.core.wire import dial
-from quorate.core.wire.about import About
 from quorate.core.wire.dialled import Dialled
 from quorate.core.wire.frames import Kind, ProtocolError, number_frame
 from quorate.core.wire.handshake import NONCE_BYTES, Code, Dialler, Established, Refusal
-from quorate.core.wire.lanes import Lanes
 from quorate.core.wire.limits import SOCKET_BYTES, Lane
+from quorate.core.wire.liveness import Reach
+from quorate.core.wire.mesh_state import Shared, write_if_open
 from quorate.core.wire.pacer import Pacer
-from quorate.core.wire.reach import Reach
-from quorate.core.wire.shared import Shared, write_if_open
+from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.send_queues import Lanes
 
 log = logging.getLogger("quorate.wire")
 

@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
 from quorate.core.clock import Clock
-from quorate.core.wire.about import About
 from quorate.core.wire.auth import Auth
 from quorate.core.wire.limits import Lane
+from quorate.core.wire.peer_metadata import About
 
 
 class Links(Protocol):

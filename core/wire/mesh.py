@@ -15,16 +15,16 @@ from quorate.core.clock import Clock, SystemClock, fresh_random
 from quorate.core.errors import ConfigError, UsageError
 from quorate.core.wire import address as addresses
 from quorate.core.wire import report
-from quorate.core.wire.about import About, checked
 from quorate.core.wire.accept import Listener, bind
 from quorate.core.wire.asking import who_is_at
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth
 from quorate.core.wire.certificates import Certificates
 from quorate.core.wire.handshake import BOOT_BYTES, ID_CHARS_MAX, Code, Me, Refusal
+from quorate.core.wire.inbound import Hooks, Peer, Reception
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.link import Link
-from quorate.core.wire.reception import Hooks, Peer, Reception
-from quorate.core.wire.shared import Shared
+from quorate.core.wire.mesh_state import Shared
+from quorate.core.wire.peer_metadata import About, checked
 
 
 def _nothing(*_: object) -> None:
@@ -51,7 +51,8 @@ class Mesh:
     - `on_peer_up(peer)` and `on_peer_down(peer)` report whether this host can send to the peer.
     - `on_peer_problem(peer, text)` reports a problem for the operator.
     - `on_fatal(error)` receives any other exception from `on_message`, which is a bug.
-    - `about()` returns this host's metadata for each handshake, within the limits of `about.py`.
+    - `about()` returns this host's metadata for each handshake, within the limits of
+      `peer_metadata.py`.
     """
 
     def __init__(

@@ -16,8 +16,8 @@ from statistics import median_high
 from typing import Final, NamedTuple
 
 from quorate.core.wire.frames import Kind, number_frame
-from quorate.core.wire.lanes import Lanes
 from quorate.core.wire.limits import SOCKET_BYTES
+from quorate.core.wire.send_queues import Lanes
 
 FIRST_MARK: Final = 1 << 62
 """A ping with this number or a higher one is a mark. The excess is its offset in the stream."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from quorate.core.wire.reception import Peer
-from quorate.core.wire.shared import Counters
+from quorate.core.wire.inbound import Peer
+from quorate.core.wire.mesh_state import Counters
 
 
 def reachability(peers: Mapping[str, Peer], now_s: float) -> dict[str, dict[str, object]]:

@@ -70,7 +70,7 @@ def dev_certificates(
 
     Needs the extra `tls` (cryptography). Keys are written unencrypted, readable by the owner only.
     """
-    from quorate.core.wire.authority import Authority, pem_of
+    from quorate.core.wire.ca import Authority, pem_of
 
     folder.mkdir(parents=True, exist_ok=True)
     start = dt.datetime.now(dt.UTC) - dt.timedelta(days=starts_days_ago)

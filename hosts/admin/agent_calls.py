@@ -13,10 +13,10 @@ from typing import Any
 from aiohttp import web
 
 from quorate.core.errors import UsageError
-from quorate.hosts.admin.answers import ok
 from quorate.hosts.admin.events import event_text, last_number, piece_text, send_events
+from quorate.hosts.admin.json_values import to_json
 from quorate.hosts.admin.parsing import wants_events
-from quorate.hosts.admin.values import to_json
+from quorate.hosts.admin.responses import ok
 from quorate.hosts.api import agents
 from quorate.hosts.api.call import Call
 

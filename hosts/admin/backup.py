@@ -17,7 +17,7 @@ from quorate.core.errors import QuorateError
 from quorate.hosts.admin import events
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
-from quorate.hosts.backup.making import Making
+from quorate.hosts.backup.create import Making
 
 log = logging.getLogger("quorate.admin")
 

@@ -15,11 +15,11 @@ from typing import Any, cast
 from aiohttp import web
 
 from quorate.core.errors import Overloaded, QuorateError, UsageError
-from quorate.hosts.admin.gate import CLIENT_CONNECTIONS
+from quorate.hosts.admin.json_values import to_json
 from quorate.hosts.admin.listener import visit_of
+from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS
 from quorate.hosts.admin.parsing import is_number
 from quorate.hosts.admin.problems import problem
-from quorate.hosts.admin.values import to_json
 from quorate.hosts.api.operation import EVENTS
 from quorate.hosts.model.durable import TakenBack
 

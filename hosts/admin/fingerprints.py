@@ -16,8 +16,8 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import NotCommitted, OutcomeUnknown, Unavailable
-from quorate.core.group.once import check_request_id, key_of
-from quorate.core.group.request_keeper import KEPT_S
+from quorate.core.group.idempotency import check_request_id, key_of
+from quorate.core.group.request_id_expiry import KEPT_S
 from quorate.core.machine.commands import REQUESTS_VERSION
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from quorate.hosts.admin.answers import ok, refuse
 from quorate.hosts.admin.problems import plain
+from quorate.hosts.admin.responses import ok, refuse
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
 

@@ -16,12 +16,12 @@ from typing import Final
 from aiohttp import web
 
 from quorate.core.errors import NotFound, UsageError
-from quorate.core.group.once import check_request_id
+from quorate.core.group.idempotency import check_request_id
 from quorate.hosts.admin import parsing
-from quorate.hosts.admin.answers import refuse
 from quorate.hosts.admin.fingerprints import Claim, Fingerprints
+from quorate.hosts.admin.json_values import parse
 from quorate.hosts.admin.problems import plain
-from quorate.hosts.admin.values import parse
+from quorate.hosts.admin.responses import refuse
 from quorate.hosts.api.operation import WAITING, Operation
 
 FINGERPRINTS: web.AppKey[Fingerprints] = web.AppKey("fingerprints")

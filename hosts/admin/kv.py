@@ -5,8 +5,8 @@ from __future__ import annotations
 from aiohttp import web
 
 from quorate.hosts.admin import parsing, problems
-from quorate.hosts.admin.answers import ok, refuse
-from quorate.hosts.admin.values import to_json
+from quorate.hosts.admin.json_values import to_json
+from quorate.hosts.admin.responses import ok, refuse
 from quorate.hosts.api import kv
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import plain

@@ -27,9 +27,9 @@ from prometheus_client.registry import Collector
 
 from quorate.core.version import VERSION
 from quorate.hosts.admin import metric_names
-from quorate.hosts.admin.answers import ok
+from quorate.hosts.admin.json_values import to_json
 from quorate.hosts.admin.metric_names import Labels, Sample
-from quorate.hosts.admin.values import to_json
+from quorate.hosts.admin.responses import ok
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.cluster import status_of
 from quorate.hosts.api.fields import Empty

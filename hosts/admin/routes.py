@@ -11,10 +11,10 @@ from aiohttp.typedefs import Handler
 
 from quorate.core.errors import UsageError
 from quorate.hosts.admin import parsing
-from quorate.hosts.admin.answers import ok
-from quorate.hosts.admin.gate import ROLE
-from quorate.hosts.admin.trace import FIELDS
-from quorate.hosts.admin.values import from_json, parse, parse_field, to_json
+from quorate.hosts.admin.audit import FIELDS
+from quorate.hosts.admin.json_values import from_json, parse, parse_field, to_json
+from quorate.hosts.admin.middleware import ROLE
+from quorate.hosts.admin.responses import ok
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import RAW, Field, plain
 from quorate.hosts.api.operation import PARAMETER, Operation

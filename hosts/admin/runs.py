@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator
 from aiohttp import web
 
 from quorate.hosts.admin.events import event_text, last_number, piece_text, send_events
-from quorate.hosts.admin.values import to_json
+from quorate.hosts.admin.json_values import to_json
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.runs import FollowPieces, FollowRun, described, find
 

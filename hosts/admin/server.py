@@ -21,17 +21,17 @@ from quorate.core.wire.address import join
 from quorate.core.wire.auth import ServerTls
 from quorate.core.wire.certificates import Certificates
 from quorate.hosts.admin import events, metrics, openapi, parsing
-from quorate.hosts.admin.answers import name_server, ok
-from quorate.hosts.admin.clients import door
-from quorate.hosts.admin.clients.heartbeats import Heartbeats
+from quorate.hosts.admin.audit import TRACE, Trace
 from quorate.hosts.admin.connections import ClientConnections
 from quorate.hosts.admin.fingerprints import Fingerprints
-from quorate.hosts.admin.gate import CLIENT_CONNECTIONS, guard, is_loopback
 from quorate.hosts.admin.idempotency import FINGERPRINTS
 from quorate.hosts.admin.listener import Listener, bind, descriptors_for
+from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS, guard, is_loopback
+from quorate.hosts.admin.responses import name_server, ok
 from quorate.hosts.admin.routes import handler_of, pattern_of
-from quorate.hosts.admin.trace import TRACE, Trace
-from quorate.hosts.admin.traced import name_trace
+from quorate.hosts.admin.rpc import endpoint
+from quorate.hosts.admin.rpc.heartbeats import Heartbeats
+from quorate.hosts.admin.trace_context import name_trace
 from quorate.hosts.api import table
 from quorate.hosts.host import Host
 from quorate.hosts.settings.roles import Role, tokens_by_role
@@ -78,8 +78,8 @@ def application(
     }
     app[events.OPEN] = set()
     app[events.WATCHES] = set()
-    app[door.CLIENTS] = {}
-    app[door.HEARTBEATS] = Heartbeats(host)
+    app[endpoint.CLIENTS] = {}
+    app[endpoint.HEARTBEATS] = Heartbeats(host)
     for operation in OPERATIONS:
         handler, pattern = handler_of(operation), pattern_of(operation)
         route = app.router.add_route(operation.method, pattern, handler, name=operation.identifier)
@@ -113,7 +113,7 @@ class AdminServer:
 
     async def redirect_clients(self, grace_s: float) -> None:
         """Redirect each client of `quorate.connect` to another host, waiting up to `grace_s`."""
-        clients = self._app[door.CLIENTS]
+        clients = self._app[endpoint.CLIENTS]
         for redirect in clients.values():
             redirect(grace_s)
         if clients:
@@ -124,7 +124,7 @@ class AdminServer:
         client_connections, began = self._app[CLIENT_CONNECTIONS], monotonic()
         client_connections.is_closing = True
         self._listener.stop_listening(accept_waiting=True)
-        for redirect in self._app[door.CLIENTS].values():
+        for redirect in self._app[endpoint.CLIENTS].values():
             redirect(grace_s)
         while len(client_connections) and not (
             client_connections.is_idle and monotonic() - began >= LINGER_S

@@ -12,7 +12,7 @@ from typing import Any
 from quorate.core.wire.address import is_wildcard, join, parse
 from quorate.hosts.admin.server import AdminServer, start_server
 from quorate.hosts.host import Host
-from quorate.hosts.membership.departure import ADMIN_NAMESPACE, WILDCARD_SUFFIX
+from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE, WILDCARD_SUFFIX
 
 ANNOUNCE_TIMEOUT_S = 5.0
 ANNOUNCE_PAUSE_S = 1.0

@@ -19,7 +19,7 @@ from aiohttp import web
 from quorate.core.errors import Compacted, Unavailable, UsageError
 from quorate.hosts.admin import parsing
 from quorate.hosts.admin.events import event_text, send_events
-from quorate.hosts.admin.values import to_json
+from quorate.hosts.admin.json_values import to_json
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import plain
 from quorate.hosts.api.kv import Change, WatchKeys

@@ -2,7 +2,7 @@
 
 An outgoing call passes through `proxy.py`, `calls.py`, `routing.py` and `outbox.py` in
 `messaging/`. The agent's host handles it in `messaging/inbox.py`, `activation/activation.py` and
-`state/commit.py`. `engine.py` and `parts.py` assemble the components. The clock, the random
+`state/commit.py`. `engine.py` and `components.py` assemble the components. The clock, the random
 generator, the connections and the Raft group are passed in, so everything also runs in the
 simulator.
 

@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import SystemClock, Timer
-from quorate.core.machine.effects import EVENT_FIELDS, OPEN_RUNS, Effects
+from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, Effects
+from quorate.hosts.agents.components import Parts
 from quorate.hosts.agents.health.watchdog import Blocked, Watchdog
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
-from quorate.hosts.agents.parts import Parts
 from quorate.hosts.agents.runs.keys import PLACES
 from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.model.classes import ANY
-from quorate.hosts.model.environment import AgentWorld
-from quorate.hosts.model.seen import label_log_records
+from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.log_context import label_log_records
 from quorate.hosts.topics.rows import NAMESPACE as TOPICS
 
 if TYPE_CHECKING:

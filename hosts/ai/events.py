@@ -21,7 +21,7 @@ from quorate.hosts.ai.values import Reply, Usage
 from quorate.hosts.model.durable import TakenBack
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.runs.following import RunPieces
+    from quorate.hosts.agents.runs.watch import RunPieces
 
 END_S: Final = 10.0
 """How long a reader that got an error waits to learn whether it is the run's own."""

@@ -10,7 +10,7 @@ from typing import Any, Union, cast
 from pydantic_ai import NativeOutput, PromptedOutput, ToolOutput
 
 from quorate.core import typed
-from quorate.core.typed.scopes import function_hints
+from quorate.core.typed.type_hints import function_hints
 from quorate.hosts.ai.values import Reply, Usage
 
 

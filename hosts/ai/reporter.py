@@ -35,7 +35,7 @@ from pydantic_ai.messages import (
 from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 from pydantic_core import to_json
 
-from quorate.hosts.agents.runs.pieces import Voice
+from quorate.hosts.agents.runs.output import Voice
 from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.ai import files
 from quorate.hosts.ai.events import (
@@ -48,7 +48,7 @@ from quorate.hosts.ai.events import (
     ToolResult,
 )
 from quorate.hosts.model.durable import request_id
-from quorate.hosts.model.stored import encoded
+from quorate.hosts.model.validation import encoded
 
 VALUE_BYTES_MAX: Final = 64 * 1024
 """Arguments and results whose JSON is larger are truncated in events."""

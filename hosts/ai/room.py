@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.hosts.agents.state.reclaiming import delete_events, size_after_turn
+from quorate.hosts.agents.state.internal_api import delete_events, size_after_turn
 from quorate.hosts.ai.conversation import Conversation, Entry
 from quorate.hosts.ai.files import FILES, File
 from quorate.hosts.ai.transcript import BASE, LOG, Transcript

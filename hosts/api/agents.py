@@ -26,10 +26,10 @@ from quorate.hosts.api.fields import (
     Value,
     Word,
 )
+from quorate.hosts.api.formatting import agent_tables as tables
 from quorate.hosts.api.hosts import Amounts, Labels
 from quorate.hosts.api.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pages import Page, first_of, fitting
-from quorate.hosts.cli import agent_tables as tables
 
 if TYPE_CHECKING:
     from quorate.hosts.host import Host

@@ -12,7 +12,7 @@ from quorate.hosts.api import table
 from quorate.hosts.api.fields import plain
 
 if TYPE_CHECKING:
-    from quorate.core.group.once import Change
+    from quorate.core.group.idempotency import Change
     from quorate.hosts.host import Host
     from quorate.hosts.settings.roles import Role
 
@@ -36,7 +36,7 @@ class Call(Struct, frozen=True):
     @property
     def valid_request_id(self) -> str | None:
         """The request ID, or None if it is invalid, for operations that never refused one."""
-        from quorate.core.group.once import check_request_id
+        from quorate.core.group.idempotency import check_request_id
 
         try:
             return check_request_id(self.request_id)

@@ -10,8 +10,8 @@ from msgspec import Meta, Struct
 from quorate.core.errors import QuorateError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty, Object
+from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.operation import Command, Operation
-from quorate.hosts.cli import tables
 
 if TYPE_CHECKING:
     from quorate.hosts.host import Host
@@ -68,7 +68,7 @@ class Cluster(Struct):
 def admin_address_of(host: Host, host_id: str) -> str | None:
     """Return the address of the admin API that the host `host_id` has published, if any."""
     from quorate.core import codec
-    from quorate.hosts.membership.departure import ADMIN_NAMESPACE
+    from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE
 
     row = host.machine.kv_get(host_id, ADMIN_NAMESPACE)
     return None if row is None else str(codec.decode_value(row.value))
@@ -160,7 +160,7 @@ async def reachability(call: Call, request: Empty) -> dict[str, Any]:
     """Get connectivity and round-trip times between hosts."""
     import asyncio
 
-    from quorate.hosts.health.survey import REACHABILITY
+    from quorate.hosts.health.collect import REACHABILITY
 
     host, timeout_s = call.host, min(call.timeout, ASK_MAX_S)
 

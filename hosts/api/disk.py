@@ -10,8 +10,8 @@ from msgspec import Meta, Struct
 from quorate.core.errors import NotCommitted
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
+from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.operation import Command, Operation
-from quorate.hosts.cli import tables
 
 SECTION = "Host and cluster"
 BY_NAME = "This is for operators. A program calls it by name, with `host.request`."

@@ -8,10 +8,10 @@ from msgspec import Struct
 
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, Limit
+from quorate.hosts.api.formatting import tables
+from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import Command, Operation
 from quorate.hosts.api.pages import Page, first_of
-from quorate.hosts.api.repeating import unless_finished
-from quorate.hosts.cli import tables
 
 SECTION = "Keys, names and locks"
 

@@ -10,8 +10,8 @@ from msgspec import Meta, Struct
 from quorate.core.errors import NotFound, UsageError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import BODY, Amount, Empty, LeaseId
+from quorate.hosts.api.formatting import agent_tables as tables
 from quorate.hosts.api.operation import Argument, Command, Operation
-from quorate.hosts.cli import agent_tables as tables
 
 SECTION = "Agents"
 HOST = "/v1/hosts/{id}"

@@ -24,9 +24,9 @@ from quorate.hosts.api.fields import (
     Seconds,
     Value,
 )
+from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.operation import EVENTS, Argument, Command, Operation
 from quorate.hosts.api.pages import LIST_BYTES_MAX, Page, cursor, fitting
-from quorate.hosts.cli import tables
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -306,7 +306,7 @@ def _show_records(body: Any, args: object) -> str:
 )
 async def list_keys(call: Call, request: ListKeys) -> Records:
     """List the keys with a prefix, in order."""
-    from quorate.core.group import large
+    from quorate.core.group import large_values
     from quorate.core.group.kv import record_of
 
     def look(machine: Machine) -> tuple[Sequence[KvRecord], bool]:
@@ -317,7 +317,7 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
             start = request.after + "\0" if request.after else ""
             found = machine.kv_rows(request.prefix, "", start=start, step=LIST_STEP_RECORDS)
         listed, more = fitting(found, request.limit)
-        rows = large.fitting(listed, LIST_BYTES_MAX)
+        rows = large_values.fitting(listed, LIST_BYTES_MAX)
         return rows, more or len(rows) < len(listed)
 
     group = call.host.group
@@ -355,14 +355,14 @@ async def get_many(call: Call, request: GetKeys) -> Found:
     The response has the records of the keys that exist, in the order of the request. A request
     has at most 1,000 keys, and its URL at most 16 KiB.
     """
-    from quorate.core.group import large
+    from quorate.core.group import large_values
     from quorate.core.group.kv import distinct, record_of
     from quorate.core.machine.machine import Machine
 
     group, args = call.host.group, (distinct(request.keys), "")
     found = await group.read(request.level, call.timeout, Machine.kv_many, *args)
     _, rows = await group.large.current(
-        found, large.all_fitting, call.timeout, Machine.kv_many, *args
+        found, large_values.all_fitting, call.timeout, Machine.kv_many, *args
     )
     return Found([_shown(record_of(row)) for row in rows])
 

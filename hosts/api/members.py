@@ -11,9 +11,9 @@ from quorate.core.errors import QuorateError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.cluster import Member, view_of
 from quorate.hosts.api.fields import Empty, Word
+from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.health import Finding
 from quorate.hosts.api.operation import Argument, Command, Operation
-from quorate.hosts.cli import tables
 
 SECTION = "Host and cluster"
 MEMBER = "/v1/members/{member}"
@@ -124,7 +124,7 @@ async def remove(call: Call, request: RemoveMember) -> Removed:
 
     With `force`, or if the member is unreachable, store data that only it has is lost.
     """
-    from quorate.hosts.membership.departure import ADMIN_NAMESPACE
+    from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE
 
     await call.host.members.remove(request.member, force=request.force, **call.change)
     with suppress(QuorateError):

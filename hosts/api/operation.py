@@ -84,7 +84,7 @@ class ClientCall(Struct, frozen=True):
     role: Role | None = None
     """The required role. The default is `operate` for writes and `read` for everything else."""
     handler: str = ""
-    """The "module:function" in `hosts/admin/clients`. The default is the last word of the name,
+    """The "module:function" in `hosts/admin/rpc`. The default is the last word of the name,
     in the module that the resource names in `CLIENT_HANDLERS`."""
 
 

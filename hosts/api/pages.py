@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final, TypeVar
 
 from msgspec import Meta, Struct
 
-from quorate.core.pages import Budget, cut
+from quorate.core.pagination import Budget, cut
 
 LIST_BYTES_MAX: Final = 4 << 20
 """The size limit for the rows of one page, measured before JSON encoding."""

@@ -8,10 +8,10 @@ from msgspec import Struct
 
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LIST_ITEMS_MAX, Empty, Limit, Time, Value
+from quorate.hosts.api.formatting import store_tables
 from quorate.hosts.api.operation import Argument, Command, Operation
 from quorate.hosts.api.pages import fitting
 from quorate.hosts.api.stores import Resolved
-from quorate.hosts.cli import store_tables
 
 SECTION = "Host and cluster"
 

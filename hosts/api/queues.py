@@ -27,11 +27,11 @@ from quorate.hosts.api.fields import (
     Unanswered,
     Value,
 )
+from quorate.hosts.api.formatting import agent_tables, tables
+from quorate.hosts.api.formatting.terminal import word
+from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pages import Page, cursor, first_of
-from quorate.hosts.api.repeating import unless_finished
-from quorate.hosts.cli import agent_tables, tables
-from quorate.hosts.cli.terminal import word
 
 if TYPE_CHECKING:
     from quorate.hosts.queues import job as handles
@@ -40,7 +40,7 @@ SECTION = "Queues"
 QUEUE = "/v1/queues/{name}"
 JOBS, JOB = f"{QUEUE}/jobs", f"{QUEUE}/jobs/{{id}}"
 
-CLIENT_HANDLERS = "jobs"
+CLIENT_HANDLERS = "queues"
 CLIENT_CALLS = (
     ClientCall("jobs.take", role="operate"),
     ClientCall("jobs.turn", role="operate"),
@@ -48,7 +48,7 @@ CLIENT_CALLS = (
     ClientCall("jobs.exchange", writes=True),
     ClientCall("jobs.settle", writes=True),
     # A host with this call supports all verbs.
-    ClientCall("jobs.report", writes=True, handler="jobs:settle"),
+    ClientCall("jobs.report", writes=True, handler="queues:settle"),
     ClientCall("jobs.ended"),
 )
 

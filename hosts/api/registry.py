@@ -10,9 +10,9 @@ from msgspec import UNSET, Struct, UnsetType
 from quorate.core.errors import NotFound, QuorateError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, LeaseId, Limit, Time, Value
+from quorate.hosts.api.formatting import agent_tables, tables
 from quorate.hosts.api.operation import Argument, Command, Operation
 from quorate.hosts.api.pages import Page, first_of
-from quorate.hosts.cli import agent_tables, tables
 
 if TYPE_CHECKING:
     from quorate.core.group import registry

@@ -28,11 +28,11 @@ from quorate.hosts.api.fields import (
     Value,
     Word,
 )
+from quorate.hosts.api.formatting import agent_tables, run_timeline, tables
+from quorate.hosts.api.formatting.terminal import word
+from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import EVENTS, Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pages import Page, budget, cursor, first_of
-from quorate.hosts.api.repeating import unless_finished
-from quorate.hosts.cli import agent_tables, run_timeline, tables
-from quorate.hosts.cli.terminal import word
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs import run as handles
@@ -91,7 +91,7 @@ class Run(Struct):
 
 async def find(call: Call, request: OneRun) -> handles.Run[Any]:
     """Return the run's current state, by a linearizable read. Raises `NotFound`."""
-    from quorate.hosts.agents.runs.following import find_run
+    from quorate.hosts.agents.runs.watch import find_run
 
     run = call.host.runs.get(request.id)
     await call.host.group.read_point("linearizable", call.timeout)

@@ -78,7 +78,7 @@ client_socket = Operation(
     "GET /v1/client",
     about="The WebSocket of `quorate.connect`.\n\nSee [clients](clients.md).",
     missing=ONLY_HTTP,
-    http="clients.door:serve",
+    http="rpc.endpoint:serve",
     content_type="application/cbor",
     statuses=(101,),
     stream=True,

@@ -8,8 +8,8 @@ from msgspec import Struct
 
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
+from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.operation import BINARY, Argument, Command, Operation
-from quorate.hosts.cli import tables
 
 SECTION = "Host and cluster"
 

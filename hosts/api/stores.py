@@ -26,10 +26,10 @@ from quorate.hosts.api.fields import (
     Value,
     Word,
 )
+from quorate.hosts.api.formatting import store_tables, tables
+from quorate.hosts.api.formatting.terminal import line
 from quorate.hosts.api.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pages import LIST_BYTES_MAX, Page, first_of, fitting
-from quorate.hosts.cli import store_tables, tables
-from quorate.hosts.cli.terminal import line
 
 if TYPE_CHECKING:
     from quorate.consistency.store import store as handles
@@ -493,7 +493,7 @@ class Conflicts(Struct):
 )
 async def list_conflicts(call: Call, request: ListConflicts) -> dict[str, Any]:
     """List the conflicting updates that this host detected."""
-    from quorate.core.pages import Budget
+    from quorate.core.pagination import Budget
 
     after = _bytes_of(request.after, "after")
     found, budget = list[dict[str, Any]](), Budget(request.limit + 1, LIST_BYTES_MAX)

@@ -29,16 +29,16 @@ from quorate.hosts.api.fields import (
     Value,
     Word,
 )
+from quorate.hosts.api.formatting import agent_tables, tables
+from quorate.hosts.api.formatting.terminal import line, word
+from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import EVENTS, Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pages import Page, first_of
-from quorate.hosts.api.repeating import unless_finished
-from quorate.hosts.cli import agent_tables, tables
-from quorate.hosts.cli.terminal import line, word
 
 if TYPE_CHECKING:
     from quorate.hosts.topics import dead_letters as letters
-    from quorate.hosts.topics import tokens
-    from quorate.hosts.topics.delegated import State
+    from quorate.hosts.topics import stateless_workers
+    from quorate.hosts.topics.remote_groups import State
 
 SECTION = "Topics"
 TOPIC = "/v1/topics/{name}"
@@ -314,7 +314,7 @@ def _show_taken(body: Any, args: object) -> str:
     return agent_tables.pairs(body["message"]) + f"\n\ntoken: {body['token']}"
 
 
-def _takes(call: Call) -> tokens.Takes:
+def _takes(call: Call) -> stateless_workers.Takes:
     return call.host.runtime.agents.parts.topics.takes
 
 
@@ -333,14 +333,16 @@ async def take(call: Call, request: TakeMessage) -> Object:
     See [consumers that use HTTP](topics.md#consumers-that-use-http).
     """
     from quorate.core.retry import Retry
-    from quorate.hosts.topics import claims, delegated, watching
+    from quorate.hosts.topics import attempts as claims
+    from quorate.hosts.topics import remote_groups
+    from quorate.hosts.topics import watch as watching
 
     delay = claims.RETRY.delay if request.delay is None else request.delay
     retry = Retry(request.tries or claims.RETRY.tries, delay=delay, delay_max=request.delay_max)
-    which = delegated.Which(request.name, request.group, request.pattern)
+    which = remote_groups.Which(request.name, request.group, request.pattern)
     found = await _takes(call).take(
         which,
-        delegated.policy_of(retry),
+        remote_groups.policy_of(retry),
         first=None if request.after is None else watching.place_of(request.after)[0],
         ttl_s=request.ttl,
         timeout_s=call.timeout,
@@ -364,13 +366,13 @@ class Cursor(Struct):
     cursor: str
 
 
-def _held(request: HeldMessage) -> tokens.Take:
-    from quorate.hosts.topics.tokens import take_of
+def _held(request: HeldMessage) -> stateless_workers.Take:
+    from quorate.hosts.topics.stateless_workers import take_of
 
     return take_of(request.name, request.token)
 
 
-async def _end(call: Call, held: tokens.Take, report: State) -> Cursor:
+async def _end(call: Call, held: stateless_workers.Take, report: State) -> Cursor:
     await _takes(call).end(held, report, call.timeout)
     return Cursor(str(held.position))
 

@@ -16,8 +16,8 @@ from typing import Final, Protocol, TypeVar
 from quorate.consistency.replica.replica import STATE_TABLES, StoreReplica
 from quorate.core.errors import StorageFull, Unavailable
 from quorate.core.machine.store import TABLES
-from quorate.core.raft.replicated import STATE_FORMAT
 from quorate.core.raft.state import Done
+from quorate.core.raft.state_adapter import STATE_FORMAT
 from quorate.core.shielding import shield
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.folder import DATA_FILE, free_bytes, remove_tree

@@ -1,4 +1,4 @@
-"""Handles the requests of a host that is making a backup (see `making.py`).
+"""Handles the requests of a host that is making a backup (see `create.py`).
 
 This host briefly pauses agent turns, copies its stores, and serves that copy in chunks. Pauses and
 copies expire if the requests stop. A host of an earlier release answers with a harmless error.
@@ -22,7 +22,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.consistency.replica.carried import CopiedStates, Piece
+from quorate.consistency.replica.import_export import CopiedStates, Piece
 from quorate.core import codec
 from quorate.core.errors import (
     Overloaded,
@@ -32,11 +32,11 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.requests import Reply
+from quorate.core.group.rpc import Reply
 from quorate.core.storage.engine import Engine
-from quorate.hosts.agents.state.pause import Pause
+from quorate.hosts.agents.state.backup_barrier import Pause
 from quorate.hosts.backup.copies import Copies, Copy
-from quorate.hosts.stores.parts import StoreHost
+from quorate.hosts.stores.components import StoreHost
 from quorate.hosts.stores.stores import Stores
 
 if TYPE_CHECKING:

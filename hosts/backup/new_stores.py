@@ -11,15 +11,15 @@ from functools import partial
 from pathlib import Path
 from typing import Final, cast
 
-from quorate.consistency.replica.carried import NewStates, seen_by
 from quorate.consistency.replica.definitions import Conflict
+from quorate.consistency.replica.import_export import NewStates, seen_by
 from quorate.consistency.replica.replica import STATE_TABLES
 from quorate.consistency.replica.states import KeyState, Vector
 from quorate.consistency.ring.placement import Placement, Ring
 from quorate.core.clock import Scheduler
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.state_store import StateStore
-from quorate.hosts.backup.disks import Disks
+from quorate.hosts.backup.environment import Disks
 from quorate.hosts.datadir.folder import STORES, STORES_FORMAT
 
 NO_LOOP: Final = cast(Scheduler, None)

@@ -17,16 +17,16 @@ from quorate.core.machine.store import TABLES
 from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration, Member
-from quorate.core.raft.replicated import STATE_FORMAT
+from quorate.core.raft.state_adapter import STATE_FORMAT
 from quorate.core.storage.engine import Engine, LogEngine
 from quorate.core.storage.folder import remove_tree
 from quorate.core.storage.generations import FIRST_GENERATION, file_error
 from quorate.core.storage.state_store import StateStore
-from quorate.hosts.backup import edits, revisions
-from quorate.hosts.backup.disks import Disks
+from quorate.hosts.backup import bootstrap_entry, revisions
+from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.new_stores import NO_LOOP, NewStores
-from quorate.hosts.backup.reading import BackupFile, Progress
+from quorate.hosts.backup.reader import BackupFile, Progress
 from quorate.hosts.datadir.folder import LOG, LOG_FORMAT, UNFINISHED
 from quorate.hosts.settings.config import check_host_id
 from quorate.hosts.settings.value_checks import checked_path
@@ -191,7 +191,9 @@ class Restoring:
         machine = self._go_on(group)
         if self._stores is not None:
             ending = self._file.ending
-            self._stores.finish(ending["applied"], ending["actors"], edits.ring_of(machine))
+            self._stores.finish(
+                ending["applied"], ending["actors"], bootstrap_entry.ring_of(machine)
+            )
         self.close()
         self._found(first, machine.applied_index, machine.applied_term)
 
@@ -229,7 +231,7 @@ class Restoring:
         known, made_at_s = machine.revision, self._file.facts["made_at"]
         first = revisions.first_revision(known, made_at_s, self._disks.wall(), self._revision_above)
         machine.skip_revisions(known, first)
-        edits.begin_new_group(machine, hosts, self._disks.fresh_session())
+        bootstrap_entry.begin_new_group(machine, hosts, self._disks.fresh_session())
         store.flush_blocking()
         return machine
 

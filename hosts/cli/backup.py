@@ -14,15 +14,15 @@ from pathlib import Path
 from typing import Any
 
 from quorate.core.errors import ConfigError, UsageError
+from quorate.hosts.api.formatting.terminal import say, word
+from quorate.hosts.backup.atomic_save import save
 from quorate.hosts.backup.info import BackupInfo, size_text
-from quorate.hosts.backup.recovering import recover as go_alone
-from quorate.hosts.backup.recovering import survey
+from quorate.hosts.backup.recover import recover as go_alone
+from quorate.hosts.backup.recover import survey
 from quorate.hosts.backup.restoring import Restored, hosts_of
 from quorate.hosts.backup.restoring import restore as make_folders
-from quorate.hosts.backup.saving import save
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.settings import peer
-from quorate.hosts.cli.terminal import say, word
 
 
 class Meter:

@@ -19,15 +19,15 @@ from typing import Any, Final
 
 from quorate.core import platform
 from quorate.core.errors import UsageError
-from quorate.core.storage.private import FILE_MODE, FOLDER_MODE, new_file
+from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE, new_file
 from quorate.core.wire.x509 import certificates
-from quorate.hosts.cli.terminal import say, word
+from quorate.hosts.api.formatting.terminal import say, word
 from quorate.hosts.settings.config import check_host_id
 
 try:
     from cryptography import x509
 
-    from quorate.core.wire.authority import Authority, Key, Life, pem_of
+    from quorate.core.wire.ca import Authority, Key, Life, pem_of
 except ImportError as missing:
     raise UsageError(
         'quorate certs needs an extra: in a checkout of quorate, run pip install ".[tls]"'

@@ -18,10 +18,10 @@ from importlib import import_module
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
+from quorate.hosts.api.formatting.terminal import line, say
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import path
 from quorate.hosts.cli.standard_input import open_input, read_lines
-from quorate.hosts.cli.terminal import line, say
 
 KIND: Final = "quorate.ai:Chat"
 READY_S: Final = 60.0

@@ -11,12 +11,12 @@ import json
 
 from quorate.consistency.check import models
 from quorate.consistency.check.history import History
-from quorate.consistency.check.lines import load
+from quorate.consistency.check.jsonl import load
 from quorate.consistency.check.wgl import STEPS_MAX
 from quorate.core.errors import UsageError
+from quorate.hosts.api.formatting.terminal import say
 from quorate.hosts.cli.standard_input import open_input, read_lines
-from quorate.hosts.cli.terminal import say
-from quorate.hosts.settings.saved_text import encoding_of
+from quorate.hosts.settings.text_files import encoding_of
 from quorate.hosts.settings.value_checks import checked_path
 
 

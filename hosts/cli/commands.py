@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Final, cast, get_origin
 
 from quorate.core.errors import UsageError
 from quorate.hosts.api import table
+from quorate.hosts.api.formatting.terminal import say
 from quorate.hosts.cli.paths import segment
 from quorate.hosts.cli.standard_input import has_piped_input, is_piped, open_input, read_lines
-from quorate.hosts.cli.terminal import say
 
 if TYPE_CHECKING:
     from quorate.hosts.api.fields import Field
@@ -200,7 +200,7 @@ def _read_input(fields: list[Field], args: argparse.Namespace) -> None:
 
 
 def _from_json(field: Field, given: str | list[str], args: argparse.Namespace) -> Any:
-    from quorate.hosts.admin.values import parse_field
+    from quorate.hosts.admin.json_values import parse_field
 
     if isinstance(given, list):
         return [_from_json(field, one, args) for one in given]

@@ -13,11 +13,11 @@ import time
 from typing import Any
 
 from quorate.core.errors import UsageError
-from quorate.hosts.cli import tables
+from quorate.hosts.api.formatting import tables
+from quorate.hosts.api.formatting.terminal import say
+from quorate.hosts.cli.blocking import pause
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import segment
-from quorate.hosts.cli.terminal import say
-from quorate.hosts.cli.waits import pause
 from quorate.hosts.health.answer import LEVELS
 
 ASK_AGAIN_S = 0.5

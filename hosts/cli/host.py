@@ -14,10 +14,10 @@ import logging
 import os
 from contextlib import suppress
 
+from quorate.hosts.api.formatting.terminal import say
 from quorate.hosts.cli import logs
 from quorate.hosts.cli.settings import gather, secret_files
-from quorate.hosts.cli.terminal import say
-from quorate.hosts.datadir.private import name_open_files
+from quorate.hosts.datadir.permissions import name_open_files
 from quorate.hosts.host import Host
 
 
@@ -37,7 +37,7 @@ async def run(args: argparse.Namespace) -> int:
         )
     async with host:
         _say_ready(host, as_json=args.json)
-        with suppress(asyncio.CancelledError):  # A signal; see `quorate.hosts.program`.
+        with suppress(asyncio.CancelledError):  # A signal; see `quorate.hosts.run_main`.
             await host.wait_stopped()  # The host has already logged the reason.
             return 1
     return 0

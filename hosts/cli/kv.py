@@ -5,9 +5,9 @@ from __future__ import annotations
 import argparse
 import json
 
-from quorate.hosts.cli import tables
+from quorate.hosts.api.formatting import tables
+from quorate.hosts.api.formatting.terminal import say
 from quorate.hosts.cli.client import AdminClient, Problem
-from quorate.hosts.cli.terminal import say
 
 
 async def watch(args: argparse.Namespace, client: AdminClient) -> int:

@@ -15,14 +15,15 @@ from typing import Any
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.version import VERSION
 from quorate.hosts.admin.problems import problem as problem_of
-from quorate.hosts.cli import tables, waits
+from quorate.hosts.api.formatting import tables
+from quorate.hosts.api.formatting.terminal import say
+from quorate.hosts.cli import blocking
 from quorate.hosts.cli.client import Problem
 from quorate.hosts.cli.parser import build, parse
-from quorate.hosts.cli.terminal import say
 
 INTERRUPTED = 130
 WITH_LOOP = ("backup", "chat", "recover", "restore")
-"""Commands that need an event loop. The others start without asyncio; see `waits.py`."""
+"""Commands that need an event loop. The others start without asyncio; see `blocking.py`."""
 
 
 Demo = Callable[[argparse.Namespace], Coroutine[Any, Any, int]]
@@ -44,10 +45,10 @@ def main(argv: Sequence[str] | None = None, demo: Demo | None = None) -> int:
         return 2
     try:
         if args.command == "host" and not args.words:
-            from quorate.hosts import program
+            from quorate.hosts import run_main
             from quorate.hosts.cli import host
 
-            return program.run(host.run(args))
+            return run_main.run(host.run(args))
         if args.command == "demo":
             from quorate.hosts.cli import loop
 
@@ -57,7 +58,7 @@ def main(argv: Sequence[str] | None = None, demo: Demo | None = None) -> int:
             from quorate.hosts.cli import loop
 
             return loop.run(_command(args))
-        return waits.run_without_loop(_command(args))
+        return blocking.run_without_loop(_command(args))
     except Problem as problem:
         return _complain(args, problem.body, problem.exit_code)
     except QuorateError as error:
@@ -88,9 +89,9 @@ async def _command(args: argparse.Namespace) -> int:
         from quorate.hosts.cli import chat
 
         return await chat.alone(args)
-    from quorate.hosts.cli import ask
+    from quorate.hosts.cli import dispatch
 
-    return await ask.run(args)
+    return await dispatch.run(args)
 
 
 def _as_order_about_a_host(args: argparse.Namespace) -> None:

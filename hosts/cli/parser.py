@@ -21,7 +21,7 @@ from quorate.hosts.cli import (
     cert_arguments,
 )
 from quorate.hosts.cli import commands as declared
-from quorate.hosts.cli.only import Only
+from quorate.hosts.cli.lazy_parser import Only
 from quorate.hosts.settings.value_checks import checked_path
 
 ADMIN_DEFAULT = "127.0.0.1:7501"

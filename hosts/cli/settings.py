@@ -14,7 +14,7 @@ from quorate.core.errors import ConfigError
 from quorate.core.wire.auth import SharedSecret
 from quorate.hosts.settings.config import SECRETS, load_toml
 from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
-from quorate.hosts.settings.saved_text import read_bytes, text_of
+from quorate.hosts.settings.text_files import read_bytes, text_of
 from quorate.hosts.settings.value_checks import refuse_credentials
 
 PLAIN = (

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 
 from quorate.core.errors import UsageError
-from quorate.hosts.settings.saved_text import encoding_of
+from quorate.hosts.settings.text_files import encoding_of
 
 
 def open_input() -> io.BufferedReader:

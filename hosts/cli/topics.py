@@ -5,9 +5,9 @@ from __future__ import annotations
 import argparse
 import json
 
+from quorate.hosts.api.formatting.terminal import line, say
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.paths import path
-from quorate.hosts.cli.terminal import line, say
 
 
 async def watch(args: argparse.Namespace, client: AdminClient) -> int:

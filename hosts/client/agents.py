@@ -9,28 +9,28 @@ import builtins
 from functools import partial
 from typing import Any, Unpack, cast
 
-from quorate.core.group.once import Change
+from quorate.core.group.idempotency import Change
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
-from quorate.core.pages import Page
+from quorate.core.pagination import Page
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents, Start
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
-from quorate.hosts.agents.api.given_args import GivenArgs
-from quorate.hosts.agents.api.pages import AgentInfo, AgentPages, fill, filter_of
+from quorate.hosts.agents.api.ignored_args import GivenArgs
+from quorate.hosts.agents.api.listing import AgentInfo, AgentPages, fill, filter_of
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, KeptLetter
-from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.owner_links import check_link
 from quorate.hosts.client.calls import RemoteCalls
-from quorate.hosts.client.groups import RemoteGroups
-from quorate.hosts.client.jobs import RemoteJobs
-from quorate.hosts.client.refusing import RequestedPages, refuses_the_rest
-from quorate.hosts.client.starting import Starting
+from quorate.hosts.client.consumer_groups import RemoteGroups
+from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
+from quorate.hosts.client.queues import RemoteJobs
+from quorate.hosts.client.start_options import Starting
 from quorate.hosts.client.topics import RemoteTopic
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.classes import BUILT_IN, Base, Classes, Method

@@ -8,8 +8,8 @@ from typing import Final
 from quorate.core.admission import Admission, LineStatistics, ServiceTime, flow_by_size
 from quorate.core.errors import Overloaded
 from quorate.core.wire.limits import SOCKET_BYTES
-from quorate.hosts.client.exchange import Exchange
 from quorate.hosts.client.frames import Request
+from quorate.hosts.client.pending_call import Exchange
 
 CALL_WORK_BYTES: Final = 256
 """What a call costs apart from its size, for estimating waits."""

@@ -15,25 +15,32 @@ from typing import Any, NamedTuple, cast
 from quorate.core import tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError, Unavailable
-from quorate.core.fitting import writable
 from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry, backoff_s
+from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
 from quorate.hosts.agents.messaging.acknowledging import (
     UNDELIVERED_FIRST_S,
     UNDELIVERED_MAX_S,
     Acknowledging,
 )
+from quorate.hosts.agents.messaging.ask_retry import Repeats, Requested, is_repeated
 from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
 from quorate.hosts.agents.messaging.guaranteed import SENT
-from quorate.hosts.agents.messaging.known import KNOWN, Args, Known, Named, StartedRuns, taken_out
 from quorate.hosts.agents.messaging.options import KEPT_HERE
-from quorate.hosts.agents.messaging.repeats import Repeats, Requested, is_repeated
+from quorate.hosts.agents.messaging.proxy_types import (
+    KNOWN,
+    Args,
+    Known,
+    Named,
+    StartedRuns,
+    taken_out,
+)
 from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.client import frames
-from quorate.hosts.client.exchange import Exchange
-from quorate.hosts.client.link import log
-from quorate.hosts.client.starting import Starting
+from quorate.hosts.client.connection import log
+from quorate.hosts.client.pending_call import Exchange
+from quorate.hosts.client.start_options import Starting
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.durable_message import RETRY, WHY_CHARS_MAX, retry_fields
 from quorate.hosts.model.envelope import decode_call, encode_call

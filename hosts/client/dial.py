@@ -33,7 +33,7 @@ from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dial import prepare
 from quorate.hosts.client import frames
-from quorate.hosts.client.refusals import Refusals
+from quorate.hosts.client.rejected_hosts import Refusals
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.settings.value_checks import checked_path, refuse_credentials
 

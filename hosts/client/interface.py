@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
+from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.group.barriers import Barrier
 from quorate.core.group.claims import Claims
 from quorate.core.group.elections import Election
@@ -13,7 +14,6 @@ from quorate.core.group.guards.breaker import Breaker, Failures
 from quorate.core.group.guards.guards import Guards
 from quorate.core.group.guards.limit import Limit
 from quorate.core.group.locks import Lock, check_slots, slots_of_lock
-from quorate.core.misuse import needs_async_with
 
 if TYPE_CHECKING:
     from quorate.consistency.store.session import Session
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.api.agents import Agents
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.health.answer import Health
+    from quorate.hosts.queues.handler_runner import Stage
     from quorate.hosts.queues.queue import Queue, QueueOptions, Work
-    from quorate.hosts.queues.working import Stage
     from quorate.hosts.topics.topic import Topic
 
 

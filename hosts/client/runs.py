@@ -11,10 +11,9 @@ from contextlib import suppress
 from typing import Any, Never, TypeVar, Unpack, cast
 
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
-from quorate.core.group.once import Change
-from quorate.core.pages import LocalPages, Page, following
-from quorate.hosts.agents.messaging.known import KNOWN, Known
-from quorate.hosts.agents.runs.following import RunPieces, RunWatch
+from quorate.core.group.idempotency import Change
+from quorate.core.pagination import LocalPages, Page, following
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known
 from quorate.hosts.agents.runs.keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
 from quorate.hosts.agents.runs.rows import check_channel
@@ -28,12 +27,13 @@ from quorate.hosts.agents.runs.runs import (
 )
 from quorate.hosts.agents.runs.schedules import Schedule
 from quorate.hosts.agents.runs.timeline import PAGE_ENTRIES_MAX, check_page
+from quorate.hosts.agents.runs.watch import RunPieces, RunWatch
 from quorate.hosts.api.table import WIRE_PREFIX
-from quorate.hosts.client.following import Following, wait_for
-from quorate.hosts.client.refusing import RequestedPages, refuses_the_rest
+from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
+from quorate.hosts.client.subscriptions import Following, wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.stored import check_id
+from quorate.hosts.model.validation import check_id
 
 R = TypeVar("R")
 Heard = dict[str, Any] | NotFound | None

@@ -27,8 +27,8 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.hosts.client.link import NEW_GROUP
-from quorate.hosts.client.refusing import refuses_the_rest
+from quorate.hosts.client.connection import NEW_GROUP
+from quorate.hosts.client.host_only import refuses_the_rest
 from quorate.hosts.client.transport import RemoteTransport
 
 Send = Callable[[float, bytes | None], Awaitable[tuple[Any, bytes]]]

@@ -14,16 +14,16 @@ from quorate.core import tracing
 from quorate.core.errors import Compacted
 from quorate.core.retry import Retry
 from quorate.hosts.api.table import WIRE_PREFIX
-from quorate.hosts.client.following import Following
-from quorate.hosts.client.groups import RemoteGroups
-from quorate.hosts.client.link import NEW_GROUP, Link
+from quorate.hosts.client.connection import NEW_GROUP, Link
+from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.stores import Minted, in_session
-from quorate.hosts.model.published import check_word
+from quorate.hosts.client.subscriptions import Following
+from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.topics import dead_letters, rows
-from quorate.hosts.topics.delegated import Which
 from quorate.hosts.topics.members import Member
+from quorate.hosts.topics.remote_groups import Which
 from quorate.hosts.topics.topic import Topic, TopicWatch, check_options, check_policy
-from quorate.hosts.topics.watching import Reader, place_of
+from quorate.hosts.topics.watch import Reader, place_of
 
 
 class RemoteTopic(Topic[Any]):

@@ -13,12 +13,12 @@ from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.errors import UsageError
 from quorate.core.group.group import ID_BITS
-from quorate.core.group.large import Large
-from quorate.core.group.lines import Losable, Place
-from quorate.core.group.once import Change, Named
+from quorate.core.group.idempotency import Change, Named
+from quorate.core.group.large_values import Large
 from quorate.core.group.request_tracker import FORGET_TIMEOUT_S
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import check_timeout
+from quorate.core.group.wait_queue import Losable, Place
 from quorate.core.group.watch import Watch
 from quorate.core.lasting import LastingErrors
 from quorate.core.machine import commands
@@ -26,8 +26,8 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
 from quorate.core.old_releases import Unsupported
-from quorate.hosts.client.following import Following, wait_for
-from quorate.hosts.client.link import Link, log
+from quorate.hosts.client.connection import Link, log
+from quorate.hosts.client.subscriptions import Following, wait_for
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

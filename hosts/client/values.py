@@ -16,11 +16,11 @@ from quorate.core import codec
 from quorate.core.errors import AgentError, LimitExceeded, QuorateError, UsageError
 from quorate.core.machine import records
 from quorate.core.old_releases import UNSUPPORTED, Unsupported
-from quorate.core.pages import Page
-from quorate.hosts.agents.api.pages import AgentInfo
+from quorate.core.pagination import Page
+from quorate.hosts.agents.api.listing import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
-from quorate.hosts.agents.runs.following import Progress
 from quorate.hosts.agents.runs.schedules import Schedule
+from quorate.hosts.agents.runs.watch import Progress
 from quorate.hosts.client.frames import BODY_BYTES_MAX, OLD_BODY_BYTES_MAX
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of, error_parts

@@ -17,7 +17,7 @@ from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.hosts.datadir.folder import completion
 from quorate.hosts.datadir.free_pages import free_pages_bytes, is_wasteful
 from quorate.hosts.datadir.usage import DiskUsage
-from quorate.hosts.eventlog.host_log import HostLog
+from quorate.hosts.logs.host_log import HostLog
 
 LOCK: Final = "quorate.disk.compaction"
 LOCK_TTL_S: Final = 15.0

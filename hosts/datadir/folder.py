@@ -33,17 +33,17 @@ from quorate.core.machine.commands import version_of
 from quorate.core.raft.config import LOG_MAP_BYTES_MIN
 from quorate.core.raft.entries import batches_of
 from quorate.core.raft.journal import TABLES, Journal
-from quorate.core.raft.replicated import MachineState, lmdb_state
 from quorate.core.raft.state import Done
+from quorate.core.raft.state_adapter import MachineState, lmdb_state
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.storage.folder import make_folder
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.redo_engine import RedoEngine
-from quorate.core.storage.seal import Seal
+from quorate.core.storage.rollback_detection import Seal
 from quorate.core.storage.state_store import StateStore
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION
 from quorate.hosts.datadir.free_pages import rewrite_at_start
-from quorate.hosts.datadir.private import keep_private
+from quorate.hosts.datadir.permissions import keep_private
 from quorate.hosts.settings.config import Settings
 
 LOG = "log"

@@ -17,7 +17,7 @@ from quorate.core.clock import Clock
 from quorate.core.errors import QuorateError
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import store as tables
-from quorate.core.machine.effects import STORE_PREFIX
+from quorate.core.machine.write_batch import STORE_PREFIX
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.redo_engine import RedoEngine
 from quorate.hosts.datadir.folder import DataFolder, completion

@@ -9,7 +9,7 @@ from typing import Any
 
 from quorate.core.histogram import Histogram
 from quorate.hosts.health.history import waiting_lines
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.runtime.runtime import Runtime
 
 
 def latencies_of(runtime: Runtime) -> dict[str, Histogram]:

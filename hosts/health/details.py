@@ -9,8 +9,8 @@ from heapq import nlargest
 from typing import Any, Final
 
 from quorate.hosts.health.counters import latencies_of
-from quorate.hosts.model.environment import Probe
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.model.context import Probe
+from quorate.hosts.runtime.runtime import Runtime
 
 BUSIEST_AGENTS: Final = 3
 SLOWEST_METHODS: Final = 20

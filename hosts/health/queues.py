@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from typing import Any, Final
 
 from quorate.core.group.group import Group
-from quorate.hosts.health.presence import Presence, Row
+from quorate.hosts.health.client_registry import Presence, Row
 from quorate.hosts.queues.jobs import LOOK_QUEUES, STATISTICS_QUEUES_MAX, Jobs
 
 UNSERVED_AFTER_S: Final = 10.0

@@ -13,7 +13,7 @@ from typing import Any, Final
 from quorate.core.errors import QuorateError
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX
 from quorate.core.raft.lag import SLOW_DISK
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.runtime.runtime import Runtime
 
 LASTING_ERRORS_MAX: Final = 20
 """A report lists the oldest ones, and counts all."""

@@ -6,7 +6,7 @@ from typing import Any
 
 from quorate.core.raft.members import Member
 from quorate.core.version import COMMAND_VERSION, VERSION
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.runtime.runtime import Runtime
 
 
 def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, Any]:

@@ -17,10 +17,10 @@ from quorate.core.clock import Timer
 from quorate.core.errors import ConfigError
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
-from quorate.core.storage.private import new_file
+from quorate.core.storage.permissions import new_file
 from quorate.core.wire import address as addresses
-from quorate.core.wire.about import About
 from quorate.core.wire.links import Links
+from quorate.core.wire.peer_metadata import About
 from quorate.hosts.datadir import folder as folders
 from quorate.hosts.settings.config import Settings
 

@@ -26,8 +26,8 @@ from quorate.core.wire.limits import Lane
 from quorate.core.wire.links import Links
 from quorate.hosts.datadir.diverged import has_quarantined
 from quorate.hosts.datadir.folder import DataFolder
-from quorate.hosts.eventlog.reporter import listed
-from quorate.hosts.membership.waiting import About, waits_for, waits_for_copies
+from quorate.hosts.logs.reporter import listed
+from quorate.hosts.membership.readiness import About, waits_for, waits_for_copies
 from quorate.hosts.settings.config import Settings
 
 FOUND = "found"

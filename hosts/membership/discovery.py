@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.core.wire import address as addresses
 from quorate.core.wire.dial import Resolver
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.settings.config import HOST_ID
 
 LOOK_S: Final = 0.25

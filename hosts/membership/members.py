@@ -23,16 +23,16 @@ from quorate.core.errors import (
     Timeout,
     Unavailable,
 )
-from quorate.core.group.once import Change as Again
-from quorate.core.group.requests import Reply
+from quorate.core.group.idempotency import Change as Again
+from quorate.core.group.rpc import Reply
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
 from quorate.core.retry import Retry
 from quorate.hosts.agents.directory import overrides
 from quorate.hosts.membership.addresses import check_dialled
-from quorate.hosts.membership.departure import Departure
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.membership.client_redirect import Departure
+from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.settings.config import check_host_id
-from quorate.hosts.stores.hand_over import HandOver
+from quorate.hosts.stores.handover import HandOver
 
 CHANGE = "change_members"
 TRANSFER = "transfer"

@@ -13,23 +13,23 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from quorate.core.class_loader import load_class
 from quorate.core.errors import UnknownClass, UsageError
-from quorate.core.loading import load_class
 from quorate.core.retry import Retry
 from quorate.hosts.model.blocking import BLOCKING, PoolOptions
 from quorate.hosts.model.crashes import CRASHES_MIN
 from quorate.hosts.model.durable import DURABLE, KEY_LIMIT, as_start, manner_of
-from quorate.hosts.model.generators import in_pieces
-from quorate.hosts.model.hooks import OPTIONS, SHARED, AgentHooks
-from quorate.hosts.model.published import handled_by, handler_signature
-from quorate.hosts.model.renaming import (
+from quorate.hosts.model.former_names import (
     KIND_BYTES_MAX,
     former_kinds_of,
     kind_of,
     renamed_methods,
 )
+from quorate.hosts.model.generators import in_pieces
+from quorate.hosts.model.hooks import OPTIONS, SHARED, AgentHooks
 from quorate.hosts.model.signatures import Signature, signature_of
 from quorate.hosts.model.timing import Timing
+from quorate.hosts.model.topic_messages import handled_by, handler_signature
 
 ANY: Final = "*"
 """A class name that lets anyone who may start agents name any importable class."""

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.machine.machine import Machine
-from quorate.core.machine.stamped import read_stamped
+from quorate.core.machine.timestamped_records import read_stamped
 
 CRASHES: Final = "quorate.crashes"
 GIVEN_UP: Final = "given up"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
-from quorate.core.machine.stamped import read_stamped
+from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.retry import Retry, error_classes
 from quorate.core.tracing import Carried
 from quorate.hosts.model.error_classes import class_name

@@ -25,8 +25,8 @@ from typing import Any, Final, cast
 
 from quorate.core import codec, errors
 from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
-from quorate.core.fitting import are_simple, is_simple, writable
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
+from quorate.core.value_checks import are_simple, is_simple, writable
 from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.own_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
 

@@ -13,8 +13,8 @@ from types import MemberDescriptorType
 from typing import Any, Final, cast
 
 from quorate.core import codec, typed
-from quorate.core.fitting import is_plain
-from quorate.core.typed.scopes import class_hints, function_hints
+from quorate.core.typed.type_hints import class_hints, function_hints
+from quorate.core.value_checks import is_plain
 
 ATTRIBUTES_BYTES_MAX: Final = 64 * 1024
 ARGS: Final = "args"

@@ -12,7 +12,7 @@ from inspect import getattr_static
 from typing import Final, TypeGuard, cast
 
 from quorate.core.errors import QuorateError
-from quorate.core.fitting import writable
+from quorate.core.value_checks import writable
 
 CLASSES_MAX: Final = 32
 """How many of an exception's classes are named."""

@@ -10,11 +10,11 @@ from __future__ import annotations
 import re
 from typing import Final, Literal, NamedTuple
 
-from quorate.core.attempts import retry_after_s
 from quorate.core.errors import StartFailed
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from quorate.core.retry import is_permanent
+from quorate.core.retry_policy import retry_after_s
 from quorate.hosts.model.classes import BUILT_IN
 from quorate.hosts.model.spec import spec_of
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.core.errors import Fenced
-from quorate.hosts.model.holder import Holder
+from quorate.hosts.model.activation_protocol import Holder
 
 
 class Fence:

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from quorate.core.errors import QuorateError
 from quorate.core.lasting import FAILING_ITEMS_MAX
-from quorate.hosts.model.environment import AgentWorld
+from quorate.hosts.model.context import AgentWorld
 
 T = TypeVar("T")
 

@@ -14,7 +14,7 @@ from types import BuiltinFunctionType
 from typing import Any, Final, cast
 
 from quorate.core.errors import AgentError, QuorateError
-from quorate.core.fitting import is_plain
+from quorate.core.value_checks import is_plain
 from quorate.hosts.model.error_attributes import (
     ARGS,
     VALIDATION,

@@ -14,9 +14,9 @@ from typing import Any, NamedTuple, get_origin
 
 from quorate.core import typed
 from quorate.core.errors import UsageError
-from quorate.core.fitting import is_plain
 from quorate.core.typed.results import check_result, result_reader
-from quorate.core.typed.scopes import Hint, call_signature, function_hints
+from quorate.core.typed.type_hints import Hint, call_signature, function_hints
+from quorate.core.value_checks import is_plain
 
 Convert = Callable[[typed.Reader, Any], Any]
 

@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from typing import Any, Protocol
 
 from quorate.core.errors import QuorateError
-from quorate.hosts.model.holder import Holder
+from quorate.hosts.model.activation_protocol import Holder
 from quorate.hosts.model.message import Message
 
 Mark = list[Any]

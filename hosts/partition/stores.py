@@ -16,7 +16,7 @@ from quorate.core.errors import UsageError
 from quorate.hosts.partition.partition import Partition
 from quorate.hosts.partition.reconciliation import Diverged, ExchangeLike, Version
 from quorate.hosts.partition.view import Links, links_of
-from quorate.hosts.stores.parts import StoreHost
+from quorate.hosts.stores.components import StoreHost
 from quorate.hosts.stores.stores import Stores
 
 PROBE_S = 0.5

@@ -1,1 +1,1 @@
-"""Job queues and pipelines. Start with `rows.py`, which defines the states of a job."""
+"""Job queues and pipelines. Start with `queue.py`, which has the public `Queue`."""

@@ -7,7 +7,7 @@ import copy
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Generic, TypeVar
 
-from quorate.core.group.own_loop import OwnLoop
+from quorate.core.group.loop_guard import OwnLoop
 from quorate.core.machine.job_commands import JOBS_MAX
 
 T = TypeVar("T")

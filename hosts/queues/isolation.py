@@ -9,7 +9,7 @@ import asyncio
 import math
 from contextlib import suppress
 
-from quorate.core.group.suspects import Suspects
+from quorate.core.group.crash_isolation import Suspects
 
 
 class Place:

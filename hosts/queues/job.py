@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, Unpac
 
 from quorate.core import codec, typed
 from quorate.core.errors import JobFailed, UsageError
-from quorate.core.group.large import Collected
-from quorate.core.group.once import Change
+from quorate.core.group.idempotency import Change
+from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
-from quorate.hosts.model.stored import VALUE_BYTES_MAX, describe_large, encoded
+from quorate.hosts.model.validation import VALUE_BYTES_MAX, describe_large, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.retries import with_retries
 

@@ -20,11 +20,11 @@ from quorate.core.machine.job_commands import OUTBOX, Cursor, NewJob, Options, T
 from quorate.core.machine.job_queue import Waiter
 from quorate.core.machine.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
-from quorate.core.pages import Budget
-from quorate.hosts.model.stored import check_size
+from quorate.core.pagination import Budget
+from quorate.hosts.model.validation import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.batches import Batches
-from quorate.hosts.queues.old_workers import OldWorkers
+from quorate.hosts.queues.legacy_workers import OldWorkers
 from quorate.hosts.queues.old_writes import JobsMoved, OldWrites
 from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, size_of
 from quorate.hosts.queues.retries import with_retries

@@ -20,7 +20,7 @@ from quorate.hosts.queues.writes import Running, Writes
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 PAGE_ROWS: Final = 500
 TAKEOVER_S: Final = 2.0

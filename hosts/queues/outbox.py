@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
 
 from quorate.core import codec
 from quorate.core.errors import NoQuorum, QuorateError, UsageError
-from quorate.core.group.once import Change
+from quorate.core.group.idempotency import Change
 from quorate.core.machine.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
 from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
@@ -28,7 +28,7 @@ from quorate.hosts.queues.reports import CALL_S, How, Shown
 from quorate.hosts.queues.writes import read_job, size_of_job
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.queues.jobs import Jobs
 
 T = TypeVar("T")

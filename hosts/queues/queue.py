@@ -20,19 +20,19 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.once import Change
+from quorate.core.group.idempotency import Change
 from quorate.core.machine.job_commands import Cursor
 from quorate.core.machine.large_values import is_reference
-from quorate.core.pages import Page, Pages
+from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.hosts.model.durable_message import retry_fields
-from quorate.hosts.model.stored import VALUE_BYTES_MAX, encoded
+from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
+from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Home, Job
 from quorate.hosts.queues.outbox import JobOutbox, RunJob, committing_turn, put_in_run
 from quorate.hosts.queues.reports import How, Shown, chunks, put_outcome
 from quorate.hosts.queues.retries import with_retries
-from quorate.hosts.queues.working import WORKERS_MAX, Limits, Stage, Worker
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport

@@ -12,17 +12,17 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from quorate.core.errors import NotFound, QuorateError, Stopped, Unavailable
-from quorate.core.group.suspects import Suspects
+from quorate.core.group.crash_isolation import Suspects
 from quorate.core.machine import job_commands
 from quorate.core.machine.job_commands import Take
 from quorate.core.machine.job_rows import Verb, unset_options
 from quorate.core.shielding import shield
 from quorate.hosts.queues import checks, sigterm
-from quorate.hosts.queues.feed import Feed
+from quorate.hosts.queues.consumers import Roster
+from quorate.hosts.queues.fetcher import Feed
 from quorate.hosts.queues.isolation import Isolation, Place
 from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source
 from quorate.hosts.queues.retries import with_retries
-from quorate.hosts.queues.roster import Roster
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport

@@ -18,7 +18,7 @@ from quorate.core.machine.commands import OFFERS_VERSION, Command, with_uploads
 from quorate.core.machine.job_commands import Cursor, NewJob, Take
 from quorate.core.machine.job_rows import RESULTS, JobRow
 from quorate.core.machine.large_values import MAGIC, REFERENCE_BYTES
-from quorate.core.machine.stamped import read_stamped
+from quorate.core.machine.timestamped_records import read_stamped
 from quorate.hosts.queues.reports import CALL_S, Report, size_of
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from quorate.core.errors import ConfigError
 from quorate.core.machine.commands import COMMAND_VERSION, RELEASED_VERSION
 from quorate.core.wire import address as addresses
 from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
-from quorate.hosts.settings.saved_text import read_toml
+from quorate.hosts.settings.text_files import read_toml
 from quorate.hosts.settings.value_checks import check_placeholder, checked_path, refuse_credentials
 
 LEASE_S_MIN = 0.5

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TypedDict
 
-from quorate.consistency.layers.options import Level
+from quorate.consistency.cache.options import Level
 from quorate.hosts.settings.config import TlsFiles
 
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 from quorate.core.clock import SystemClock
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.group.group import Group
-from quorate.core.group.requests import COMPARE, Reply, answer
+from quorate.core.group.rpc import COMPARE, Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.agents.health.watchdog import Watchdog

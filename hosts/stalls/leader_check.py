@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
-from quorate.core.group.requests import PING, REPLACE, SURVEY, Reply, answer
+from quorate.core.group.rpc import PING, REPLACE, SURVEY, Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.wire.limits import SOCKET_BYTES

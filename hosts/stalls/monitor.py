@@ -17,14 +17,14 @@ from quorate.core.clock import Clock, SystemClock
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.wire import heartbeat_threads
-from quorate.core.wire.about import About
 from quorate.core.wire.links import Links
 from quorate.core.wire.mesh import Mesh
+from quorate.core.wire.peer_metadata import About
 from quorate.hosts.agents.engine import AgentEngine
 from quorate.hosts.agents.health.watchdog import Watchdog
+from quorate.hosts.runtime.wiring import auth_of
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.stalls.heartbeat_thread import HeartbeatThread
-from quorate.hosts.wiring import auth_of
 
 STANDS: Final = "stands"
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.group.group import Group
-from quorate.core.group.requests import PING
+from quorate.core.group.rpc import PING
 
 SLOWER_RATIO: Final = 2.5
 """A host is slow only if it answers this many times later than a majority without it."""

@@ -13,8 +13,8 @@ from typing import Any, Protocol
 
 from quorate.consistency.merkle.exchange import Exchange, Report
 from quorate.consistency.replica.replica import StoreReplica
-from quorate.consistency.ring.mover import Mover
 from quorate.consistency.ring.placement import Ring
+from quorate.consistency.ring.rebalancer import Mover
 from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE
 from quorate.consistency.store.context import Surroundings, Watcher
 from quorate.consistency.store.key_versions import KeyVersion
@@ -30,11 +30,11 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.kv import KV, record_of
-from quorate.core.machine.effects import EVENT_FIELDS
+from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.raft.members import Configuration
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
-from quorate.hosts.stores.parts import REPORT, STORE, StoreHost, StoreNotifier, StoreParts
+from quorate.hosts.stores.components import REPORT, STORE, StoreHost, StoreNotifier, StoreParts
 
 RING_KEY = "ring"
 BEAT_S = 1.0

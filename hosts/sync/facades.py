@@ -13,8 +13,8 @@ from functools import lru_cache, update_wrapper
 from typing import Any, Final
 
 from quorate.core.retry import Retry
-from quorate.hosts.model.functions import call_in_thread
-from quorate.hosts.queues.working import Stage
+from quorate.hosts.model.call_user_code import call_in_thread
+from quorate.hosts.queues.handler_runner import Stage
 
 WITHOUT_COROUTINES: Final = frozenset(
     {"AgentProxy", "Asks", "Followed", "LocalLayer", "Partition", "Tells"}

@@ -17,11 +17,11 @@ from collections.abc import AsyncIterable, Awaitable, Callable, Iterator, Mappin
 from functools import cache, partial, wraps
 from typing import Any, Self, cast
 
+from quorate.core.context_manager_errors import needs_plain_with
 from quorate.core.errors import Timeout, UsageError
-from quorate.core.group.followed import Followed
 from quorate.core.group.guards.limit import Budget
-from quorate.core.misuse import needs_plain_with
-from quorate.core.pages import Page
+from quorate.core.group.mirror import Followed
+from quorate.core.pagination import Page
 from quorate.core.shielding import shield
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.proxy import knows

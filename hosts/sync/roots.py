@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Any, Self
 from weakref import WeakSet
 
-import quorate.hosts.client.connected as connected
+import quorate.hosts.client.client as connected
 import quorate.hosts.client.interface as facade
 from quorate.core import platform
+from quorate.core.context_manager_errors import needs_plain_with
 from quorate.core.errors import Stopped, UsageError
-from quorate.core.misuse import needs_plain_with
 from quorate.hosts.sync.bridge import Bridge
 from quorate.hosts.sync.handles import Handle, methods_of
 from quorate.hosts.sync.threads import uses_gevent

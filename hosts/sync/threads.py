@@ -20,7 +20,7 @@ from importlib import import_module
 from typing import Any, Final, TypeVar
 
 from quorate.core.platform import thread_exists
-from quorate.hosts.model.functions import use_executor
+from quorate.hosts.model.call_user_code import use_executor
 
 T = TypeVar("T")
 Serve = Callable[[asyncio.AbstractEventLoop], None]

@@ -19,7 +19,7 @@ from quorate.core.errors import Stopped, Unavailable
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import TXN_OPS_MAX
-from quorate.hosts.model.environment import AgentWorld
+from quorate.hosts.model.context import AgentWorld
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.topics import rows
 

@@ -14,13 +14,13 @@ from itertools import islice
 from typing import Final, Protocol
 
 from quorate.core.errors import Compacted, QuorateError
+from quorate.core.group.crash_isolation import Suspects
 from quorate.core.group.signal import Advance
-from quorate.core.group.suspects import Suspects
 from quorate.core.group.transport import GroupTransport
 from quorate.core.retry import Retry
-from quorate.hosts.queues.working import CLEAN_UP_S, GRACE_S
+from quorate.hosts.queues.handler_runner import CLEAN_UP_S, GRACE_S
 from quorate.hosts.topics import rows
-from quorate.hosts.topics.claims import Failure
+from quorate.hosts.topics.attempts import Failure
 from quorate.hosts.topics.rows import Row
 
 ALONE_S: Final = 5.0

@@ -16,10 +16,10 @@ from quorate.core.errors import UsageError
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.machine.machine import Machine
-from quorate.hosts.model.published import Message
+from quorate.hosts.model.topic_messages import Message
 from quorate.hosts.topics import rows
+from quorate.hosts.topics.attempts import Claim
 from quorate.hosts.topics.background import BackgroundWork
-from quorate.hosts.topics.claims import Claim
 
 PAGE_LETTERS: Final = 1000
 PAGE_BYTES: Final = 1 << 20

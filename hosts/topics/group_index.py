@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.group.group import Group
-from quorate.hosts.topics import claims, rows
-from quorate.hosts.topics.claims import Claim
+from quorate.hosts.topics import attempts, rows
+from quorate.hosts.topics.attempts import Claim
 
 KINDS: Final = (rows.CLAIM, rows.DEAD, rows.IDLE)
 PAGE_ROWS: Final = 500
@@ -93,7 +93,7 @@ class GroupIndex:
         return lease in self.lost or lease in self.departed
 
     def _add_claim(self, stored: list[Any]) -> None:
-        claim = claims.read_claim(stored)
+        claim = attempts.read_claim(stored)
         self.claims[claim.position], self.stored[claim.position] = claim, stored
         if not claim.lease:
             heappush(self._delayed, (claim.due_ms, claim.position))

@@ -14,7 +14,7 @@ from quorate.core.clock import Timer
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
 from quorate.core.group.signal import Advance
 from quorate.core.retry import Retry
-from quorate.hosts.topics.claims import Failure
+from quorate.hosts.topics.attempts import Failure
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row
 

@@ -17,7 +17,7 @@ from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step
-from quorate.hosts.topics.logs import LOOK_ENTRIES, Entry, Log, Logs
+from quorate.hosts.topics.message_index import LOOK_ENTRIES, Entry, Log, Logs
 from quorate.hosts.topics.routing import Router
 from quorate.hosts.topics.subjects import Subjects
 

@@ -19,16 +19,16 @@ from quorate.core import codec
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
-from quorate.core.machine.effects import TOLD, AgentChange
 from quorate.core.machine.patterns import Pattern
+from quorate.core.machine.write_batch import TOLD, AgentChange
 from quorate.hosts.model.durable_message import DEAD, DurableMessage, dead_key, waits
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_name
-from quorate.hosts.model.published import KEY
+from quorate.hosts.model.topic_messages import KEY
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, Step
-from quorate.hosts.topics.declaring import Handler, read_handler
-from quorate.hosts.topics.logs import Entry, Log, Logs
+from quorate.hosts.topics.declarations import Handler, read_handler
+from quorate.hosts.topics.message_index import Entry, Log, Logs
 from quorate.hosts.topics.rows import Row
 from quorate.hosts.topics.subjects import Subjects
 

@@ -18,10 +18,10 @@ from quorate.core.errors import LimitExceeded
 from quorate.core.group.group import Group
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
-from quorate.core.machine.effects import TOPICS
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.write_batch import TOPICS
 from quorate.core.tracing import Carried
-from quorate.hosts.model.published import Message, check_word
+from quorate.hosts.model.topic_messages import Message, check_word
 
 NAMESPACE: Final = TOPICS
 MESSAGE: Final = "m"
@@ -84,7 +84,7 @@ class Row(NamedTuple):
     slot: int = 0
     strand: str = ""
     number: int = 0
-    """Its number in its strand, if it was published without the group: see `early.py`."""
+    """Its number in its strand, if it was published without the group: see `unsequenced.py`."""
     cluster_ms: int = 0
     """When it was published, in cluster time. Earlier releases store only `at_ms`."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Generic, TypeVar
 
 from quorate.core.machine.patterns import Pattern
-from quorate.core.prefixes import Prefixes
+from quorate.core.prefix_index import Prefixes
 
 T = TypeVar("T")
 

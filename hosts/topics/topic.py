@@ -17,17 +17,17 @@ from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
 from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
 from quorate.core.retry import Retry, retry_of
-from quorate.hosts.model.functions import call_function
-from quorate.hosts.model.published import Message, check_word
-from quorate.hosts.topics import claims, dead_letters, rows
+from quorate.hosts.model.call_user_code import call_function
+from quorate.hosts.model.topic_messages import Message, check_word
+from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
-from quorate.hosts.topics.declaring import read_handler
-from quorate.hosts.topics.logs import LOOK_ENTRIES
+from quorate.hosts.topics.declarations import read_handler
 from quorate.hosts.topics.members import Member
-from quorate.hosts.topics.publishing import draft_of
+from quorate.hosts.topics.message_index import LOOK_ENTRIES
+from quorate.hosts.topics.publisher import draft_of
 from quorate.hosts.topics.subjects import Subjects
 from quorate.hosts.topics.topics import Topics
-from quorate.hosts.topics.watching import Reader, place_of
+from quorate.hosts.topics.watch import Reader, place_of
 
 T = TypeVar("T")
 
@@ -52,7 +52,7 @@ def check_policy(group: str, retry: Retry | int | None, timeout: float | None) -
         raise UsageError("retry= and timeout= apply to consumer groups: pass group= too")
     if timeout is not None and (type(timeout) not in (int, float) or not 0 < timeout < math.inf):
         raise UsageError(f"timeout= takes a positive number of seconds, not {timeout!r:.60}")
-    return retry_of(retry) or claims.RETRY
+    return retry_of(retry) or attempts.RETRY
 
 
 class Topic(Generic[T]):

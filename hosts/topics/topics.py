@@ -17,26 +17,26 @@ from weakref import WeakValueDictionary
 from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.group.leases import Lease
-from quorate.core.machine.effects import EVENT_FIELDS
+from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.retry import Retry
-from quorate.hosts.model.environment import AgentWorld
-from quorate.hosts.model.published import check_word
+from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.topics import group_index, rows
 from quorate.hosts.topics.background import BackgroundWork
+from quorate.hosts.topics.consumer_groups import Share, Sharing
 from quorate.hosts.topics.consumers import Process, hand_back_all
-from quorate.hosts.topics.declaring import Declared
-from quorate.hosts.topics.delegated import Delegated, DelegatedShare, State, Which
-from quorate.hosts.topics.deleting import Deleter
-from quorate.hosts.topics.early import Early
-from quorate.hosts.topics.groups import Share, Sharing
-from quorate.hosts.topics.logs import Logs
+from quorate.hosts.topics.declarations import Declared
+from quorate.hosts.topics.deletion import Deleter
 from quorate.hosts.topics.members import Member
-from quorate.hosts.topics.own_events import OwnEvents
-from quorate.hosts.topics.publishing import Publisher
+from quorate.hosts.topics.message_index import Logs
+from quorate.hosts.topics.publisher import Publisher
+from quorate.hosts.topics.remote_groups import Delegated, DelegatedShare, State, Which
 from quorate.hosts.topics.retention import Retention
 from quorate.hosts.topics.routing import Router
-from quorate.hosts.topics.tokens import Takes
-from quorate.hosts.topics.watching import Place, Reader
+from quorate.hosts.topics.stateless_workers import Takes
+from quorate.hosts.topics.system_events import OwnEvents
+from quorate.hosts.topics.unsequenced import Early
+from quorate.hosts.topics.watch import Place, Reader
 
 PAGE_TOPICS: Final = 16
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from quorate.bench.__main__ import _questions  # pyright: ignore[reportPrivateUsage]
+from quorate.bench.cases import TOGETHER, about_agents
+from quorate.bench.cases.agents_calls import CASES, names_of
 from quorate.bench.load.watch import Watch
-from quorate.bench.questions import TOGETHER, about_agents
-from quorate.bench.questions.agents_calls import CASES, names_of
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS
 from quorate.bench.systems.base import Missing
 from quorate.bench.systems.peer_python import Peer, interpreter, look

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from quorate.bench.cases import clients, growth, sizes
+from quorate.bench.cases.base import Context
 from quorate.bench.plan import FULL, QUICK, Plan
-from quorate.bench.questions import clients, growth, sizes
-from quorate.bench.questions.base import Context
 from quorate.bench.systems.growth_group import GrowthGroup
 from quorate.bench.systems.http_group import HttpGroup
 from quorate.bench.systems.raft_group import RaftGroup

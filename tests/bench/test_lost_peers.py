@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from quorate.bench.cases.base import Context
 from quorate.bench.plan import QUICK
-from quorate.bench.questions.base import Context
 from quorate.bench.systems.base import Missing, System
 from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.systems.redis import Redis

@@ -10,9 +10,9 @@ from itertools import count
 import pytest
 
 from quorate.bench import paired
+from quorate.bench.cases.headline import RATIOS, ROUNDS, WAITAOF_JOBS
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
-from quorate.bench.questions.headline import RATIOS, ROUNDS, WAITAOF_JOBS
 from quorate.bench.report.targets import Target
 
 

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
+from quorate.bench.cases import delays, disk_and_network, paced, partition, staleness
+from quorate.bench.cases.disk_and_network import Bytes
+from quorate.bench.cases.levels import CASES
+from quorate.bench.cases.probes import CALLS
 from quorate.bench.load.ages import Read, Written, ages
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.trials import Trial
 from quorate.bench.plan import QUICK
-from quorate.bench.questions import delays, disk_and_network, paced, partition, staleness
-from quorate.bench.questions.disk_and_network import Bytes
-from quorate.bench.questions.levels import CASES
-from quorate.bench.questions.probes import CALLS
 from quorate.bench.runner import run
 from quorate.bench.systems.base import Missing
 from quorate.bench.systems.delays import DelayedLinks

@@ -12,9 +12,9 @@ import pytest
 
 from quorate.bench import results_file
 from quorate.bench.__main__ import main
+from quorate.bench.cases.throughput import row
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
-from quorate.bench.questions.throughput import row
 from quorate.bench.report.blocks import as_text
 from quorate.bench.report.compare import PARTS, compare
 from quorate.bench.report.document import report

@@ -14,8 +14,8 @@ import pytest
 
 import quorate
 from quorate.bench import results_file
-from quorate.bench.questions.headline import OURS, ROUNDS
-from quorate.bench.questions.levels import ALONE, CASES
+from quorate.bench.cases.headline import OURS, ROUNDS
+from quorate.bench.cases.levels import ALONE, CASES
 from quorate.chaos.process.child import Child
 from quorate.chaos.process.errors import ChildFailed
 

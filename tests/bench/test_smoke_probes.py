@@ -6,9 +6,9 @@ import subprocess
 from pathlib import Path
 
 from quorate.bench import results_file
+from quorate.bench.cases import delays, staleness
+from quorate.bench.cases.probes import CALLS
 from quorate.bench.plan import QUICK
-from quorate.bench.questions import delays, staleness
-from quorate.bench.questions.probes import CALLS
 from tests.bench.test_smoke import ENV, bench, running_below
 
 ASKED = ("delays", "partition", "staleness", "paced", "bytes")

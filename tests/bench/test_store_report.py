@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.bench.cases.levels import ALONE, CASES, row
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
-from quorate.bench.questions.levels import ALONE, CASES, row
 from quorate.bench.report.figures import summary
 from tests.bench.test_report import lines_of
 

@@ -16,8 +16,8 @@ import pytest
 
 from quorate.bench import results_file, tradeoffs
 from quorate.bench.__main__ import main
+from quorate.bench.cases.tradeoffs import LEVELS, Settings
 from quorate.bench.plots import style, tradeoff
-from quorate.bench.questions.tradeoffs import LEVELS, Settings
 from quorate.bench.report import tradeoffs as report
 from quorate.bench.report.publish import RESULT as STORED
 from tests.bench.test_smoke import ENV, running_below

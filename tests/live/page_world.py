@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import quorate
-from quorate.chaos.live.lab.relay import RelayLinks
+from quorate.chaos.live.cluster.relay import RelayLinks
 from quorate.core.storage.faults import SwitchedFaults
 
 TOKENS = {"operate": "the-token-of-the-night", "read": "the-token-that-only-reads"}

@@ -10,9 +10,9 @@ import time
 from contextlib import suppress
 
 import quorate
-from quorate.hosts import program
+from quorate.hosts import run_main
 
-program.MAIN_S = program.THREADS_S = 0.3
+run_main.MAIN_S = run_main.THREADS_S = 0.3
 
 
 class Stubborn(quorate.Agent):
@@ -33,7 +33,7 @@ async def go_on() -> None:
 
 async def main(what: str, folder: str) -> None:
     if what == "loop":
-        program.MORE_S = 0.3
+        run_main.MORE_S = 0.3
     host = quorate.Host.open(folder, drain_timeout_s=0.3, stop_timeout_s=0.3)
     await host.start()  # and never stopped here
     await host.ready(120)

@@ -30,8 +30,8 @@ from quorate.hosts.adapters.celery import link
 from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY
+from quorate.hosts.client.connection import Link
 from quorate.hosts.client.dial import REFUSALS
-from quorate.hosts.client.link import Link
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
 
@@ -317,10 +317,10 @@ def test_a_job_is_done_when_its_result_is_but_not_before_its_task(site: Site, qu
 
 def test_a_task_is_four_calls(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(link, "BATCH_S", WAIT_S)
-    monkeypatch.setattr("quorate.hosts.queues.feed.CONFIRM_S", WAIT_S)
+    monkeypatch.setattr("quorate.hosts.queues.fetcher.CONFIRM_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.read_ahead.RECENT_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.backend.INTERVAL_S", WAIT_S)
-    monkeypatch.setattr("quorate.hosts.queues.working.OFFER_TTL_MAX_S", 600)
+    monkeypatch.setattr("quorate.hosts.queues.handler_runner.OFFER_TTL_MAX_S", 600)
     app, make, calls = make_app(f"{site.url}&ttl=600", site.folder), Link.make, []
     monkeypatch.setattr(app.log, "setup", Mock())  # or it silences the logs of later tests
     app.conf.update(task_default_queue="four", worker_prefetch_multiplier=64)

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.live.lab.cluster import LabCluster
-from quorate.chaos.live.lab.links import Condition, Pair
+from quorate.chaos.live.cluster.cluster import LabCluster
+from quorate.chaos.live.cluster.links import Condition, Pair
 from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import Pace, plan_of
 from quorate.chaos.live.nemesis.validate import reasons_against

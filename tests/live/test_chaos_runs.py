@@ -21,11 +21,11 @@ from typing import Any
 import pytest
 
 from quorate import chaos
-from quorate.chaos.live.running import verdicts
-from quorate.chaos.live.running.folder import running_lab
-from quorate.chaos.live.running.options import RunOptions
-from quorate.chaos.live.running.storm import Storm
-from quorate.consistency.check.lines import load
+from quorate.chaos.live.runner import verdicts
+from quorate.chaos.live.runner.folder import running_lab
+from quorate.chaos.live.runner.options import RunOptions
+from quorate.chaos.live.runner.storm import Storm
+from quorate.consistency.check.jsonl import load
 
 PAIRS = [
     ("register", "isolate-leader"),

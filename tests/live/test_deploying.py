@@ -11,12 +11,12 @@ import pytest
 
 import quorate
 from quorate.hosts.cli.main import main
-from quorate.hosts.deploying.snapshot import Snapshot
+from quorate.hosts.deploy_check.snapshot import Snapshot
 from tests.browser import chromium, window
-from tests.hosts.deploying import shop
+from tests.hosts.deploy_check import shop
 from tests.tidy.source import ROOT
 
-SHOP = "tests.hosts.deploying.shop"
+SHOP = "tests.hosts.deploy_check.shop"
 TOKEN = "a-token-of-some-length"
 
 
@@ -149,7 +149,7 @@ def test_a_backup_of_the_last_release_is_read(tmp_path, capsys):
 
 
 def test_a_chat_that_waits_for_approval_is_checked(tmp_path, capsys):
-    from tests.hosts.deploying.shop_chat import Assistant
+    from tests.hosts.deploy_check.shop_chat import Assistant
 
     async def make():
         async with host_with(tmp_path, shop.Order) as host:
@@ -224,7 +224,7 @@ def test_an_operator_checks_a_cluster_and_then_sees_the_suspended_run(tmp_path, 
 def test_clients_are_told_which_class_is_missing(tmp_path, capsys, monkeypatch):
     # The host answers at the deadline, and on a busy machine more than a second after it.
     monkeypatch.setattr("quorate.hosts.cli.client.SLACK_S", 60)
-    monkeypatch.setattr("quorate.hosts.client.exchange.GRACE_S", 60)
+    monkeypatch.setattr("quorate.hosts.client.pending_call.GRACE_S", 60)
 
     async def scenario():
         async with host_with(tmp_path) as host:

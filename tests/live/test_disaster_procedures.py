@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.core.wire.ports import free_addresses
-from quorate.hosts.backup import edits
+from quorate.hosts.backup import bootstrap_entry
 from tests.hosts.backup.features import Features, eventually
 from tests.scenarios import FAST, run_real
 
@@ -26,7 +26,7 @@ async def settle(cluster):
 
     async def state():
         hosts = cluster.hosts.values()
-        rings = {edits.ring_of(host.group.machine) for host in hosts}
+        rings = {bootstrap_entry.ring_of(host.group.machine) for host in hosts}
         return {host.configuration.voters for host in hosts}, {r and r[1:] for r in rings}
 
     names = tuple(sorted(cluster.hosts))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.chaos.live.running.folder import running_lab
+from quorate.chaos.live.runner.folder import running_lab
 
 EXPERIMENT = """
 hosts = 3

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from quorate import Cluster, Unavailable
-from quorate.core.storage.seal import Seal
+from quorate.core.storage.rollback_detection import Seal
 from tests.scenarios import FAST, run_real
 
 

@@ -4,7 +4,7 @@ import asyncio
 import os
 from pathlib import Path
 
-from quorate.chaos.live.lab.links import Condition
+from quorate.chaos.live.cluster.links import Condition
 from tests.browser import chromium, window
 from tests.hosts.client.world import until
 from tests.live.page_world import AGAIN, ODD, TOKENS, shop

@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager, nullcontext
 import pytest
 
 import quorate
-from quorate.hosts.model import functions
-from quorate.hosts.model.functions import call_function, call_in_thread
-from quorate.hosts.queues import working
+from quorate.hosts.model import call_user_code as functions
+from quorate.hosts.model.call_user_code import call_function, call_in_thread
+from quorate.hosts.queues import handler_runner
 
 WAIT_S = 60
 
@@ -104,7 +104,7 @@ def test_fifty_jobs_run_at_once(tmp_path):
 def test_a_timed_out_thread_counts_against_concurrency(tmp_path, monkeypatch, injected_bug):
     gate, began = threading.Event(), []
     if injected_bug:
-        monkeypatch.setattr(working, "abandoned_threads", lambda: nullcontext([]))
+        monkeypatch.setattr(handler_runner, "abandoned_threads", lambda: nullcontext([]))
 
     def handle(number):
         began.append(number)

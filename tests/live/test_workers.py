@@ -10,9 +10,9 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.clients import handler
-from quorate.hosts.client.jobs import RemoteJobs
-from quorate.hosts.queues.feed import Feed
+from quorate.hosts.admin.rpc import connection
+from quorate.hosts.client.queues import RemoteJobs
+from quorate.hosts.queues.fetcher import Feed
 from quorate.hosts.queues.jobs import Jobs
 from tests.hosts.client.world import PATIENT, Line, connected, hosts, ports, scenario, served, until
 
@@ -257,7 +257,7 @@ async def test_closing_a_client_finishes_or_hands_back_its_jobs():
 @scenario
 async def test_a_worker_on_a_host_of_an_earlier_release(monkeypatch):
     for name in ("jobs.turn", "jobs.exchange", "jobs.report"):
-        monkeypatch.delitem(handler.CALLS, name)
+        monkeypatch.delitem(connection.CALLS, name)
     errors = [quorate.BreakerOpen("open", retry_after=0.1), KeyError("once")]
 
     async def handle(value):

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorate.bench.__main__ import parser as words_of_bench
-from quorate.bench.questions import QUESTIONS
+from quorate.bench.cases import QUESTIONS
 from quorate.bench.systems import NAMES as SYSTEMS
 from quorate.chaos.cli import arguments as words_of_chaos
 from quorate.chaos.live.faults.catalogue import FAULTS

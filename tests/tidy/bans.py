@@ -17,13 +17,13 @@ BANNED_CALLS = {"eval": "parse it", "exec": "write a function", "__import__": "i
 MATCHING_METHODS = ("startswith", "endswith", "find", "search", "match", "fullmatch")
 MATCH_ERROR_TEXT = {
     "core/old_releases.py": "the releases before 0.2.0 send nothing else",
-    "hosts/admin/clients/runs.py": "compares two errors",
+    "hosts/admin/rpc/runs.py": "compares two errors",
     "hosts/agents/api/pool.py": "looks for the worker's name, not for the wording",
     "hosts/ai/budget.py": "an error of this process",
     "hosts/ai/endings.py": "errors of model providers",
     "hosts/ai/events.py": "compares two errors",
-    "hosts/model/functions.py": "an error of asyncio",
-    "hosts/settings/saved_text.py": "an error of tomllib",
+    "hosts/model/call_user_code.py": "an error of asyncio",
+    "hosts/settings/text_files.py": "an error of tomllib",
     "hosts/sync/roots.py": "an error of this process",
 }
 """The files that may match the text of an error, each with the reason."""

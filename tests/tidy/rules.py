@@ -33,19 +33,19 @@ RANKS = {
     "hosts/queues": 14.5,  # it uses runs, and the API of agents hands it out
     "core/platform": -1,
     "core/shielding": 0,
-    "core/misuse": 0,
+    "core/context_manager_errors": 0,
     "core/clock": 0,
     "core/codec": 0,
-    "core/fitting": 0,
+    "core/value_checks": 0,
     "core/tuples": 0,
     "core/histogram": 0,
     "core/admission": 0.5,
-    "core/pages": 0,
-    "core/prefixes": 0,
+    "core/pagination": 0,
+    "core/prefix_index": 0,
     "core/old_releases": 0.5,
     "core/lasting": 0.5,
     "core/retry": 0.5,  # the links use its backoff
-    "core/attempts": 1,
+    "core/retry_policy": 1,
     "core/sorted_names": 0,
     "core/sparing": 0,
     "core/typed": 0,
@@ -58,7 +58,9 @@ RANKS = {
     "consistency": 4,
     **{f"hosts/agents/{name}": height for height, name in enumerate(AGENT_FOLDERS, 5)},
     "hosts/agents": 38,  # builds all of these
-    **dict.fromkeys(("hosts/admin/values", "hosts/admin/problems"), 38.5),  # the command uses them
+    **dict.fromkeys(
+        ("hosts/admin/json_values", "hosts/admin/problems"), 38.5
+    ),  # the command uses them
     "hosts": 39,
     "hosts/admin": 39.5,  # serves the table in hosts/api, which must not depend on a transport
     "hosts/adapters": 39.8,  # see `adapters_use_the_public_api`
@@ -149,7 +151,7 @@ _CALLERS = "futures, deadlines and cancellation of callers"
 _SOCKETS = "connections"
 _DISK = "files, LMDB and the commit thread"
 SHELLS: dict[str, str] = {
-    "core/group/suspects.py": "its callers wait on the event loop",
+    "core/group/crash_isolation.py": "its callers wait on the event loop",
     "core/clock.py": "the one place that reads the clocks and seeds a generator",
     "core/platform.py": "what differs between operating systems",
     "core/shielding.py": "futures that outlive a cancelled caller",
@@ -160,56 +162,78 @@ SHELLS: dict[str, str] = {
     "core/codec.py": "names uuid.UUID among the values it carries",
     "core/retry.py": "waits between the tries of a caller, and rolls dice for a program's own",
     "chaos/virtual/seeds.py": "runs seeds on all cores and times them",
-    "chaos/virtual/ambient.py": "redirects the clocks and the randomness of programs under test",
+    "chaos/virtual/stdlib_patches.py": "redirects the clocks and randomness of programs under test",
     "chaos/virtual/agents/actors.py": "agents of users, who may sleep in their turns",
     "chaos/virtual/control/__main__.py": "the command: begins anew with fixed hashes",
     "chaos/virtual/control/run.py": "seeds the global dice, which the unpatched engine rolls",
     **{
         f"core/group/{name}.py": _CALLERS
         for name in (
-            *("claims", "elsewhere", "group", "leases", "reads", "requests", "scope", "signal"),
-            *("large", "own_loop", "submitter", "subscriptions", "undoing", "watch"),
+            *(
+                "claims",
+                "remote_results",
+                "group",
+                "leases",
+                "reads",
+                "rpc",
+                "cancel_scope",
+                "signal",
+            ),
+            *(
+                "large_values",
+                "loop_guard",
+                "submitter",
+                "subscriptions",
+                "background_release",
+                "watch",
+            ),
         )
     },
-    **{f"core/group/{name}.py": _CALLERS for name in ("barriers", "followed", "rows", "sequences")},
-    "core/group/history.py": _CALLERS,
+    **{
+        f"core/group/{name}.py": _CALLERS
+        for name in ("barriers", "mirror", "coordination_rows", "sequences")
+    },
+    "core/group/history_reader.py": _CALLERS,
     **{
         f"core/group/guards/{name}.py": _CALLERS
         for name in ("breaker", "circuit", "guard_state", "guards", "limit", "local_quota")
     },
-    "consistency/strong.py": _CALLERS,
+    "consistency/strong_plane.py": _CALLERS,
     "consistency/store/context.py": _CALLERS,
     "consistency/store/listing.py": _CALLERS,
     "consistency/store/owner_choice.py": _CALLERS,
-    "consistency/store/silence.py": _CALLERS,
+    "consistency/store/owner_timeouts.py": _CALLERS,
     "consistency/store/tombstones.py": _CALLERS,
     "consistency/store/waits.py": _CALLERS,
     **{
         f"core/wire/{name}.py": _SOCKETS
         for name in (
-            *("accept", "certificates", "dial", "dialled", "link", "mesh", "ports", "reception"),
-            *("asking", "shared", "tls"),
+            *("accept", "certificates", "dial", "dialled", "link", "mesh", "ports", "inbound"),
+            *("asking", "mesh_state", "tls"),
         )
     },
     **{
         f"core/storage/{name}.py": _DISK
         for name in (
-            *("committer", "copier", "faults", "folder", "job_thread", "redo_files", "worker"),
+            *("committer", "copier", "faults", "folder", "io_thread", "redo_files", "worker"),
             *("lmdb_engine", "lmdb_errors", "lmdb_open", "lmdb_reader", "lmdb_writer"),
         )
     },
-    **{f"consistency/events/{name}.py": _CALLERS for name in ("notifier", "own", "strong")},
     **{
-        f"consistency/layers/{name}.py": _CALLERS
-        for name in ("cached", "caches", "dependencies", "flights", "follower")
+        f"consistency/events/{name}.py": _CALLERS for name in ("notifier", "local_writer", "strong")
+    },
+    **{
+        f"consistency/cache/{name}.py": _CALLERS
+        for name in ("cached", "caches", "dependencies", "cache_commands", "cache_watcher")
     },
 }
 """Modules under `PURE` must be pure, unless they are listed here with a reason."""
 
 DECIDERS: tuple[str, ...] = (
-    *(f"hosts/admin/{name}.py" for name in ("values", "problems", "openapi")),
+    *(f"hosts/admin/{name}.py" for name in ("json_values", "problems", "openapi")),
     *(f"hosts/api/{name}.py" for name in ("fields", "operation", "pages", "schemas", "table")),
-    *(f"hosts/cli/{name}.py" for name in ("parser", "paths", "tables", "store_tables")),
+    *(f"hosts/cli/{name}.py" for name in ("parser", "paths")),
+    *(f"hosts/api/formatting/{name}.py" for name in ("tables", "store_tables")),
     *(f"chaos/demo/{name}.py" for name in ("write_record", "level_record", "agent_record")),
     "chaos/process/lines.py",
     *(f"hosts/health/{name}.py" for name in ("answer", "findings", "overview", "verdict")),
@@ -217,15 +241,15 @@ DECIDERS: tuple[str, ...] = (
     "hosts/partition/view.py",
     "hosts/partition/reconciliation.py",
     "hosts/agents/ownership/reasons.py",
-    *(f"hosts/agents/reminders/{name}.py" for name in ("due", "retries", "schedule")),
+    *(f"hosts/agents/reminders/{name}.py" for name in ("due_times", "retries", "due_queue")),
     *(
         f"hosts/agents/placement/{name}.py"
-        for name in ("choose", "counts", "demand", "rebalance", "views")
+        for name in ("selection", "counts", "requirements", "rebalance", "host_views")
     ),
     *(
         f"hosts/agents/state/{name}.py"
         for name in (
-            *("applying", "buffer", "drafts", "keys", "local_commit", "marks", "memory"),
+            *("apply", "buffer", "drafts", "keys", "local_commit", "markers", "memory"),
             *("options", "position", "progress", "receipts", "reports"),
         )
     ),
@@ -304,7 +328,7 @@ HOMES: dict[str, tuple[str, ...]] = {
         *("hosts/client/dial.py", "tests/hosts/client/"),
     ),
     "pydantic_ai": ("hosts/ai/", "tests/"),
-    "opentelemetry": ("core/spans.py", "tests/"),
+    "opentelemetry": ("core/otel.py", "tests/"),
     "matplotlib": ("bench/plots/",),
     "prometheus_client": ("hosts/admin/", "tests/"),
     "psutil": ("hosts/agents/placement/", "bench/", "tests/"),

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from quorate.consistency.cache.cached import Cache
 from quorate.consistency.events.log import EventLog
-from quorate.consistency.layers.cached import Cache
 from quorate.consistency.store import handles
 from quorate.consistency.store.store import Store
 from quorate.core.group.elections import Election, Leadership

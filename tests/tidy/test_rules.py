@@ -37,8 +37,8 @@ MUTANTS: list[tuple[Rule, str, str]] = [
     (rules.homes, "hosts/host.py", "import aiohttp"),
     (rules.homes, "hosts/host.py", "from pysyncobj import SyncObj"),
     (rules.homes, "core/group/group.py", "import prometheus_client"),
-    (rules.no_matching_of_error_text, "hosts/client/jobs.py", "old = 'no call' in str(error)"),
-    (rules.no_matching_of_error_text, "core/group/large.py", "str(error).startswith(OLD)"),
+    (rules.no_matching_of_error_text, "hosts/client/queues.py", "old = 'no call' in str(error)"),
+    (rules.no_matching_of_error_text, "core/group/large_values.py", "str(error).startswith(OLD)"),
     (
         rules.no_matching_of_error_text,
         "hosts/host.py",

@@ -7,7 +7,7 @@ import tomllib
 from pathlib import Path
 from typing import Final
 
-from quorate.chaos.experiment.phrases import choice
+from quorate.chaos.experiment.parse_values import choice
 from quorate.core.errors import UsageError
 
 FOLDER: Final = Path(__file__).parent

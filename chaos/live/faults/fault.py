@@ -14,18 +14,18 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, ClassVar, NamedTuple, Protocol
 
+from quorate.chaos.live.cluster.links import Condition, Pair
 from quorate.chaos.live.faults.picture import Picture
-from quorate.chaos.live.lab.links import Condition, Pair
 from quorate.chaos.process.errors import LabError
 
 ORDER_S = 12.0
 LEADER_S = 5.0
 Look = Mapping[str, Mapping[str, Any]]
-"""The counters of each responsive host; see `quorate.chaos.live.lab.host_faults.look`."""
+"""The counters of each responsive host; see `quorate.chaos.live.cluster.host_faults.look`."""
 
 
 class LinksApi(Protocol):
-    """The part of `quorate.chaos.live.lab.links.Links` that faults use."""
+    """The part of `quorate.chaos.live.cluster.links.Links` that faults use."""
 
     @property
     def state(self) -> Mapping[Pair, Condition]: ...
@@ -34,7 +34,7 @@ class LinksApi(Protocol):
 
 
 class ClusterApi(Protocol):
-    """The part of `quorate.chaos.live.lab.cluster.LabCluster` that faults use."""
+    """The part of `quorate.chaos.live.cluster.cluster.LabCluster` that faults use."""
 
     paused: set[str]
     inside: dict[str, set[str]]

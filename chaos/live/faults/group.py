@@ -1,6 +1,7 @@
 """Faults made of admin actions: snapshots, leadership transfers, member changes and agent moves.
 
-Workers perform them through the host's API (`quorate.chaos.live.lab.host_faults`), by the rules for
+Workers perform them through the host's API (`quorate.chaos.live.cluster.host_faults`), by the rules
+for
 operators: one change at a time, and a disk is erased only after its host has left.
 """
 

@@ -11,10 +11,10 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any, ClassVar
 
-from quorate.chaos.live.faults import cuts
+from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
+from quorate.chaos.live.faults import partitions
 from quorate.chaos.live.faults.fault import ActiveFault, Fault, Look, Scene, Shown
 from quorate.chaos.live.faults.picture import Picture
-from quorate.chaos.live.lab.links import OPEN, Condition, Pair
 from quorate.chaos.process.errors import LabError
 from quorate.core.shielding import shield
 
@@ -151,7 +151,7 @@ class Halves(LinkFault):
 
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(cuts.halves(hosts, rng), HOLE)
+        return dict.fromkeys(partitions.halves(hosts, rng), HOLE)
 
 
 class Isolate(LinkFault):
@@ -162,7 +162,7 @@ class Isolate(LinkFault):
 
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(cuts.around(leader, hosts), HOLE)
+        return dict.fromkeys(partitions.around(leader, hosts), HOLE)
 
 
 class IsolateLeader(Isolate):
@@ -179,7 +179,7 @@ class MajorityRing(LinkFault):
 
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(cuts.majority_ring(hosts, rng), HOLE)
+        return dict.fromkeys(partitions.majority_ring(hosts, rng), HOLE)
 
 
 class Bridge(LinkFault):
@@ -190,7 +190,7 @@ class Bridge(LinkFault):
 
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(cuts.bridge(hosts, rng), HOLE)
+        return dict.fromkeys(partitions.bridge(hosts, rng), HOLE)
 
 
 class OneWay(LinkFault):
@@ -201,7 +201,7 @@ class OneWay(LinkFault):
 
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(cuts.one_way(leader, hosts, rng), HOLE)
+        return dict.fromkeys(partitions.one_way(leader, hosts, rng), HOLE)
 
 
 class NonTransitive(LinkFault):
@@ -212,7 +212,7 @@ class NonTransitive(LinkFault):
 
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(cuts.non_transitive(hosts, rng), HOLE)
+        return dict.fromkeys(partitions.non_transitive(hosts, rng), HOLE)
 
 
 class Flapping(ActiveFault):
@@ -231,7 +231,7 @@ class Flapping(ActiveFault):
 
     async def choose(self, scene: Scene) -> None:
         host = await scene.leader_often()
-        around = cuts.around(host, scene.cluster.hosts)
+        around = partitions.around(host, scene.cluster.hosts)
         self.affected.pairs = [pair for pair in around if scene.cluster.links.state[pair] == OPEN]
         if not self.affected.pairs:
             raise LabError("all of its links already have another fault")
@@ -284,7 +284,7 @@ class Flapping(ActiveFault):
 
     @classmethod
     def draw(cls, hosts: Sequence[str]) -> Picture:
-        around = cuts.around(hosts[0], hosts)
+        around = partitions.around(hosts[0], hosts)
         return Picture(tuple(hosts), dict.fromkeys(around, "refused"), {hosts[0]: "off and on"})
 
 
@@ -300,7 +300,7 @@ class AroundOne(LinkFault):
 
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(cuts.around(leader, hosts), cls.condition)
+        return dict.fromkeys(partitions.around(leader, hosts), cls.condition)
 
 
 class OneLink(LinkFault):
@@ -312,7 +312,7 @@ class OneLink(LinkFault):
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         other = rng.choice([host for host in hosts if host != leader])
-        return dict.fromkeys(cuts.between([leader], [other]), HOLE)
+        return dict.fromkeys(partitions.between([leader], [other]), HOLE)
 
 
 class BlackHole(OneLink):

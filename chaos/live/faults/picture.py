@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from html import escape
 
-from quorate.chaos.live.lab.links import Kind, Pair
+from quorate.chaos.live.cluster.links import Kind, Pair
 
 SIZE_PX = 240
 RADIUS_PX = 78

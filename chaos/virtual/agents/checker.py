@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
+from quorate.chaos.virtual.agents.observers import LifeRow, Witness
 from quorate.chaos.virtual.agents.programs import STOP_REASON
 from quorate.chaos.virtual.agents.record import AgentCall, Record, TurnRow
-from quorate.chaos.virtual.agents.witness import LifeRow, Witness
 
 
 def evaluate(record: Record, witness: Witness) -> list[str]:

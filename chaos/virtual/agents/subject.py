@@ -9,14 +9,14 @@ from typing import Any
 
 from quorate.chaos.virtual.agents.actors import Site, worker_at
 from quorate.chaos.virtual.agents.checker import evaluate
-from quorate.chaos.virtual.agents.healing import Healing
-from quorate.chaos.virtual.agents.inside import watch_messages
+from quorate.chaos.virtual.agents.internals import watch_messages
+from quorate.chaos.virtual.agents.invariants import Watch
 from quorate.chaos.virtual.agents.mix import draw
+from quorate.chaos.virtual.agents.observers import Applied, Witness
 from quorate.chaos.virtual.agents.programs import DEADLINE_S, Programs, agents_of
 from quorate.chaos.virtual.agents.record import Record
+from quorate.chaos.virtual.agents.recovery_checks import Healing
 from quorate.chaos.virtual.agents.register import OutsideRegister
-from quorate.chaos.virtual.agents.watch import Watch
-from quorate.chaos.virtual.agents.witness import Applied, Witness
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject

@@ -17,7 +17,7 @@ from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.runs.steps import sleep, step
 from quorate.hosts.host import Host
 from quorate.hosts.model.durable import durable
-from quorate.hosts.model.published import Message, on
+from quorate.hosts.model.topic_messages import Message, on
 from quorate.hosts.queues.queue import Queue
 
 CALL_S: Final = 1.5

@@ -13,14 +13,14 @@ from quorate.chaos.virtual.group import checks
 from quorate.chaos.virtual.group.clients import HUGE_BYTES, Callers, draw_load
 from quorate.chaos.virtual.group.faults import FAULTS
 from quorate.chaos.virtual.group.history import History, Op
+from quorate.chaos.virtual.group.invariants import Watch
 from quorate.chaos.virtual.group.locks import Lockers
-from quorate.chaos.virtual.group.watch import Watch
-from quorate.chaos.virtual.group.witness import telling
+from quorate.chaos.virtual.group.observers import telling
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.subject import Subject
 from quorate.core import codec
-from quorate.hosts import wiring
-from quorate.hosts.model.stored import loaded
+from quorate.hosts.model.validation import loaded
+from quorate.hosts.runtime import wiring
 
 if TYPE_CHECKING:
     from quorate.chaos.patches import Change

@@ -8,7 +8,7 @@ from functools import partial
 
 import quorate
 from quorate.chaos.patches import Change
-from quorate.chaos.virtual.guard import Guard
+from quorate.chaos.virtual.invariants import Guard
 from quorate.chaos.virtual.liveness.checker import OPERATIONS, Call, Checker
 from quorate.chaos.virtual.liveness.client import Client
 from quorate.chaos.virtual.liveness.configuration import (

@@ -9,12 +9,12 @@ from quorate.chaos.patches import Change
 from quorate.chaos.virtual.world import World
 from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.replica import StoreReplica
-from quorate.consistency.ring.absent import Absent
-from quorate.consistency.ring.mover import Mover
+from quorate.consistency.ring.missing_shards import Absent
+from quorate.consistency.ring.rebalancer import Mover
 from quorate.consistency.store.forward import Forward
 from quorate.core.errors import Overloaded
 from quorate.core.group.proposer import Proposer
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.runtime.runtime import Runtime
 
 
 def probes(world: World) -> tuple[Change, ...]:

@@ -8,7 +8,7 @@ import random
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.group.subject import GroupSubject, draw_raft, small_raft
-from quorate.chaos.virtual.guard import Guard
+from quorate.chaos.virtual.invariants import Guard
 from quorate.chaos.virtual.mixed.configuration import MIXED
 from quorate.chaos.virtual.mixed.probes import probes
 from quorate.chaos.virtual.options import Options

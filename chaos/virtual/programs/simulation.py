@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from quorate.chaos.mutants.catalogue import PROGRAM_MUTANTS
 from quorate.chaos.patches import Change, changed
-from quorate.chaos.virtual.heap import collected_once
+from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.loop import LifeLoop
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.programs.body import Runner
@@ -30,8 +30,8 @@ from quorate.chaos.virtual.programs.set_order import seeded_set_order
 from quorate.chaos.virtual.programs.syntax import walk
 from quorate.chaos.virtual.time import Hardware, Process
 from quorate.chaos.virtual.world import World
-from quorate.core.group.bindings import Bindings
-from quorate.hosts.agents.runs import running, runs_here
+from quorate.core.group.agent_commands import Bindings
+from quorate.hosts.agents.runs import execution, local_runs
 
 BATCH = 50
 """The number of programs that share a cluster."""
@@ -187,9 +187,9 @@ class _Simulation:
 
     def _hooks(self) -> list[Change]:
         """Return hooks that time the faults, and tell a body's teardown from its cancellation."""
-        commit, leave = Bindings.commit, running.Running.leave
+        commit, leave = Bindings.commit, execution.Running.leave
 
-        def on_leave(run: running.Running, *args: Any, **kwargs: Any) -> None:
+        def on_leave(run: execution.Running, *args: Any, **kwargs: Any) -> None:
             if (history := self._history_in(run.id)) is not None and run.id == history.run_id:
                 history.leave()
             leave(run, *args, **kwargs)
@@ -209,8 +209,8 @@ class _Simulation:
 
         return [
             (Bindings, "commit", on_commit),
-            (running.Running, "leave", on_leave),
-            (runs_here, "IN_MEMORY_S", self._setup.in_memory_s),
+            (execution.Running, "leave", on_leave),
+            (local_runs, "IN_MEMORY_S", self._setup.in_memory_s),
         ]
 
     async def _commit(self, keys: list[str], commit: Any) -> Any:

@@ -12,9 +12,9 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from typing import Any
 
-from quorate.chaos.virtual.stores import endings
+from quorate.chaos.virtual.stores import recovery_checks
 from quorate.chaos.virtual.stores.host_calls import HostCalls
-from quorate.chaos.virtual.stores.watch import Watch
+from quorate.chaos.virtual.stores.invariants import Watch
 from quorate.chaos.virtual.world import World
 from quorate.consistency.store.views import View
 from quorate.core import codec
@@ -51,7 +51,7 @@ class Audit:
 
     def update_all(self) -> None:
         """Start one update of every plain value, counter and set."""
-        for owner, store, key in list(endings.keys_left(self._watch)):
+        for owner, store, key in list(recovery_checks.keys_left(self._watch)):
             owners = owner.data.owners(store, key)
             others = [host_id for host_id in self._hosts if host_id not in owners]
             host = self._hosts[self._rng.choice(others or owners)]
@@ -64,7 +64,7 @@ class Audit:
 
     def check(self) -> None:
         """Report the keys whose owners do not show the result of their update."""
-        first = endings.owners_of_data(self._watch)[0]
+        first = recovery_checks.owners_of_data(self._watch)[0]
         for (store, key), (what, expected) in self._expected.items():
             for owner in first.data.owners(store, key):
                 shown = _value(self._view(owner, store, key))

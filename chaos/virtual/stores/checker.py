@@ -12,18 +12,18 @@ from typing import Any, cast
 
 from quorate.chaos.virtual.stores import settings
 from quorate.chaos.virtual.stores.calls import Call, Made
-from quorate.chaos.virtual.stores.place import Place
+from quorate.chaos.virtual.stores.host_view import Place
+from quorate.chaos.virtual.stores.invariants import Watch
 from quorate.chaos.virtual.stores.record import Record, at_rest, operation_of, update_of
 from quorate.chaos.virtual.stores.settings import LEDGER, TEXT_ITEMS
-from quorate.chaos.virtual.stores.watch import Watch
-from quorate.consistency.check import convergence, linear, session, staleness
+from quorate.consistency.check import convergence, linearizability, session, staleness
 from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.register import Register
 from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
-from quorate.consistency.store.merging import Merger
+from quorate.consistency.store.merge_functions import Merger
 from quorate.consistency.store.views import view_of
-from quorate.consistency.strong import ABSENT
+from quorate.consistency.strong_plane import ABSENT
 from quorate.core import codec
 
 TEXTS_MAX = 4
@@ -88,7 +88,7 @@ def _strong(record: Record) -> list[str]:
             return operation_of(call, "write", promoted[call.id])
         return None
 
-    return told("strong", linear.check(Register(), record.history(wanted)))
+    return told("strong", linearizability.check(Register(), record.history(wanted)))
 
 
 def _ledgers(record: Record) -> list[str]:

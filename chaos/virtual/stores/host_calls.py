@@ -7,8 +7,8 @@ from typing import Any
 
 from quorate.chaos.virtual.stores import settings
 from quorate.chaos.virtual.stores.calls import Call, Outcome, Seen
-from quorate.chaos.virtual.stores.place import Place
-from quorate.chaos.virtual.stores.watch import Watch
+from quorate.chaos.virtual.stores.host_view import Place
+from quorate.chaos.virtual.stores.invariants import Watch
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import reads
 from quorate.consistency.store.levels import bounded

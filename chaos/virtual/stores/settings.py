@@ -15,12 +15,12 @@ from typing import Any, Literal
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.options import Options
 from quorate.consistency.merkle.exchange import Exchange
-from quorate.consistency.merkle.session import ExchangeConfig
+from quorate.consistency.merkle.initiator import ExchangeConfig
 from quorate.consistency.replica.definitions import ReplicaConfig
+from quorate.consistency.ring.context import MoverConfig
 from quorate.consistency.ring.coordinator import CoordinatorConfig
-from quorate.consistency.ring.site import MoverConfig
 from quorate.consistency.store.levels import OnPartition
-from quorate.hosts.stores import parts as store_parts
+from quorate.hosts.stores import components as store_parts
 from quorate.hosts.stores import stores
 
 Resolver = Literal["lww", "siblings", "merge"]

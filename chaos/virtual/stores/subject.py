@@ -11,15 +11,15 @@ from quorate.chaos.virtual.faults import KINDS
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import OnDisk
 from quorate.chaos.virtual.options import Options
-from quorate.chaos.virtual.stores import checker, endings
+from quorate.chaos.virtual.stores import checker, recovery_checks
 from quorate.chaos.virtual.stores.audit import Audit
 from quorate.chaos.virtual.stores.calls import Call, Calls, Dot
 from quorate.chaos.virtual.stores.clients import DEADLINE_S, Client
 from quorate.chaos.virtual.stores.host_calls import HostCalls
-from quorate.chaos.virtual.stores.place import Place
+from quorate.chaos.virtual.stores.host_view import Place
+from quorate.chaos.virtual.stores.invariants import Watch
+from quorate.chaos.virtual.stores.observers import witnesses
 from quorate.chaos.virtual.stores.settings import load_of, small
-from quorate.chaos.virtual.stores.watch import Watch
-from quorate.chaos.virtual.stores.witness import witnesses
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
 
@@ -111,7 +111,7 @@ class StoresSubject(Subject):
         world, watch = self.world, self.watch
         yield from self._until(self._differs, CONVERGE_S, "replicas differ")
         yield from self._until(
-            lambda: endings.open_calls(watch), 2 * DEADLINE_S, "calls are still pending"
+            lambda: recovery_checks.open_calls(watch), 2 * DEADLINE_S, "calls are still pending"
         )
         yield from self._until(self._differs, 2.0, "replicas differ again")
         if not checker.survived(watch):
@@ -133,7 +133,7 @@ class StoresSubject(Subject):
             audit.check()
         self._delete_everything()
         yield from self._until(
-            lambda: endings.untidy(watch), TIDY_S, "garbage collection is incomplete"
+            lambda: recovery_checks.untidy(watch), TIDY_S, "garbage collection is incomplete"
         )
 
     def _until(self, missing: Callable[[], str], bound_s: float, what: str) -> Iterator[str]:
@@ -148,7 +148,7 @@ class StoresSubject(Subject):
         if leader is None or leader.host is None:
             return "nobody leads"
         members = set(leader.host.configuration.ids)
-        return endings.differs(self.watch, members)
+        return recovery_checks.differs(self.watch, members)
 
     def _differs(self) -> str:
         found = self._owners_differ()
@@ -163,14 +163,14 @@ class StoresSubject(Subject):
             for peer in self.world.running() if machine.id in members else ():
                 if peer.id in members - {machine.id} and not machine.host.mesh.is_up(peer.id):
                     return f"{machine.id} has not reconnected to {peer.id}"
-        for host in endings.owners_of_data(self.watch):
+        for host in recovery_checks.owners_of_data(self.watch):
             if host.data.writer.clock_error is not None:
                 return f"{host.id} has not noticed that its clock is accepted again"
-        return endings.strays(self.watch)
+        return recovery_checks.strays(self.watch)
 
     def _delete_everything(self) -> None:
         now = self.world.now
-        for place, store, key in list(endings.keys_left(self.watch)):
+        for place, store, key in list(recovery_checks.keys_left(self.watch)):
             call = Call(
                 next(self._ids),
                 "the end",

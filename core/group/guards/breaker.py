@@ -10,13 +10,13 @@ import asyncio
 from traceback import format_exception_only
 from typing import Any, Final, Self
 
+from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import BreakerOpen, UsageError
+from quorate.core.group.coordination_rows import check_name, check_number
 from quorate.core.group.guards.circuit import Circuit, Passage, State
 from quorate.core.group.guards.guard_state import Options
 from quorate.core.group.guards.guards import Guards
-from quorate.core.group.rows import check_name, check_number
-from quorate.core.machine import check_parts
-from quorate.core.misuse import needs_async_with
+from quorate.core.machine import argument_checks
 
 FAILURES_MAX: Final = 1_000_000
 REST_MIN_S: Final = 0.1
@@ -49,7 +49,7 @@ class Breaker:
         self.name = check_name("breaker", name)
         self._options: Options = {}
         if failures is not None:
-            check_parts.integer("number of failures", failures, 1, FAILURES_MAX)
+            argument_checks.integer("number of failures", failures, 1, FAILURES_MAX)
             self._options["failures"] = failures
         if rest is not None:
             self._options["rest"] = check_number("rest", rest, REST_MIN_S, REST_MAX_S)

@@ -12,8 +12,8 @@ from contextvars import Context
 from typing import Any, Final
 
 from quorate.core.errors import QuorateError
+from quorate.core.group.coordination_rows import Row, Rows
 from quorate.core.group.guards.deadlines import Deadlines
-from quorate.core.group.rows import Row, Rows
 from quorate.core.group.transport import GroupTransport
 
 OPTIONS: Final = "options"

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
-from quorate.core.group.lease_hold import DRIFT_RATIO
-from quorate.core.group.rows import Row
+from quorate.core.group.coordination_rows import Row
+from quorate.core.group.lease_validity import DRIFT_RATIO
 
 PARTS: Final = 1_000_000
 """Sizes are whole millionths, so that sums are exact."""

@@ -9,13 +9,13 @@ import asyncio
 from collections.abc import Generator
 from typing import Any, Final, Self
 
+from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import QuorateError, Timeout, UsageError
+from quorate.core.group.coordination_rows import check_name, check_number
 from quorate.core.group.guards.guard_state import Options
 from quorate.core.group.guards.guards import Guards
 from quorate.core.group.guards.ledger import PARTS
 from quorate.core.group.guards.local_quota import LocalQuota, Slice
-from quorate.core.group.rows import check_name, check_number
-from quorate.core.misuse import needs_async_with
 
 AMOUNTS_MAX: Final = 1e12
 PER_MIN_S: Final = 0.1

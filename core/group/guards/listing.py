@@ -8,12 +8,12 @@ from typing import Any
 
 from quorate.core import codec
 from quorate.core.errors import QuorateError
+from quorate.core.group.coordination_rows import BREAKERS, FORMAT, LIMITS
 from quorate.core.group.guards.circuit import REST, STATE, USUAL
 from quorate.core.group.guards.guard_state import OPTIONS
 from quorate.core.group.guards.ledger import PARTS
 from quorate.core.group.guards.local_quota import PER_S
 from quorate.core.group.kv import RANGE_KEYS_MAX
-from quorate.core.group.rows import BREAKERS, FORMAT, LIMITS
 from quorate.core.machine.machine import Machine
 
 Fields = dict[str, list[Any]]

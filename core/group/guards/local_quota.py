@@ -24,11 +24,11 @@ from quorate.core.errors import (
     Stopped,
     UsageError,
 )
+from quorate.core.group.coordination_rows import AGAIN_S, LIMITS, Rows, may_pass
 from quorate.core.group.guards import ledger
 from quorate.core.group.guards.guard_state import OPTIONS, GuardState, Options
 from quorate.core.group.guards.ledger import PARTS, Ledger
 from quorate.core.group.leases import Leases
-from quorate.core.group.rows import AGAIN_S, LIMITS, Rows, may_pass
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands
 

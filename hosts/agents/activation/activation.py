@@ -30,14 +30,14 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.fitting import is_simple
 from quorate.core.tracing import CARRIED, in_use
+from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.attempts import RESENT, counts, label_error
 from quorate.hosts.agents.activation.backlog import STANDING_S, MailboxAdmission
-from quorate.hosts.agents.activation.meter import Meter
-from quorate.hosts.agents.activation.pace import ASK_S, ROUND_S, SMOOTHING_RATIO, TurnGate
+from quorate.hosts.agents.activation.cpu_meter import Meter
 from quorate.hosts.agents.activation.pools import Pools
-from quorate.hosts.agents.activation.ranked_mailbox import RankedMailbox
+from quorate.hosts.agents.activation.priority_mailbox import RankedMailbox
+from quorate.hosts.agents.activation.yielding import ASK_S, ROUND_S, SMOOTHING_RATIO, TurnGate
 from quorate.hosts.model.classes import AgentClass, Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.failures import as_agent_error, text_of
@@ -45,8 +45,8 @@ from quorate.hosts.model.fence import Fence
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import Happening, Status, next_status
+from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import Message, Sender, Work
-from quorate.hosts.model.seen import belong_to, working
 from quorate.hosts.model.spec import Spec, meta_of
 from quorate.hosts.model.turn import Turn, current_turn
 
@@ -54,8 +54,8 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.crashes import Crashes, Guard
     from quorate.hosts.agents.state.agent_state import AgentState
-    from quorate.hosts.model.environment import AgentWorld
-    from quorate.hosts.model.holder import Holder
+    from quorate.hosts.model.activation_protocol import Holder
+    from quorate.hosts.model.context import AgentWorld
 
 WAIT_S: Final = 5.0
 COMMIT_TIMEOUT_S: Final = 5.0

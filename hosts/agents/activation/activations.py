@@ -26,26 +26,26 @@ from quorate.core.errors import (
 )
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
-from quorate.hosts.agents.activation.pace import TurnGate
 from quorate.hosts.agents.activation.pools import Pools
+from quorate.hosts.agents.activation.yielding import TurnGate
+from quorate.hosts.model.call_user_code import call_in_task
 from quorate.hosts.model.failed_starts import reason_of
 from quorate.hosts.model.failures import as_agent_error
-from quorate.hosts.model.functions import call_in_task
 from quorate.hosts.model.lifecycle import Happening, Status
+from quorate.hosts.model.log_context import belong_to
 from quorate.hosts.model.message import Message, Work
 from quorate.hosts.model.names import home_of
-from quorate.hosts.model.seen import belong_to
-from quorate.hosts.model.slices import in_slices
 from quorate.hosts.model.spec import spec_of
+from quorate.hosts.model.time_slicing import in_slices
 
 if TYPE_CHECKING:
-    from quorate.core.group.bindings import Bindings
+    from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.directory.directory import Change, Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.state.states import AgentStates
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 ON_STOP_TIMEOUT_S: Final = 5.0
 ENDING_S: Final = 2.0

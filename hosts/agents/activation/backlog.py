@@ -13,7 +13,7 @@ from typing import Final
 from quorate.core.admission import Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.attempts import GUARANTEED
-from quorate.hosts.agents.activation.ranked_mailbox import RankedMailbox, rank_of
+from quorate.hosts.agents.activation.priority_mailbox import RankedMailbox, rank_of
 from quorate.hosts.model.message import Message
 
 STANDING_S: Final = 0.05

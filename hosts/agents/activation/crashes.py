@@ -42,12 +42,12 @@ from quorate.hosts.model.failed_starts import is_supervised_start
 from quorate.hosts.model.leader_task import LeaderTask
 
 if TYPE_CHECKING:
-    from quorate.core.group.bindings import Bindings
+    from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord, KvRecord
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.model.classes import AgentClass
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.turn import Turn
 
 CALL_S: Final = 5.0

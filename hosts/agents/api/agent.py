@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.ownership.ownership import Ownership
     from quorate.hosts.agents.reminders.reminders import Fired, Reminders, Waiting
     from quorate.hosts.agents.reminders.timers import Timers
+    from quorate.hosts.agents.runs.local_runs import RunsHere
     from quorate.hosts.agents.runs.runs import Runs
-    from quorate.hosts.agents.runs.runs_here import RunsHere
     from quorate.hosts.agents.state.agent_state import AgentState
     from quorate.hosts.model.classes import Method
     from quorate.hosts.model.fence import Fence

@@ -31,37 +31,37 @@ from quorate.core.errors import (
     UnknownClass,
     UsageError,
 )
-from quorate.core.group.once import Change
+from quorate.core.group.idempotency import Change
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
-from quorate.core.pages import Page, cut, following
+from quorate.core.pagination import Page, cut, following
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import V
-from quorate.hosts.agents.api import pages
+from quorate.hosts.agents.api import listing
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
-from quorate.hosts.agents.api.given_args import GivenArgs
-from quorate.hosts.agents.api.pages import AgentInfo, AgentPages
+from quorate.hosts.agents.api.ignored_args import GivenArgs
+from quorate.hosts.agents.api.listing import AgentInfo, AgentPages
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.directory.history import AgentHistory
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter
-from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.ownership.owner_links import check_link
-from quorate.hosts.agents.placement.demand import Demand
+from quorate.hosts.agents.placement.requirements import Demand
 from quorate.hosts.model import failed_starts
 from quorate.hosts.model.classes import BUILT_IN
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.names import check_name, home_of
 from quorate.hosts.model.spec import Spec, encode_meta, meta_of
+from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.jobs import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
-from quorate.hosts.queues.working import Stage
 from quorate.hosts.topics.topic import Topic
 from quorate.hosts.topics.topics import Topics
 
 if TYPE_CHECKING:
-    from quorate.core.group.bindings import Bindings
+    from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.api.remote import Asking
     from quorate.hosts.agents.directory.directory import Directory
@@ -74,7 +74,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.placement.placement import Placement
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.model.classes import AgentClass, Classes
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 A = TypeVar("A", bound=AgentHooks)
 C = TypeVar("C", bound=type[AgentHooks])
@@ -961,8 +961,8 @@ class Agents:
         """
         if not 0 < limit <= LIST_AGENTS_MAX:
             raise UsageError(f"limit must be 1 to {LIST_AGENTS_MAX}, not {limit!r}")
-        wanted = pages.filter_of(kind, host, status, meta)
-        size = limit if wanted.is_empty else pages.SCAN_AGENTS
+        wanted = listing.filter_of(kind, host, status, meta)
+        size = limit if wanted.is_empty else listing.SCAN_AGENTS
 
         def read(after: str) -> Page[AgentInfo]:
             records = self._group.machine.agents(prefix, pattern=pattern, limit=size, after=after)
@@ -979,7 +979,7 @@ class Agents:
 
         if wanted.is_empty:
             return AgentPages(read, catch_up, after)
-        return pages.FilteredPages(read, catch_up, after, limit)
+        return listing.FilteredPages(read, catch_up, after, limit)
 
     def _info(self, record: AgentRecord) -> AgentInfo:
         place = self._location(record)

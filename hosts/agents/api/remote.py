@@ -20,13 +20,13 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.group.requests import Reply, answer
+from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.old_releases import OLD_RELEASE, Unsupported
-from quorate.core.pages import Budget
+from quorate.core.pagination import Budget
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.directory import overrides
-from quorate.hosts.agents.health.goals import Goals
+from quorate.hosts.agents.health.latency_targets import Goals
 from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import Status
 
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.directory.hosts import AgentHosts
-    from quorate.hosts.agents.health.supervisor import Supervisor
+    from quorate.hosts.agents.health.monitor import Supervisor
     from quorate.hosts.agents.migration.drain import Drain
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 DESCRIBE: Final = "agent.describe"
 DRAIN: Final = "agent.drain"

@@ -34,7 +34,7 @@ from quorate.hosts.model.names import check_name
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.reminders.timers import Timer
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 STRATEGIES: Final = ("one_for_one", "one_for_all", "rest_for_one")
 AGENTS_MAX: Final = 256

@@ -1,9 +1,9 @@
 """The lease under which a host runs agents.
 
 Invariants: the host stops relying on the lease, by its own monotonic clock and a safety margin
-early, before the Raft group can let another host take over (see `core/group/lease_hold.py`). While
-the lease is in doubt, the host does nothing for its agents. If the leader then confirms that the
-lease never ended, no other host took over, and the host continues. If the lease has ended,
+early, before the Raft group can let another host take over (see `core/group/lease_validity.py`).
+While the lease is in doubt, the host does nothing for its agents. If the leader then confirms that
+the lease never ended, no other host took over, and the host continues. If the lease has ended,
 everything that ran under it is dropped, and the host joins again under a new lease.
 
 A host that cannot keep up with the log, or whose renewals are always confirmed too late, gives the
@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import Timer
 from quorate.core.errors import LeaseExpired, QuorateError, Refused
-from quorate.core.group.freezes import FreezeDetector
-from quorate.core.group.lease_hold import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
+from quorate.core.group.freeze_detector import FreezeDetector
+from quorate.core.group.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.machine import commands, results
 from quorate.hosts.agents.directory import overrides
 from quorate.hosts.agents.directory.hosts import (
@@ -37,8 +37,8 @@ from quorate.hosts.agents.directory.hosts import (
     row_value,
 )
 from quorate.hosts.model.classes import Classes
-from quorate.hosts.model.environment import AgentWorld
-from quorate.hosts.model.slices import in_slices
+from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.time_slicing import in_slices
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

@@ -22,7 +22,7 @@ from quorate.hosts.agents.health.backup import Backup, Row
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.state.agent_state import AgentState
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 AT_ONCE_KEYS: Final = 100
 PAGE_KEYS: Final = 1000

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from quorate.core.attempts import retry_after_s
 from quorate.core.errors import (
     AgentNotFound,
     CorruptStorage,
@@ -26,8 +25,9 @@ from quorate.core.errors import (
     Unreadable,
     UsageError,
 )
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.task_set import TaskSet
+from quorate.core.retry_policy import retry_after_s
 from quorate.hosts.agents.health import restart_policy
 from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.retries import said
@@ -35,7 +35,7 @@ from quorate.hosts.model import failed_starts
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.message import Work
 
 CALL_TIMEOUT_S: Final = 5.0

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from quorate.core.attempts import after_failure
 from quorate.core.errors import (
     AgentNotFound,
     OutcomeUnknown,
@@ -16,12 +15,13 @@ from quorate.core.errors import (
     UnknownClass,
 )
 from quorate.core.retry import Retry, backoff_s
+from quorate.core.retry_policy import after_failure
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT, was_attempt
 from quorate.hosts.model.durable_message import NOBODY_S
 
 if TYPE_CHECKING:
     from quorate.core.lasting import LastingErrors
-    from quorate.hosts.agents.messaging.repeats import Requested
+    from quorate.hosts.agents.messaging.ask_retry import Requested
 
 UNDELIVERED_FIRST_S: Final = 0.05
 UNDELIVERED_MAX_S: Final = 5.0

@@ -14,7 +14,7 @@ from quorate.core.errors import Refused, UsageError
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.agents.state.requests import Answer, Once, encoded
+from quorate.hosts.agents.state.deduplication import Answer, Once, encoded
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import Happening
 from quorate.hosts.model.message import Message

@@ -11,12 +11,12 @@ from collections.abc import Callable
 from typing import Any, Protocol, cast
 
 from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
-from quorate.core.fitting import are_simple
-from quorate.core.group.own_loop import fail_soon
+from quorate.core.group.loop_guard import fail_soon
 from quorate.core.histogram import Histogram
+from quorate.core.value_checks import are_simple
 from quorate.hosts.agents.activation.attempts import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
-from quorate.hosts.agents.messaging.known import Known
+from quorate.hosts.agents.messaging.proxy_types import Known
 from quorate.hosts.agents.messaging.routes import Route
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.message import Message

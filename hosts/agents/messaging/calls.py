@@ -25,15 +25,15 @@ from quorate.core.errors import (
 from quorate.core.histogram import Histogram
 from quorate.core.tracing import along, in_use
 from quorate.hosts.agents.activation.backlog import deadline_of
+from quorate.hosts.agents.messaging.ask_retry import Repeats, Requested, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.giving_up import GivingUp, end_asks, nobody_heard
 from quorate.hosts.agents.messaging.guaranteed import Guaranteed
-from quorate.hosts.agents.messaging.known import KNOWN, MethodsHere, taken_out
 from quorate.hosts.agents.messaging.outbox import Outbox
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, MethodsHere, taken_out
 from quorate.hosts.agents.messaging.reader import StreamAsk
-from quorate.hosts.agents.messaging.repeats import Repeats, Requested, is_repeated
 from quorate.hosts.agents.messaging.routing import Finder
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Sender
@@ -44,9 +44,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.agents.messaging.known import Interceptor, StartedRuns
+    from quorate.hosts.agents.messaging.proxy_types import Interceptor, StartedRuns
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 TELL_KEPT_S: Final = 30.0
 """A tell that cannot be routed for this long becomes a dead letter."""

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.message import Message
     from quorate.hosts.model.turn import Turn
 

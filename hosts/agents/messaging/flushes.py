@@ -14,7 +14,7 @@ from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.model import envelope as wire
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 FLUSH_TIMEOUT_S: Final = 1.0
 

@@ -25,7 +25,7 @@ from quorate.hosts.model.turn import Turn
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 STOPPED_S: Final = 1.0
 

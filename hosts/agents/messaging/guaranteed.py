@@ -27,11 +27,11 @@ from quorate.core.errors import (
     Stopped,
 )
 from quorate.core.machine import commands, results
-from quorate.core.machine.effects import TOLD
+from quorate.core.machine.write_batch import TOLD
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.acknowledging import Acknowledging
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, DeadLetters, letter_id
-from quorate.hosts.agents.messaging.known import KNOWN, Known, Starts, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known, Starts, taken_out
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.durable_message import (
     DEAD,
@@ -48,8 +48,8 @@ from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.messaging.repeats import Ask, Requested
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.agents.messaging.ask_retry import Ask, Requested
+    from quorate.hosts.model.context import AgentWorld
 
 SENT: Final = ("consistency", "priority", "timeout")
 """The options that are sent with each attempt."""

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.agents.messaging.outbox import Outbox
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 GIVEN_BACK_MAX_PAIRS: Final = 65_536
 FORWARD_S: Final = 60.0

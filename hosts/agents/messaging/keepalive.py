@@ -15,7 +15,7 @@ from quorate.hosts.model import envelope as wire
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.outbox import Outbox
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.message import Message
 
 FIRST_S: Final = 0.5

@@ -20,7 +20,7 @@ from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.messaging.congestion import LinkAdmission
 from quorate.hosts.agents.messaging.packing import FAR_S, is_worth_packing, packed
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.environment import AgentWorld
+from quorate.hosts.model.context import AgentWorld
 
 Unsent = Callable[[], object]
 Row = tuple[wire.Envelope, Unsent]

@@ -19,7 +19,7 @@ from quorate.hosts.model.message import Message, Origin
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.outbox import Outbox
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.turn import Turn
 
 KEPT_BYTES_MAX: Final = 1024 * 1024

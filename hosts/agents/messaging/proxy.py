@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation
-from quorate.hosts.agents.messaging.known import KnownClass
 from quorate.hosts.agents.messaging.options import with_options
+from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.model.durable import manner_of
 
 if TYPE_CHECKING:
     from quorate.core.retry import Retry
+    from quorate.hosts.agents.messaging.ask_retry import Requested
     from quorate.hosts.agents.messaging.calls import Calls
-    from quorate.hosts.agents.messaging.repeats import Requested
     from quorate.hosts.model.classes import Method
 
 

@@ -31,8 +31,8 @@ from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.flushes import Flushes
-from quorate.hosts.agents.messaging.known import started
 from quorate.hosts.agents.messaging.outbox import Outbox
+from quorate.hosts.agents.messaging.proxy_types import started
 from quorate.hosts.agents.messaging.reader import StreamAsk
 from quorate.hosts.agents.messaging.routes import Hold, Route
 from quorate.hosts.model import envelope as wire
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 AGAIN_S: Final = 0.003
 """The first backoff: roughly the time until a follower learns of a binding that the leader

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, UsageError
-from quorate.core.group.requests import Reply
+from quorate.core.group.rpc import Reply
 from quorate.hosts.agents.messaging.pieces import Pieces
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import Message
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 KEPT_S: Final = 60.0
 KEPT_STREAMS_MAX: Final = 64

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.agents.messaging.streams import Streams
     from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.message import Message
 
 NEVER_S: Final = 7 * 86_400.0

@@ -31,7 +31,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.group.requests import Reply, answer
+from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.migration.quiesce import (
@@ -46,7 +46,7 @@ from quorate.hosts.model.lifecycle import Happening, Status
 from quorate.hosts.model.spec import spec_of
 
 if TYPE_CHECKING:
-    from quorate.core.group.bindings import Bindings
+    from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.activations import Activations
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.hosts import AgentHosts, HostRow
     from quorate.hosts.agents.messaging.inbox import Incoming
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 MOVE: Final = "agent.move"
 

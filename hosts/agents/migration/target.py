@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused
-from quorate.core.group.requests import Reply, answer
+from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 PREPARE: Final = "agent.prepare"
 COVER: Final = "agent.cover"

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.retry import Retry, retry_of
-from quorate.hosts.agents.reminders.dead_hooks import keep_dead_hook
+from quorate.hosts.agents.reminders.dead_letters import keep_dead_hook
 from quorate.hosts.agents.reminders.delivery import Deliveries
-from quorate.hosts.agents.reminders.schedule import Delivery, Key
+from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.model.durable_message import RETRY, DurableMessage
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.turn import current_turn

@@ -19,7 +19,7 @@ from quorate.hosts.model.names import check_name
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 NOT_FOUND: Final = "not_found"
 MISSED: Final = "it ended while this host was far behind; the reason was not kept"

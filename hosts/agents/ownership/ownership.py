@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import UsageError
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.ownership import reasons
 from quorate.hosts.agents.ownership.down_notices import DownNotices
 from quorate.hosts.agents.ownership.monitors import Monitor, Monitors
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import AgentDown
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 REASONS_KEPT: Final = 10_000
 

@@ -15,7 +15,6 @@ from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.hosts.agents.placement.candidates import Candidates
-from quorate.hosts.agents.placement.choose import HostPool
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.agents.placement.rebalance import (
@@ -25,6 +24,7 @@ from quorate.hosts.agents.placement.rebalance import (
     levelled,
     rebalance,
 )
+from quorate.hosts.agents.placement.selection import HostPool
 
 EVERY_S: Final = 2.0
 CALM_S: Final = 10.0

@@ -14,12 +14,12 @@ from quorate.core.clock import Clock
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.directory.hosts import HostRow
-from quorate.hosts.agents.placement.choose import HostPool, choose
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.demand import Demand
+from quorate.hosts.agents.placement.host_views import HostView
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy, demand_of
-from quorate.hosts.agents.placement.views import HostView
+from quorate.hosts.agents.placement.requirements import Demand
+from quorate.hosts.agents.placement.selection import HostPool, choose
 from quorate.hosts.model.classes import BUILT_IN
 
 LOADS_S: Final = 0.25

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.hosts.agents.placement.demand import Demand
+from quorate.hosts.agents.placement.requirements import Demand
 
 
 class Counts:

@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
-from quorate.hosts.agents.placement.views import STALE_S, Load
-from quorate.hosts.model.environment import Probe, Reading, Send
+from quorate.hosts.agents.placement.host_views import STALE_S, Load
+from quorate.hosts.model.context import Probe, Reading, Send
 
 TYPE: Final = "agents.load"
 TELL_S: Final = 1.0

@@ -16,7 +16,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.directory.directory import Change
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.demand import Demand
+from quorate.hosts.agents.placement.requirements import Demand
 from quorate.hosts.model.spec import spec_of
 
 PENDING_S: Final = 10.0

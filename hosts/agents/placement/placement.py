@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.hosts.agents.placement.balancer import Balancer, MoveAgent
 from quorate.hosts.agents.placement.candidates import Candidates
-from quorate.hosts.agents.placement.demand import Demand, demand
+from quorate.hosts.agents.placement.failover import Replacer
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy
-from quorate.hosts.agents.placement.replacer import Replacer
-from quorate.hosts.model.environment import Probe, Reading
+from quorate.hosts.agents.placement.requirements import Demand, demand
+from quorate.hosts.model.context import Probe, Reading
 
 if TYPE_CHECKING:
-    from quorate.core.group.bindings import Bindings
+    from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.directory.hosts import AgentHosts
-    from quorate.hosts.agents.placement.views import HostView
+    from quorate.hosts.agents.placement.host_views import HostView
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.spec import Spec
 
 SWEEP_BEATS: Final = 25

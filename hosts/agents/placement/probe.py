@@ -13,7 +13,7 @@ import psutil
 
 from quorate.core import platform
 from quorate.hosts.agents.placement.control_groups import ControlGroups
-from quorate.hosts.model.environment import Reading
+from quorate.hosts.model.context import Reading
 
 MEGABYTE: Final = 1024 * 1024
 _LIMIT: Final = Path("/sys/fs/cgroup/memory.max")

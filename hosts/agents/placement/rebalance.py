@@ -18,7 +18,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from quorate.hosts.agents.placement.choose import (
+from quorate.hosts.agents.placement.counts import Counts
+from quorate.hosts.agents.placement.requirements import SLOTS, Demand
+from quorate.hosts.agents.placement.selection import (
     BOUND,
     HostPool,
     PoolHost,
@@ -27,8 +29,6 @@ from quorate.hosts.agents.placement.choose import (
     rank,
     short_of,
 )
-from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.demand import SLOTS, Demand
 
 BEGIN_OVER: Final = BOUND
 BEGIN_UNDER: Final = 0.5

@@ -1,7 +1,7 @@
 """Delivers work that the group stores as turns of this host's agents.
 
 Invariants: the turn that does the work also commits that it is done, under the epoch of the agent's
-binding, so the work takes effect once. A failed attempt changes nothing, and `core/attempts.py`
+binding, so the work takes effect once. A failed attempt changes nothing, and `core/retry_policy.py`
 decides what follows it. Nothing starts while the host may not act.
 """
 
@@ -14,17 +14,17 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.attempts import after_failure
 from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, TooManyCrashes
-from quorate.core.fitting import writable
 from quorate.core.retry import Retry
+from quorate.core.retry_policy import after_failure
+from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.attempts import counts
 from quorate.hosts.agents.reminders import failure_counts
+from quorate.hosts.agents.reminders.due_queue import Delivery, Key, Schedule
 from quorate.hosts.agents.reminders.fairness import SLOT_S, FairQueue
 from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.retries import said, undelivered_ms
-from quorate.hosts.agents.reminders.schedule import Delivery, Key, Schedule
 from quorate.hosts.model.crashes import key_of
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX
 from quorate.hosts.model.turn import Turn, current_turn
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.crashes import Guard
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.hooks import AgentHooks
 
 DELIVERIES_PER_LOOK_MAX: Final = 1000

@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, UsageError
 from quorate.core.machine import commands, results
-from quorate.core.machine.effects import TOLD
-from quorate.core.machine.stamped import read_stamped
+from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.machine.write_batch import TOLD
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, KeptLetter, letter_id
 from quorate.hosts.agents.reminders.delivery import Deliveries
+from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.reminders import Fired, fire
 from quorate.hosts.agents.reminders.retries import stored_retry
-from quorate.hosts.agents.reminders.schedule import Delivery, Key
 from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.durable_message import (
     DEAD,
@@ -38,14 +38,14 @@ from quorate.hosts.model.durable_message import (
     waits,
 )
 from quorate.hosts.model.envelope import decode_call
+from quorate.hosts.model.log_context import working
 from quorate.hosts.model.message import Sender
-from quorate.hosts.model.seen import working
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord, KvRecord
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.hooks import AgentHooks
 
 AT_ONCE_MS: Final = 0
@@ -355,7 +355,7 @@ async def _call_method(turn: Turn, agent: AgentHooks, key: str, told: DurableMes
 async def _call_hook(
     turn: Turn, agent: AgentHooks, hook: str, told: DurableMessage, failures: int
 ) -> None:
-    """Run the hook of a dead letter that was retried; see `dead_hooks.py`."""
+    """Run the hook of a dead letter that was retried; see `dead_letters.py`."""
     args, more = decode_call(told.body)
     if hook == "reminder":
         fired = Fired(args[0], more["due_ms"] / 1000, more["missed"], failures)

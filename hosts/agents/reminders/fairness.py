@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from quorate.hosts.agents.reminders.schedule import Delivery
+from quorate.hosts.agents.reminders.due_queue import Delivery
 
 STARTING_AGENTS_MAX: Final = 256
 AGENT_DELIVERIES_MAX: Final = 16

@@ -17,16 +17,17 @@ from quorate.core.errors import UsageError
 from quorate.core.machine.records import Reminder
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tracing import Carried
-from quorate.hosts.agents.reminders import carried, due
-from quorate.hosts.agents.reminders.dead_hooks import keep_dead_hook
+from quorate.hosts.agents.reminders import due_times as due
+from quorate.hosts.agents.reminders import metadata
+from quorate.hosts.agents.reminders.dead_letters import keep_dead_hook
 from quorate.hosts.agents.reminders.delivery import Deliveries
+from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.host import open_turn
 from quorate.hosts.agents.reminders.retries import stored_retry
-from quorate.hosts.agents.reminders.schedule import Delivery, Key
 from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.durable_message import DurableMessage
 from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.seen import working
+from quorate.hosts.model.log_context import working
 from quorate.hosts.model.turn import Mark, Turn, current_turn
 
 if TYPE_CHECKING:
@@ -96,10 +97,10 @@ class Reminders(Deliveries):
         policy = retry_of(retry)
         present = self._shown(activation.name, id_, turn.marks)
         if present is not None and due.stands_already(present, wanted, encoded, at=at is not None):
-            if not carried.has_retry(self._group, turn, present, policy):
-                carried.keep(self._group, activation, turn, present, policy)
+            if not metadata.has_retry(self._group, turn, present, policy):
+                metadata.keep(self._group, activation, turn, present, policy)
             return
-        carried.keep(self._group, activation, turn, Reminder(id_, *wanted, encoded), policy)
+        metadata.keep(self._group, activation, turn, Reminder(id_, *wanted, encoded), policy)
         _mark(turn.marks, ["remind", id_, wanted.due_ms, wanted.period_ms, encoded])
         turn.on_closed.append(lambda: self._load_again((activation.name,)))
 
@@ -163,9 +164,9 @@ class Reminders(Deliveries):
         if (
             group.leads
             and not self._tasks
-            and group.machine.kv_range(ns=carried.NAMESPACE, limit=1)
+            and group.machine.kv_range(ns=metadata.NAMESPACE, limit=1)
         ):
-            self._spawn(carried.forget_old(group), "clean up reminder contexts")
+            self._spawn(metadata.forget_old(group), "clean up reminder contexts")
 
     # --- firing -----------------------------------------------------------------------------------
 
@@ -186,7 +187,7 @@ class Reminders(Deliveries):
         later = due.after_firing(row, self.now_ms())
         turn.marks.append(["reminded", row.id, row.due_ms, later.due_ms])
         holder, wall_ms = turn.activation, self._group.time.to_wall_ms(row.due_ms)
-        brought = carried.kept(self._group, holder, row)
+        brought = metadata.kept(self._group, holder, row)
         if not delivery.why_dead:
             data = codec.read_value(row.data, "reminder", row.id) if row.data else None
             fired = Fired(row.id, wall_ms / 1000, later.missed, delivery.failures)
@@ -198,7 +199,7 @@ class Reminders(Deliveries):
         with suppress(UsageError):  # unreadable data may be why it failed
             data = codec.read_value(row.data, "reminder", row.id) if row.data else None
         body = encode_call((row.id, data), {"due_ms": wall_ms, "missed": later.missed}, "")
-        tries, delay_ms, max_ms, on = carried.retry_of(self._group, holder.name, row)
+        tries, delay_ms, max_ms, on = metadata.retry_of(self._group, holder.name, row)
         told = DurableMessage(
             *(self.now_ms(), holder.host_id, holder.name, holder.epoch, "on_reminder", body, None),
             *(tries, delay_ms, max_ms, delivery.why_dead, brought, on),
@@ -207,7 +208,7 @@ class Reminders(Deliveries):
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         row = self._group.machine.reminder(delivery.name, str(delivery.key))
-        return row and stored_retry(*carried.retry_of(self._group, delivery.name, row), error)
+        return row and stored_retry(*metadata.retry_of(self._group, delivery.name, row), error)
 
 
 async def fire(turn: Turn, agent: AgentHooks, fired: Fired, data: Any, brought: Carried) -> None:

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import clock, tracing
 from quorate.core.errors import Fenced, LimitExceeded, QuorateError, UsageError
 from quorate.hosts.agents.reminders.retries import said
-from quorate.hosts.model.seen import working
+from quorate.hosts.model.log_context import working
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.hooks import AgentHooks
 
 EVERY_MIN_S: Final = 0.001

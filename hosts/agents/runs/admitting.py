@@ -20,7 +20,7 @@ from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.model.leader_task import LeaderTask
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 KEYS_AT_ONCE: Final = 16
 REVIEW_ROWS: Final = 200

@@ -18,15 +18,15 @@ from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, WaitingStep
 from quorate.hosts.agents.runs.replay.interface import Outcome
-from quorate.hosts.agents.runs.replay.strands import Blocked, digest
+from quorate.hosts.agents.runs.replay.tasks import Blocked, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.agents.runs.steps import StepCall, current_run
 from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
-    from quorate.core.group.once import Change
-    from quorate.hosts.agents.runs.pieces import Voice
+    from quorate.core.group.idempotency import Change
+    from quorate.hosts.agents.runs.output import Voice
     from quorate.hosts.agents.runs.replay.history import History
     from quorate.hosts.agents.runs.replay.sequencer import Sequencer
 

@@ -21,8 +21,7 @@ from quorate.core.shielding import shield
 from quorate.hosts.agents.runs import child_links
 from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.runs.collecting import is_being_deleted
-from quorate.hosts.agents.runs.following import answer_of, find_run
-from quorate.hosts.agents.runs.retrying import retry_writes, steps_of
+from quorate.hosts.agents.runs.retry_plan import retry_writes, steps_of
 from quorate.hosts.agents.runs.rows import (
     FOREVER_MS,
     LINK,
@@ -36,16 +35,17 @@ from quorate.hosts.agents.runs.rows import (
     stamped,
     step_key,
 )
+from quorate.hosts.agents.runs.watch import answer_of, find_run
 from quorate.hosts.model.envelope import decode_call
-from quorate.hosts.model.stored import VALUE_BYTES_MAX
 from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from quorate.core.machine.commands import Command
     from quorate.core.machine.records import KvRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.calls import Calls
-    from quorate.hosts.agents.messaging.known import Starts
+    from quorate.hosts.agents.messaging.proxy_types import Starts
     from quorate.hosts.agents.runs.journal import Journal
 
 CALL_S: Final = 5.0

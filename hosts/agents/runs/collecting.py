@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.machine import commands, results
-from quorate.core.machine.effects import OPEN_RUNS
+from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs.rows import (
     MAIL,
     OVER,
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from quorate.core.machine.commands import Command
     from quorate.core.machine.machine import Machine
     from quorate.core.machine.records import KvRecord
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 ENDED: Final = "quorate.runs.ended"
 """The index of ended runs: `time of the end*id`."""

@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Timeout
-from quorate.hosts.agents.runs.doing import Job, StepWork
-from quorate.hosts.agents.runs.references import reference
+from quorate.hosts.agents.runs.function_refs import reference
 from quorate.hosts.agents.runs.rows import WARNING, StepRow, kind_of
+from quorate.hosts.agents.runs.step_runner import Job, StepWork
 from quorate.hosts.agents.runs.timeline import Active
-from quorate.hosts.agents.runs.waiting import Wait, Waits
+from quorate.hosts.agents.runs.waits import Wait, Waits
+from quorate.hosts.model.call_user_code import failed
 from quorate.hosts.model.envelope import error_parts
-from quorate.hosts.model.functions import failed
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

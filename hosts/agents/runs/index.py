@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded
-from quorate.core.machine.effects import OPEN_RUNS
 from quorate.core.machine.watches import changed_keys
+from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs.rows import (
     OVER,
     RUNS,

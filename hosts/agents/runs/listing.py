@@ -11,8 +11,8 @@ from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from quorate.core.errors import LimitExceeded, NotFound, UsageError
-from quorate.core.fitting import check_text
-from quorate.core.pages import Budget, Page
+from quorate.core.pagination import Budget, Page
+from quorate.core.value_checks import check_text
 from quorate.hosts.agents.runs.child_links import described_children
 from quorate.hosts.agents.runs.index import (
     END_MS,

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import AgentNotFound
 from quorate.core.machine import commands
-from quorate.core.machine.effects import OPEN_RUNS
+from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs.child_links import cancellation, open_children
 from quorate.hosts.agents.runs.collecting import RunCleanup, closing
 from quorate.hosts.agents.runs.rows import OVER, RUNS, agent_and_id, read_run, stamped
@@ -23,7 +23,7 @@ from quorate.hosts.model.envelope import error_parts
 if TYPE_CHECKING:
     from quorate.core.machine.records import KvRecord
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 NOBODY_S: Final = 30.0
 """A run fails if its agent has not existed for this long."""

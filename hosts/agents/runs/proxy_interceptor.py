@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To
-from quorate.hosts.agents.messaging.known import KNOWN, Args, Known, Named, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Known, Named, taken_out
 from quorate.hosts.agents.runs.call_scopes import (
     BodyScope,
     StepScope,
@@ -25,8 +25,8 @@ from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
 from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.model.stored import check_id
 from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.validation import check_id
 
 if TYPE_CHECKING:
     from quorate.hosts.model.classes import Method

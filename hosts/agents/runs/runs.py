@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, RunStarted, UsageError
-from quorate.core.group.once import Change
-from quorate.core.group.rows import check_number
+from quorate.core.group.coordination_rows import check_number
+from quorate.core.group.idempotency import Change
 from quorate.core.machine import commands, results
-from quorate.core.pages import LocalPages, Page, Pages, paged
+from quorate.core.pagination import LocalPages, Page, Pages, paged
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild
-from quorate.hosts.agents.messaging.known import KNOWN, Known, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known, taken_out
 from quorate.hosts.agents.runs import collecting
 from quorate.hosts.agents.runs.keys import check_key
 from quorate.hosts.agents.runs.listing import Listing, Order, Query
@@ -34,13 +34,13 @@ from quorate.hosts.agents.runs.sliced_pages import SlicedPages, read_in_slices
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.model.stored import check_id, check_size
+from quorate.hosts.model.validation import check_id, check_size
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.runs.index import RunIndex
-    from quorate.hosts.agents.runs.runs_here import RunsHere
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.agents.runs.local_runs import RunsHere
+    from quorate.hosts.model.context import AgentWorld
 
 R = TypeVar("R")
 PAGE_ROWS_MAX = 100_000

@@ -19,20 +19,20 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, NotFound, Refused, Timeout, UsageError
 from quorate.core.machine import commands, results
-from quorate.core.machine.effects import OPEN_RUNS
+from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs import keys
 from quorate.hosts.agents.runs import schedule_times as times
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, opening, read_run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow
 from quorate.hosts.model.leader_task import LeaderTask
-from quorate.hosts.model.stored import check_id
+from quorate.hosts.model.validation import check_id
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
     from quorate.core.machine.machine import Machine
     from quorate.core.machine.records import KvRecord
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 SCHEDULES: Final = "quorate.schedules"
 DUE: Final = "quorate.schedules.due"

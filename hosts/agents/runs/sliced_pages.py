@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Generator
 from typing import TypeVar
 
-from quorate.core.pages import LocalPages, Page
+from quorate.core.pagination import LocalPages, Page
 
 T = TypeVar("T")
 Slices = Generator[None, None, Page[T]]

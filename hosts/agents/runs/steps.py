@@ -26,7 +26,7 @@ from quorate.core.errors import UsageError
 from quorate.core.retry import Retry, retry_of
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.runs.pieces import EventChannel
+    from quorate.hosts.agents.runs.output import EventChannel
 
 R = TypeVar("R")
 T = TypeVar("T")

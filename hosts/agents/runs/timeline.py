@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.errors import QuorateError, UsageError
-from quorate.core.machine.effects import OPEN_RUNS
 from quorate.core.machine.large_values import is_reference
+from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs.child_links import link_of
-from quorate.hosts.agents.runs.following import find_run
 from quorate.hosts.agents.runs.rows import (
     FAILED,
     FOREVER_MS,
@@ -34,8 +33,9 @@ from quorate.hosts.agents.runs.rows import (
     type_of,
     wait_of,
 )
+from quorate.hosts.agents.runs.watch import find_run
 from quorate.hosts.model.envelope import decode_call, shortened_trace
-from quorate.hosts.model.stored import describe_large
+from quorate.hosts.model.validation import describe_large
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeVar, Unpack, overload
 
+from quorate.consistency.cache.cached import Cache
+from quorate.consistency.cache.views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
-from quorate.consistency.layers.cached import Cache
-from quorate.consistency.layers.views import Layer, persistent, shared
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import StartFrom, starts_from_newest
@@ -17,12 +17,13 @@ from quorate.consistency.store.typed_keys import TypedKeys
 from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
-from quorate.core.pages import Pages, paged
+from quorate.core.pagination import Pages, paged
+from quorate.hosts.agents.state.backup_barrier import Pause
 from quorate.hosts.agents.state.buffer import TurnBuffer
-from quorate.hosts.agents.state.caching import AgentCache
+from quorate.hosts.agents.state.cache import AgentCache
 from quorate.hosts.agents.state.commit import Committer
+from quorate.hosts.agents.state.event_logs import AgentLogs, Turns
 from quorate.hosts.agents.state.listing import StateListing
-from quorate.hosts.agents.state.logs import AgentLogs, Turns
 from quorate.hosts.agents.state.memory import AgentMemory, Undo
 from quorate.hosts.agents.state.options import (
     ReadOptions,
@@ -31,12 +32,11 @@ from quorate.hosts.agents.state.options import (
     asked,
     read_level,
 )
-from quorate.hosts.agents.state.pause import Pause
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reading import StateReads, decoded
 from quorate.hosts.agents.state.receipts import TurnReceipt
-from quorate.hosts.agents.state.settling import Settling
 from quorate.hosts.agents.state.shared import token_of
+from quorate.hosts.agents.state.unknown_commits import Settling
 from quorate.hosts.model.turn import current_turn
 
 T = TypeVar("T")

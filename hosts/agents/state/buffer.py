@@ -12,9 +12,9 @@ from typing import Any, Final, NoReturn
 from quorate.consistency.replica.states import CrdtState
 from quorate.consistency.store.session import Session
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
-from quorate.core.machine.effects import TOLD
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
+from quorate.core.machine.write_batch import TOLD
 from quorate.hosts.agents.state.drafts import Dots, Draft, charge_bytes
 from quorate.hosts.agents.state.options import LEVELS, Requested
 from quorate.hosts.agents.state.receipts import TurnReceipt

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
-from quorate.core.group.requests import Reply
+from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.core.retry import backoff_s
@@ -21,7 +21,7 @@ from quorate.hosts.agents.state.keys import NAMESPACE, STORE, life_of
 from quorate.hosts.agents.state.shared import SharedState
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 CLEAN: Final = "agent.clean"
 WAITING_SCOPES_MAX: Final = 100_000

@@ -10,8 +10,9 @@ A commit has these stages, in this order:
 - Wait for the disks.
 
 Invariants: if the strong part is refused, nothing is applied locally. If its outcome is unknown,
-nothing is applied locally until it is known (see `settling.py`). If it committed, it includes the
-local part (`~redo`), which is applied before the next turn on whichever host runs that turn.
+nothing is applied locally until it is known (see `unknown_commits.py`). If it committed, it
+includes the local part (`~redo`), which is applied before the next turn on whichever host runs that
+turn.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
+from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import GROUP
-from quorate.consistency.replica.writing import Update
 from quorate.consistency.store.first_update import wait_for_actor
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import (
@@ -34,22 +35,22 @@ from quorate.core.errors import (
     Timeout,
     Unavailable,
 )
-from quorate.core.group.bindings import Committed
-from quorate.core.machine.effects import TOLD
-from quorate.hosts.agents.state import applying, counting, deleted_values
-from quorate.hosts.agents.state.applying import LocalPart
+from quorate.core.group.agent_commands import Committed
+from quorate.core.machine.write_batch import TOLD
+from quorate.hosts.agents.state import apply, deleted_values, quota
+from quorate.hosts.agents.state.apply import LocalPart
+from quorate.hosts.agents.state.backup_barrier import Pause
 from quorate.hosts.agents.state.buffer import Row, TurnBuffer
+from quorate.hosts.agents.state.deduplication import Once, Request, Requests
 from quorate.hosts.agents.state.drafts import Dots
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.local_commit import apply_quickly
-from quorate.hosts.agents.state.marks import REDO_ENTRIES_MAX
-from quorate.hosts.agents.state.pause import Pause
+from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
 from quorate.hosts.agents.state.progress import Mark, Progress, Write
 from quorate.hosts.agents.state.reading import out_of_reach
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.redo import plan_redo
-from quorate.hosts.agents.state.requests import Once, Request, Requests
-from quorate.hosts.agents.state.settling import Settling
+from quorate.hosts.agents.state.unknown_commits import Settling
 from quorate.hosts.model.message import Message
 
 STEPS: Final = ("asked", "strong", "local", "held")
@@ -135,7 +136,7 @@ class Committer:
                 return self._filled(buffer, None, update, plane.me)
         if not has_local and not is_strong:
             return self._filled(buffer, None, None, plane.me)
-        used = await counting.look(progress, buffer)
+        used = await quota.look(progress, buffer)
         if buffer.sessions:
             await self._catch_up(buffer, until)
         if has_local:
@@ -157,14 +158,14 @@ class Committer:
         return self._filled(buffer, committed, update, replicas)
 
     async def _written(
-        self, buffer: TurnBuffer, used: counting.Used, marks: Sequence[Mark], until: float
+        self, buffer: TurnBuffer, used: quota.Used, marks: Sequence[Mark], until: float
     ) -> tuple[Committed | None, Update | None]:
         """Write the strong part and then the local part. Either may be empty."""
         progress, is_strong = self._progress, bool(buffer.strong or marks or buffer.rows)
         local = committed = update = None
         if buffer.has_local:
             mark = progress.next_mark(used.local)
-            local = applying.local_part(self._core, buffer, mark, again=is_strong)
+            local = apply.local_part(self._core, buffer, mark, again=is_strong)
         if is_strong:
             self.on_step("asked")
             committed = await self._strongly(buffer, local, marks, until)
@@ -280,7 +281,7 @@ class Committer:
             progress.redo_due = True
             return None
         try:
-            applying.check(self._core, local)
+            apply.check(self._core, local)
         except QuorateError:
             if committed is None:
                 raise

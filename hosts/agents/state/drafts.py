@@ -20,7 +20,7 @@ from quorate.consistency.crdt.sets import OrSet, TwoPhaseSet
 from quorate.consistency.replica.states import CrdtState
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded
-from quorate.hosts.agents.state.marks import DOTS_MAX
+from quorate.hosts.agents.state.markers import DOTS_MAX
 
 BY_STATE: Final = frozenset(("sequence", "or_map"))
 """The CRDT types whose operations may fail, or have another effect, on a different state."""

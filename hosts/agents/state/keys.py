@@ -12,15 +12,15 @@ from typing import Final
 
 from quorate.consistency.replica.definitions import KEY_BYTES_MAX
 from quorate.core.errors import UsageError
-from quorate.core.machine.effects import STORE_PREFIX
+from quorate.core.machine.write_batch import STORE_PREFIX
 
 STORE: Final = "quorate.agents"
 """The store of all agents. Its name begins with `ring.placement.TOGETHER`."""
 NAMESPACE: Final = STORE_PREFIX + STORE
 TURN: Final = "~turn."
-"""The prefix of the turn markers, one for each epoch that wrote locally: see `marks.py`."""
+"""The prefix of the turn markers, one for each epoch that wrote locally: see `markers.py`."""
 REDO: Final = "~redo"
-"""The strong record of local updates that must not be lost: see `marks.py`."""
+"""The strong record of local updates that must not be lost: see `markers.py`."""
 HIDDEN: Final = "~"
 COUNT_AGAIN_S: Final = 1.0
 SIZES_KEPT: Final = 4096

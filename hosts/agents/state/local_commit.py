@@ -6,8 +6,8 @@ nothing, and the caller takes the general path.
 
 from __future__ import annotations
 
+from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import RegisterState
-from quorate.consistency.replica.writing import Update
 from quorate.hosts.agents.state import deleted_values
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.drafts import BY_STATE

@@ -7,7 +7,7 @@ from typing import Final
 from quorate.core import codec
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
-from quorate.core.machine.stamped import read_stamped
+from quorate.core.machine.timestamped_records import read_stamped
 from quorate.hosts.agents.state.keys import NAMESPACE, Keys, scope_of
 from quorate.hosts.model.crashes import CRASHES, key_of
 from quorate.hosts.model.failed_starts import is_supervised_start

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from quorate.consistency.replica.states import RegisterEntry
 from quorate.consistency.store.context import StoreContext
 from quorate.hosts.agents.state.keys import STORE, TURN
-from quorate.hosts.agents.state.marks import NO_TURN, TurnMark, turn_mark
+from quorate.hosts.agents.state.markers import NO_TURN, TurnMark, turn_mark
 
 EPOCHS_MAX: Final = 512
 """The maximum number of markers to read. There are few, because new epochs delete old ones."""

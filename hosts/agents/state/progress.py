@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from quorate.consistency.replica.writing import Update
+from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.tokens import Past
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine.agent_commands import Mark, Write
-from quorate.hosts.agents.state import applying
-from quorate.hosts.agents.state.applying import LocalPart
+from quorate.hosts.agents.state import apply
+from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.keys import Keys, Usage
-from quorate.hosts.agents.state.marks import (
+from quorate.hosts.agents.state.markers import (
     NO_TURN,
     Redo,
     TurnMark,
@@ -24,7 +24,7 @@ from quorate.hosts.agents.state.marks import (
     decode_redo,
     first_dot,
 )
-from quorate.hosts.model.holder import Holder
+from quorate.hosts.model.activation_protocol import Holder
 
 __all__ = ["Bindings", "Fetch", "Mark", "Progress", "Write"]
 
@@ -202,7 +202,7 @@ class Progress:
         """Apply a turn's local part. Call `applying.check` first, without yielding in between."""
         self.is_writing = True
         try:
-            update = applying.apply(self.core, part, self.keys.turn(part.mark.epoch), deps)
+            update = apply.apply(self.core, part, self.keys.turn(part.mark.epoch), deps)
             self.applied(part.mark, update)
         finally:
             self.is_writing = False

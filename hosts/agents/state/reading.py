@@ -17,15 +17,15 @@ from quorate.consistency.store.reads import Reads, Seen
 from quorate.consistency.store.receipts import Version
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.views import REGISTER, View, strong_view
-from quorate.consistency.strong import StrongRecord
+from quorate.consistency.strong_plane import StrongRecord
 from quorate.core import codec
 from quorate.core.errors import Unavailable, WrongType
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
-from quorate.hosts.agents.state.settling import Settling
-from quorate.hosts.model.stored import loaded
+from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.model.validation import loaded
 
 out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
 """Error -> the agent whose state was unreachable. Such an error is not the method's fault."""

@@ -19,10 +19,10 @@ from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.states import RegisterEntry
 from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, QuorateError
-from quorate.core.group.requests import Reply
+from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.state.keys import STORE, TURN
-from quorate.hosts.agents.state.marks import TurnMark, turn_mark
+from quorate.hosts.agents.state.markers import TurnMark, turn_mark
 from quorate.hosts.agents.state.position import Found, entry_at, find_last, find_own
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.remote import Having
@@ -30,7 +30,7 @@ from quorate.hosts.agents.state.reports import RecoveryReport
 from quorate.hosts.agents.state.shared import SharedState
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 GATHER: Final = "agent.gather"
 BARRIER_S: Final = 1.0

@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded
 from quorate.core.machine.commands import REDO_FLOORS_VERSION
-from quorate.hosts.agents.state.applying import LocalPart, as_redo
-from quorate.hosts.agents.state.marks import (
+from quorate.hosts.agents.state.apply import LocalPart, as_redo
+from quorate.hosts.agents.state.markers import (
     REDO_BYTES_MAX,
     REDO_CLOSED_BYTES_MAX,
     REDO_ENTRIES_MAX,

@@ -26,11 +26,11 @@ from quorate.consistency.store.context import StoreContext
 from quorate.consistency.versions.context import CausalContext
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, QuorateError, Timeout
-from quorate.core.group.requests import Reply
+from quorate.core.group.rpc import Reply
 from quorate.hosts.agents.state.keys import STORE
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 RECOVER: Final = "agent.recover"
 SCOPES_MAX: Final = 64

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from quorate.consistency.layers.cached import Cache
+from quorate.consistency.cache.cached import Cache
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.store import Parts
@@ -17,7 +17,7 @@ from quorate.hosts.agents.state.keys import STORE
 from quorate.hosts.agents.state.progress import Progress
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 REPLICAS_HOSTS: Final = 3
 

@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.state.agent_state import AgentState
+from quorate.hosts.agents.state.backup_barrier import Pause
 from quorate.hosts.agents.state.cleanup import Cleanup
 from quorate.hosts.agents.state.keys import STORE, Keys, scope_of
-from quorate.hosts.agents.state.pause import Pause
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery import Recovery
 from quorate.hosts.agents.state.reports import RecoveryReport
-from quorate.hosts.agents.state.settling import Settling
 from quorate.hosts.agents.state.shared import SharedState
 from quorate.hosts.agents.state.sweeping import Sweeping
-from quorate.hosts.model.holder import Holder
+from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.model.activation_protocol import Holder
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 LEFT_AGENTS_MAX: Final = 100_000
 OPEN_S: Final = 5.0

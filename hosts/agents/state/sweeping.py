@@ -13,12 +13,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from quorate.consistency.ring.placement import PARTITIONS
+from quorate.hosts.agents.state.deduplication import forget_old
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, life_of
-from quorate.hosts.agents.state.requests import forget_old
 from quorate.hosts.agents.state.shared import SharedState
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.environment import AgentWorld
+    from quorate.hosts.model.context import AgentWorld
 
 SWEEP_S: Final = 600.0
 PAGE_AGENTS: Final = 512

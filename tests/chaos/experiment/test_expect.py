@@ -11,7 +11,7 @@ import pytest
 
 from quorate.chaos.experiment.expect import evaluate
 from quorate.chaos.experiment.model import Experiment, Operation
-from quorate.chaos.experiment.statements import parse_expectation
+from quorate.chaos.experiment.parse_expectations import parse_expectation
 from quorate.chaos.report.recorded import recorded
 from quorate.consistency.check.verdict import Anomaly, Verdict
 

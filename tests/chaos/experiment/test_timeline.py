@@ -12,7 +12,7 @@ import pytest
 
 from quorate.chaos.experiment.model import Action
 from quorate.chaos.experiment.timeline import Timeline, resolve
-from quorate.chaos.live.lab.links import OPEN, Condition, Pair
+from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.virtual.cluster import run
 

@@ -14,7 +14,7 @@ import pytest
 
 from quorate.chaos.experiment.model import Action, Expectation, Experiment, Operation
 from quorate.chaos.experiment.virtual import run_virtual
-from quorate.chaos.live.running.options import RunResult
+from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.report.recorded import read_folder
 
 NAMES = ("east", "west", "north", "south", "centre")

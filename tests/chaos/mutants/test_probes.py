@@ -8,12 +8,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from quorate.chaos.control.register import ControlRegister
-from quorate.chaos.live.lab.client import Client
+from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.mutants.find import first_seen, is_known
 from quorate.chaos.mutants.mutant import Live
 from quorate.chaos.mutants.probes import check_counting, check_holding
 from quorate.consistency.check.history import Event, pair
-from quorate.consistency.check.lines import dump
+from quorate.consistency.check.jsonl import dump
 from quorate.consistency.check.verdict import Anomaly
 
 

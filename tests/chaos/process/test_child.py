@@ -19,7 +19,7 @@ from quorate.chaos.process.child import Child, python_command
 from quorate.chaos.process.environment import child_environment
 from quorate.chaos.process.errors import ChildFailed
 
-MODULE = "tests.chaos.live.lab.small_worker"
+MODULE = "tests.chaos.live.cluster.small_worker"
 SETTINGS: dict[str, Any] = {"host": {"host_id": "a"}}
 Lines = list[dict[str, Any]]
 

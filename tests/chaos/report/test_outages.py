@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.chaos.live.running.ending import conclude
-from quorate.chaos.live.running.folder import RunFolder
-from quorate.chaos.live.running.options import RunOptions, RunResult
+from quorate.chaos.live.runner.folder import RunFolder
+from quorate.chaos.live.runner.options import RunOptions, RunResult
+from quorate.chaos.live.runner.output_files import conclude
 from quorate.chaos.report.outages import headline, outages
 from quorate.consistency.check.history import Event, merge, pair
 from tests.chaos.report.tell import parse

@@ -16,7 +16,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from quorate.consistency.check import lines, models
+from quorate.consistency.check import jsonl, models
 from quorate.consistency.check.history import Event, pair
 
 ZERO_NS = 5_123_456_789_000
@@ -67,7 +67,7 @@ class Run:
         """`run.json`, `history.jsonl` and `faults.jsonl`."""
         return (
             json.dumps(self.run),
-            [lines.dump(event) for event in self.events],
+            [jsonl.dump(event) for event in self.events],
             [json.dumps(fault) + "\n" for fault in self.faults],
         )
 

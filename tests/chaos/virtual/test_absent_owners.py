@@ -9,9 +9,9 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.replica import StoreReplica
-from quorate.consistency.ring.absent import Absent
-from quorate.consistency.ring.maintenance import Maintenance
-from quorate.consistency.ring.mover import Mover
+from quorate.consistency.ring.missing_shards import Absent
+from quorate.consistency.ring.rebalancer import Mover
+from quorate.consistency.ring.repair_schedule import Maintenance
 from tests.chaos.virtual.owners import KEYS, block, collect_tombstones, increment, stall_replication
 from tests.consistency.store.sides import key_owned, rejoin, running
 from tests.scenarios import FAST, run_scenario

@@ -4,7 +4,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.store.losses import Losses
+from quorate.consistency.store.lost_keys import Losses
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 

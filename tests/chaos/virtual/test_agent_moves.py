@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from quorate.chaos.mutants.agents import IN_DOUBT
-from quorate.chaos.virtual.agents.inside import mover_of
+from quorate.chaos.virtual.agents.internals import mover_of
 from quorate.chaos.virtual.agents.programs import agents_of
 from quorate.chaos.virtual.agents.record import AgentCall
 from quorate.chaos.virtual.agents.subject import AgentsSubject

@@ -11,7 +11,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core.group import history
+from quorate.core.group import history_reader
 from quorate.core.machine import events
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
@@ -56,7 +56,7 @@ def test_an_iteration_delivers_a_bounded_slice(
     open_watch: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run(check_slices(open_watch))
-    monkeypatch.setattr(history, "SLICE_EVENTS", 10**9)
+    monkeypatch.setattr(history_reader, "SLICE_EVENTS", 10**9)
     with pytest.raises(AssertionError, match="too much in one iteration"):
         run(check_slices(open_watch))
 
@@ -81,18 +81,18 @@ async def check_sharing(monkeypatch: pytest.MonkeyPatch) -> None:
             )
         for n, own in enumerate(found):
             assert [event.value for event in own] == [*range(n + 50 * (n % 7), 5000, 50)]
-        assert len(decoded) <= 5000 + 50 * history.PAGE_EVENTS, "pages are not shared"
+        assert len(decoded) <= 5000 + 50 * history_reader.PAGE_EVENTS, "pages are not shared"
 
 
 def test_watches_share_decoded_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     run(check_sharing(monkeypatch))
-    monkeypatch.setattr(history, "insort", lambda *args, key: None)
+    monkeypatch.setattr(history_reader, "insort", lambda *args, key: None)
     with pytest.raises(AssertionError, match="not shared"):
         run(check_sharing(monkeypatch))
 
 
 def test_shared_pages_are_bounded_and_hide_no_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(history, "SHARED_BYTES_MAX", 300_000)
+    monkeypatch.setattr(history_reader, "SHARED_BYTES_MAX", 300_000)
 
     async def scenario() -> None:
         async with VirtualCluster.local(1) as cluster:
@@ -111,8 +111,8 @@ def test_shared_pages_are_bounded_and_hide_no_compaction(monkeypatch: pytest.Mon
 def test_cancelled_turns_lose_nothing_and_errors_reach_their_reader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(history, "SLICE_EVENTS", 1)
-    monkeypatch.setattr(history, "PAGE_EVENTS", 3)
+    monkeypatch.setattr(history_reader, "SLICE_EVENTS", 1)
+    monkeypatch.setattr(history_reader, "PAGE_EVENTS", 3)
     rng = random.Random(1)
 
     async def impatient(watch: Any) -> list[int]:
@@ -144,6 +144,6 @@ def test_a_page_finds_exactly_the_keys_under_a_prefix() -> None:
     rng = random.Random(2)
     keys = ["".join(rng.choices("a/\U0010ffff", k=rng.randrange(4))) for _ in range(200)]
     found = [Event(at, "kv.put", "", key, b"", 1, 0, b"") for at, key in enumerate(keys)]
-    page = history.EventPage(0, found, len(found))
+    page = history_reader.EventPage(0, found, len(found))
     for prefix in {*keys, "b"}:
         assert page.under(prefix) == [event for event in found if event.key.startswith(prefix)]

@@ -8,7 +8,7 @@ import re
 import pytest
 
 from quorate.chaos.cli.main import main
-from quorate.chaos.virtual.reduce import kind_of
+from quorate.chaos.virtual.shrink import kind_of
 
 GREETINGS, TOUCHY = "tests.chaos.virtual.own:Greetings", "tests.chaos.virtual.own:Touchy"
 

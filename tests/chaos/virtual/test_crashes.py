@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.activation import crashes
 from quorate.hosts.agents.activation.crashes import Guard
 from quorate.hosts.agents.activation.isolation import Isolation

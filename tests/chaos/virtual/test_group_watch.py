@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, cast
 
 from quorate.chaos.virtual.group.history import History, Op
-from quorate.chaos.virtual.group.watch import MESSAGES_PER_S_MAX, Watch
+from quorate.chaos.virtual.group.invariants import MESSAGES_PER_S_MAX, Watch
 from quorate.chaos.virtual.time import EventQueue, Life
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.raft.journal import Journal

@@ -8,7 +8,7 @@ from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.features import JobsSubject
 from quorate.chaos.virtual.run import Run
-from quorate.hosts.queues.feed import Feed
+from quorate.hosts.queues.fetcher import Feed
 from quorate.hosts.queues.workers import Workers
 
 MUTANTS = virtual_mutants("jobs")

@@ -14,7 +14,7 @@ from quorate.chaos.virtual.liveness.configuration import Conditions, draw_option
 from quorate.chaos.virtual.seeds import Task
 from quorate.core.errors import UsageError
 from quorate.core.group.lease_keeper import LeaseKeeper
-from quorate.core.group.requests import KEEPALIVE, Requests
+from quorate.core.group.rpc import KEEPALIVE, Requests
 from quorate.core.wire.relay import Relay
 
 TASK = Task(("liveness",))

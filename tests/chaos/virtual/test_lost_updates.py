@@ -3,8 +3,8 @@
 import pytest
 
 from quorate.chaos.virtual import backups
-from quorate.consistency.replica.knowledge import Knowledge
-from quorate.consistency.ring.maintenance import Maintenance
+from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.ring.repair_schedule import Maintenance
 from quorate.core.errors import SessionLost, Unavailable
 from quorate.hosts.backup.handler import BackupHandler
 from tests.chaos.virtual.rollbacks import Hosts

@@ -11,7 +11,7 @@ from quorate import MembershipRefused, QuorateError, Unavailable
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.raft.elections import ElectionRules
 from quorate.core.raft.membership import MembershipRules
-from quorate.hosts import runtime
+from quorate.hosts.runtime import runtime
 from tests.chaos.virtual.test_request_ids import run
 from tests.core.raft.contracts.ours import OurWorld
 

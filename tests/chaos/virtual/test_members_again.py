@@ -9,7 +9,7 @@ import pytest
 from quorate import MembershipRefused, NotFound
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.versions import COMMANDS, CommandVersions
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.runtime.runtime import Runtime
 from tests.chaos.virtual.test_request_ids import FAST, run
 
 

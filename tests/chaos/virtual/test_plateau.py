@@ -14,9 +14,9 @@ import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.endurance import short_histories
-from quorate.consistency.ring import maintenance
+from quorate.consistency.ring import repair_schedule
 from quorate.hosts.admin.metrics import exposition
-from quorate.hosts.topics.groups import Share
+from quorate.hosts.topics.consumer_groups import Share
 from tests import churn
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
@@ -26,8 +26,8 @@ QUIET_S = 200
 """After each round, every retention period passes."""
 TIMERS = {"heartbeat_s": 1.0, "election_min_s": 4.0, "election_max_s": 8.0, "timeout_s": 30.0}
 SHORTENED = {
-    "core.group.request_keeper.KEPT_S": 30.0,
-    "hosts.topics.deleting.REMEMBERED_MS": 30_000,
+    "core.group.request_id_expiry.KEPT_S": 30.0,
+    "hosts.topics.deletion.REMEMBERED_MS": 30_000,
     "hosts.topics.retention.LOOK_MAX_S": 30.0,
     "hosts.agents.api.agents.PROXIES_KEPT": 2,
     "hosts.agents.directory.directory.ENDED_RECORDS_MAX": 2,
@@ -96,7 +96,7 @@ def _short_retention(monkeypatch):
         for name, value in SHORTENED.items():
             patch.setattr(f"quorate.{name}", value)
         # Only the recent anti-entropy reports have a length.
-        patch.setattr(maintenance, "deque", lambda maxlen=None: deque(maxlen=maxlen and 2))
+        patch.setattr(repair_schedule, "deque", lambda maxlen=None: deque(maxlen=maxlen and 2))
         yield
 
 
@@ -115,5 +115,5 @@ def test_injected_leaks_are_found(monkeypatch):
 
     monkeypatch.setattr(Share, "_retire", lambda self: None)
     found = leaks(run(churn_in_rounds([churn.topics, leak], 4, 1)))
-    share = "objects of quorate.hosts.topics.groups.Share"
+    share = "objects of quorate.hosts.topics.consumer_groups.Share"
     assert {share, "rows of kv", "bytes of kv", "tasks", "metric series"} <= found.keys()

@@ -18,12 +18,12 @@ from quorate import NotCommitted, OutcomeUnknown, QuorateError, Refused, Unavail
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.store import request_ids
 from quorate.consistency.store.request_ids import RequestIds
-from quorate.core.group import request_keeper
-from quorate.core.group.once import key_of
+from quorate.core.group import request_id_expiry
+from quorate.core.group.idempotency import key_of
 from quorate.core.group.txn import Then, get, put
 from quorate.core.group.versions import COMMANDS
 from quorate.core.machine.commands import RELEASED_VERSION
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.runtime.runtime import Runtime
 
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 
@@ -128,8 +128,8 @@ def test_no_host_that_would_stop_at_an_id_is_sent_one(monkeypatch: pytest.Monkey
 
 
 def test_an_id_is_known_for_an_hour_and_no_longer_than_two(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(request_keeper, "LOOK_S", 0.5)
-    monkeypatch.setattr(request_keeper, "KEPT_S", 5.0)
+    monkeypatch.setattr(request_id_expiry, "LOOK_S", 0.5)
+    monkeypatch.setattr(request_id_expiry, "KEPT_S", 5.0)
     cluster = VirtualCluster(1, dict(FAST), seed=3)
 
     async def scenario() -> None:

@@ -3,8 +3,8 @@
 import asyncio
 
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.raft import transfer
-from quorate.core.raft.transfer import SnapshotSender
+from quorate.core.raft import snapshot_transfer
+from quorate.core.raft.snapshot_transfer import SnapshotSender
 from tests.scenarios import run_scenario
 
 
@@ -45,7 +45,7 @@ def test_injected_endless_transfer_stops_log_compaction(monkeypatch):
 
 
 def test_an_unused_snapshot_is_deleted(monkeypatch):
-    monkeypatch.setattr(transfer, "UNUSED_MAX_S", 10.0)
+    monkeypatch.setattr(snapshot_transfer, "UNUSED_MAX_S", 10.0)
 
     async def scenario():
         async with VirtualCluster.local(1) as cluster:

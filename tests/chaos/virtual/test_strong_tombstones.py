@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.replica.knowledge import Report
+from quorate.consistency.replica.progress import Report
 from quorate.consistency.store import tombstones
 from quorate.consistency.store.tombstones import TombstoneCollector
 from tests.chaos.virtual.owners import block

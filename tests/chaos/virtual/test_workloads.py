@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from quorate.chaos.cli.main import main
-from quorate.chaos.live.lab.client import here
+from quorate.chaos.live.cluster.client import here
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Run
 from quorate.chaos.virtual.workload import WorkloadSubject, subject_for

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import quorate
-from quorate.core.attempts import RETRY_AFTER_MIN_S, after_failure
 from quorate.core.retry import Retry, backoff_s
+from quorate.core.retry_policy import RETRY_AFTER_MIN_S, after_failure
 from quorate.hosts.agents.reminders.retries import stored_retry
 from quorate.hosts.model.durable_message import retry_fields
 

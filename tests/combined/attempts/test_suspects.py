@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from quorate.core.group.suspects import APART_FIRST_S, Suspects
+from quorate.core.group.crash_isolation import APART_FIRST_S, Suspects
 from tests.scenarios import run_scenario
 
 

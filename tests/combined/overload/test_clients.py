@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from quorate.chaos.virtual.cluster import run
-from quorate.hosts.admin.clients.handler import CallHandler
+from quorate.hosts.admin.rpc.connection import CallHandler
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.model.envelope import encode_call

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.hosts.agents.activation.pace import TurnGate
+from quorate.hosts.agents.activation.yielding import TurnGate
 from tests.combined.overload.load import at_once, cluster_of, counted, offer, outcome, slowest_s
 
 TURN_S = 0.012

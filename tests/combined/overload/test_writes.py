@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import run
 from quorate.core.group import backlog, proposer
-from quorate.core.group.window import SendWindow
+from quorate.core.group.send_window import SendWindow
 from quorate.core.wire import pacer
 from quorate.hosts.stalls import leader_check
 from tests.combined.overload.load import (

@@ -7,7 +7,7 @@ import pytest
 import quorate
 from quorate.core.group.cluster_time import ClusterTime
 from quorate.core.group.group import Group
-from quorate.hosts.agents.runs import collecting, waiting
+from quorate.hosts.agents.runs import collecting, waits
 from quorate.hosts.agents.runs.rows import RUNS, STEPS
 from tests.combined.timers.hosts import DAY_S, FAULTS, SkewedCluster
 from tests.hosts.agents.runs.hosts import pause
@@ -187,7 +187,7 @@ async def sleep_from_a_lagging_time(seconds):
 @pytest.mark.parametrize("seconds", [3, 100], ids=["in memory", "unloaded"])
 def test_a_sleep_is_not_shortened_by_a_late_report_of_the_time(seconds, monkeypatch):
     run_scenario(sleep_from_a_lagging_time(seconds))
-    monkeypatch.setattr(waiting, "REPORT_DELAY_MS", 0)
+    monkeypatch.setattr(waits, "REPORT_DELAY_MS", 0)
     with pytest.raises(AssertionError):
         run_scenario(sleep_from_a_lagging_time(seconds))
 

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorate.consistency.check.history import Event, MalformedHistory, Recorder, cut, merge, pair
-from quorate.consistency.check.lines import dump, load, read
+from quorate.consistency.check.jsonl import dump, load, read
 from quorate.consistency.check.models import check
 from quorate.consistency.check.names import MODELS
 from quorate.consistency.check.timeline import timeline
@@ -65,7 +65,7 @@ def test_a_mistake_is_named(name: str, lines: list[str], text: str) -> None:
 
 
 def test_a_line_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorate.consistency.check.lines.LINE_BYTES_MAX", 100)
+    monkeypatch.setattr("quorate.consistency.check.jsonl.LINE_BYTES_MAX", 100)
     with pytest.raises(MalformedHistory, match="bytes, 100 at most"):
         load([line(), line(value="x" * 100)])
 

@@ -12,7 +12,7 @@ from quorate.consistency.crdt import sequences
 from quorate.consistency.crdt.base import Crdt
 from quorate.consistency.crdt.counters import GCounter, PnCounter
 from quorate.consistency.crdt.maps import OrMap
-from quorate.consistency.crdt.places import Place, between
+from quorate.consistency.crdt.positions import Place, between
 from quorate.consistency.crdt.registers import EwFlag, LwwRegister, MvRegister
 from quorate.consistency.crdt.sequences import Sequence
 from quorate.consistency.crdt.sets import GSet, OrSet, TwoPhaseSet

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.consistency.crdt.base import BY_KIND, Crdt
-from quorate.consistency.crdt.portions import START, Place, portion
+from quorate.consistency.crdt.delta_chunks import START, Place, portion
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.codec import dumps, loads
 from quorate.core.errors import UsageError

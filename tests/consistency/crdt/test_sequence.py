@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from quorate.consistency.crdt import decode, new, sequences
 from quorate.consistency.crdt.base import Crdt
 from quorate.consistency.crdt.limits import PATH_LEVELS_MAX
-from quorate.consistency.crdt.places import LEVEL
+from quorate.consistency.crdt.positions import LEVEL
 from quorate.core.codec import dumps, loads
 from quorate.core.errors import LimitExceeded, UsageError
 from tests.consistency.crdt.mutants import scattered

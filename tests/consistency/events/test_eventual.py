@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.events import own as own_module
+from quorate.consistency.events import local_writer as own_module
 from quorate.consistency.events.copies import Copies, Shown
 from quorate.consistency.events.event import STRONG
 from quorate.core.errors import OutcomeUnknown, StorageFull, UsageError

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from quorate.consistency.events import fold_runner as rebuilding_module
 from quorate.consistency.events import folds as folds_module
-from quorate.consistency.events import rebuilding as rebuilding_module
 from quorate.consistency.events.event import STRONG, Event, Keys
 from quorate.consistency.events.folds import (
     SLOTS,

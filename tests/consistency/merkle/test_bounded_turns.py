@@ -8,7 +8,7 @@ from itertools import product
 
 import pytest
 
-from quorate.consistency.merkle import answering, hashing, transfer, tree
+from quorate.consistency.merkle import hashing, responder, transfer, tree
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.consistency.replica.definitions import StoreDef
 from quorate.consistency.replica.key_states import StoreStates
@@ -107,7 +107,7 @@ def unlimited(name, *modules):
     [
         (scan_empty_buckets, "few keys", "a", "scans"),
         (unlimited("STATES_MAX_KEYS", transfer), "many keys", "a", "loads"),
-        (unlimited("SCANNED_BYTES_MAX", transfer, answering), "large values", "ab", "bytes"),
+        (unlimited("SCANNED_BYTES_MAX", transfer, responder), "large values", "ab", "bytes"),
         (unlimited("SETTLED_MAX_KEYS", hashing), "many keys", "b", "settled"),
         (unlimited("HASHED_MAX_PAGES", hashing), "many stores", "b", "hashes"),
     ],

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.merkle.answering import Answering
+from quorate.consistency.merkle.chunks import GoneStep
 from quorate.consistency.merkle.exchange import ExchangeConfig
-from quorate.consistency.merkle.parts import GoneStep
+from quorate.consistency.merkle.responder import Answering
 from quorate.consistency.merkle.transfer import SyncStep
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.core.errors import UsageError

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from quorate.consistency.merkle.exchange import ExchangeConfig
-from quorate.consistency.merkle.session import Report
+from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.replica.definitions import StoreDef
 from quorate.core import codec
 from tests.consistency.merkle.test_real_replicas import Split

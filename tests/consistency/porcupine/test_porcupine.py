@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from quorate.consistency.check.history import Event
-from quorate.consistency.check.lines import dump, load
+from quorate.consistency.check.jsonl import dump, load
 from quorate.consistency.check.models import check
 from tests.consistency.porcupine import building, simulated, systems
 

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.chaos.mutants.stores import applies_one_by_one
 from quorate.consistency.crdt.counters import PnCounter
-from quorate.consistency.replica import writing
+from quorate.consistency.replica import local_writes
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from quorate.consistency.replica.merge import StateMerger
 from quorate.core.errors import WrongType
@@ -63,6 +63,6 @@ def test_random_histories_come_to_the_same(seed: int) -> None:
 
 def test_a_delta_that_is_not_subsumed_must_be_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     expected = general_history(0)
-    monkeypatch.setattr(writing, "_both", lambda earlier, later: earlier)
+    monkeypatch.setattr(local_writes, "_both", lambda earlier, later: earlier)
     with pytest.raises(AssertionError):
         assert history(0) == expected

@@ -5,7 +5,7 @@ folders.
 from __future__ import annotations
 
 from quorate.consistency.replica.freshness import Freshness
-from quorate.consistency.replica.knowledge import Knowledge, Report
+from quorate.consistency.replica.progress import Knowledge, Report
 
 LOST, OWN, NEW = 11, 12, 13
 

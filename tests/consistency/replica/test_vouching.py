@@ -4,7 +4,7 @@ from copy import deepcopy
 
 import pytest
 
-from quorate.consistency.replica.knowledge import Knowledge
+from quorate.consistency.replica.progress import Knowledge
 from quorate.consistency.replica.vouching import Vouching
 from quorate.consistency.ring.placement import Ring
 from tests.consistency.replica.replica_tools import Town

@@ -7,11 +7,11 @@ import random
 import pytest
 
 from quorate.consistency.merkle.exchange import ExchangeConfig
-from quorate.consistency.ring.absent import Absent
-from quorate.consistency.ring.dropping import Dropping
-from quorate.consistency.ring.gaining import Gaining
-from quorate.consistency.ring.mover import MoverConfig
+from quorate.consistency.ring.missing_shards import Absent
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
+from quorate.consistency.ring.rebalancer import MoverConfig
+from quorate.consistency.ring.shard_acquisition import Gaining
+from quorate.consistency.ring.shard_release import Dropping
 from quorate.core.errors import UsageError
 from tests.consistency.ring.world import STORE, Cluster
 

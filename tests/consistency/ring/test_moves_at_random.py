@@ -11,7 +11,7 @@ import random
 
 import pytest
 
-from quorate.consistency.ring.mover import MoverConfig
+from quorate.consistency.ring.rebalancer import MoverConfig
 from tests.consistency.ring.world import STORE, Cluster
 
 SEEDS = range(100 if os.environ.get("QUORATE_SOAK") else 4)

@@ -13,9 +13,9 @@ from typing import Any
 from quorate.chaos.virtual.time import EventQueue, Life
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
 from quorate.consistency.ring.coordinator import CoordinatorConfig, RingCoordinator
-from quorate.consistency.ring.mover import Mover, MoverConfig, MoverHooks
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
 from quorate.consistency.ring.ports import HostReport
+from quorate.consistency.ring.rebalancer import Mover, MoverConfig, MoverHooks
 from tests.consistency.merkle.world import Network, SmallReplica
 
 STORE = "s"

@@ -10,12 +10,12 @@ import pytest
 
 from quorate import Host, UsageError, WrongType
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency import strong as strong_plane
+from quorate.consistency import strong_plane
 from quorate.consistency.store.writes import Writes
-from quorate.consistency.strong import StrongPlane
+from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.group.kv import KV
 from quorate.core.machine.machine import Machine
-from quorate.core.machine.stamped import Stamped
+from quorate.core.machine.timestamped_records import Stamped
 from tests.consistency.store.conftest import until
 from tests.scenarios import FAST, run_scenario
 

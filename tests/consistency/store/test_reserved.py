@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate import UsageError
-from quorate.core.group import namespaces, rows
+from quorate.core.group import coordination_rows, namespaces
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import path
 from tests.consistency.store.sides import running
@@ -30,7 +30,11 @@ async def namespaces_in_use_are_refused():
 
 def test_reserved_namespaces_are_refused_and_similar_names_are_not():
     run_scenario(namespaces_in_use_are_refused())
-    assert namespaces.CALLER_MAINTAINED == (rows.LIMITS, rows.BREAKERS, rows.BARRIERS)
+    assert namespaces.CALLER_MAINTAINED == (
+        coordination_rows.LIMITS,
+        coordination_rows.BREAKERS,
+        coordination_rows.BARRIERS,
+    )
 
 
 def test_a_forgotten_prefix_is_caught(monkeypatch):

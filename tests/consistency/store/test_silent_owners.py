@@ -11,7 +11,7 @@ import pytest
 from quorate import NotCommitted, OutcomeUnknown, StaleReplica
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica.redo_log import STALL_MEMORY_S
-from quorate.consistency.store.silence import FAILURE_MEMORY_S, PING, RECENT_S, Silence
+from quorate.consistency.store.owner_timeouts import FAILURE_MEMORY_S, PING, RECENT_S, Silence
 from tests.consistency.store.test_forwarding import key_not_of, owners, settled
 from tests.scenarios import FAST, run_scenario
 

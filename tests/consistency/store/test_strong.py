@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate import NotCommitted, Refused
-from quorate.consistency.strong import ABSENT, StrongPlane
+from quorate.consistency.strong_plane import ABSENT, StrongPlane
 from quorate.core.machine.results import failed
 from tests.consistency.store.conftest import World
 

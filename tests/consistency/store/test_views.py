@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
-from quorate.consistency.store.merging import MergeFailed
+from quorate.consistency.store.merge_functions import MergeFailed
 from quorate.consistency.store.receipts import Version
 from quorate.consistency.store.views import NOTHING, View, strong_view, view_of
-from quorate.consistency.strong import ABSENT, StrongRecord
+from quorate.consistency.strong_plane import ABSENT, StrongRecord
 
 
 def state(*entries: RegisterEntry) -> RegisterState:

@@ -15,10 +15,10 @@ from typing import Any
 
 from quorate.core import codec
 from quorate.core.clock import SystemClock, fresh_random
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV
-from quorate.core.group.own_loop import OwnLoop
+from quorate.core.group.loop_guard import OwnLoop
 from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.machine import Machine
 

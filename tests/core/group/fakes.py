@@ -13,7 +13,7 @@ from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
 from quorate.core.group.submitter import Submitter
-from quorate.core.raft.refusals import Refusal
+from quorate.core.raft.reject_reasons import Refusal
 
 EXPIRED = "session expired"
 

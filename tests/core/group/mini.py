@@ -20,11 +20,11 @@ from quorate.core.group.kv import KV
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.group.leases import Leases
 from quorate.core.group.locks import Lock
-from quorate.core.group.own_loop import OwnLoop
+from quorate.core.group.loop_guard import OwnLoop
 from quorate.core.group.registry import Registry
 from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.machine import Machine
-from quorate.core.raft.refusals import Refusal
+from quorate.core.raft.reject_reasons import Refusal
 
 HOP_S = 0.001
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from quorate.core.errors import LeaseExpired, OutcomeUnknown, Refused, Unavailable, UsageError
-from quorate.core.group import undoing
+from quorate.core.group import background_release
 from quorate.core.group.claims import Claims
 from quorate.core.group.locks import Lock
 from tests.core.group.mini import HOP_S, MiniGroup, MiniHost
@@ -41,7 +41,7 @@ def test_a_lock_whose_answer_was_lost_is_no_hindrance(
             held = a.machine.lock("l")
             assert held is not None, "it was granted, and nobody knows"
             await mini.pass_time(
-                undoing.TRY_S + undoing.PAUSE_S / 2
+                background_release.TRY_S + background_release.PAUSE_S / 2
             )  # between two attempts to undo it
             mini.heal("b")
             if injected:

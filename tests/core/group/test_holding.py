@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from quorate.core.errors import Compacted, LockLost, Timeout
-from quorate.core.group import lease_hold
+from quorate.core.group import lease_validity
 from quorate.core.group.locks import Lock
 from quorate.core.machine.lease_clock import LeaseClock
 from tests.core.group.mini import MiniGroup, MiniHost
@@ -52,7 +52,7 @@ def test_a_holder_that_counted_from_the_answer_would_be_too_late(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Injected bug for the test above: there is no margin, and a keepalive never expires."""
-    monkeypatch.setattr(lease_hold, "margin_s", lambda ttl_s: -ttl_s)
+    monkeypatch.setattr(lease_validity, "margin_s", lambda ttl_s: -ttl_s)
 
     async def scenario() -> None:
         async with MiniGroup() as mini:

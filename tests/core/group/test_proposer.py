@@ -18,7 +18,7 @@ from quorate.core.errors import (
     Timeout,
 )
 from quorate.core.group.proposer import Proposer
-from quorate.core.raft.refusals import Refusal
+from quorate.core.raft.reject_reasons import Refusal
 from tests.core.group.fakes import Bench
 from tests.core.group.virtual import run_virtual
 

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.core.errors import NoLeader, Stopped, StorageFull, Timeout
 from quorate.core.group.reads import Read, Reads
-from quorate.core.raft.refusals import Refusal
+from quorate.core.raft.reject_reasons import Refusal
 from tests.core.group.fakes import Bench
 from tests.core.group.virtual import run_virtual
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate.bench.guard.count import Steps
-from quorate.core.prefixes import Prefixes
+from quorate.core.prefix_index import Prefixes
 from tests.core.group.mini import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 

@@ -10,9 +10,9 @@ from typing import Any
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.dict_store import DictStore
-from quorate.core.machine.effects import EVENT_FIELDS as FIELDS
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
+from quorate.core.machine.write_batch import EVENT_FIELDS as FIELDS
 
 Tables = dict[str, dict[bytes, bytes]]
 

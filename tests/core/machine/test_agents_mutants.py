@@ -13,11 +13,11 @@ from quorate.core.machine.agent_commit import AgentCommit
 from quorate.core.machine.agent_deaths import AgentDeaths
 from quorate.core.machine.agent_rows import CHILD, HEADER, AgentRows
 from quorate.core.machine.agents import Agents
-from quorate.core.machine.attachments import Attachments
-from quorate.core.machine.effects import Effects
+from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result
+from quorate.core.machine.write_batch import Effects
 from tests.core.machine import agent_promises as promises
 from tests.core.machine.agent_promises import PROMISES
 

@@ -8,11 +8,11 @@ from quorate.core import codec
 from quorate.core.errors import Compacted
 from quorate.core.machine import commands as c
 from quorate.core.machine import events
-from quorate.core.machine.effects import STEPS, TOPICS
 from quorate.core.machine.events import LIMIT_KEY, LIMIT_NAMESPACE, EventLog
 from quorate.core.machine.limits import EVENTS_KEEP_BYTES, EVENTS_ROW_BYTES
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import EVENTS, META
+from quorate.core.machine.write_batch import STEPS, TOPICS
 from tests.core.machine.harness import World, replay
 
 KIB = 1024

@@ -7,7 +7,7 @@ import pytest
 
 from quorate.core.errors import UsageError
 from quorate.core.machine import commands as c
-from quorate.core.machine import kv, limits, results, stamped
+from quorate.core.machine import kv, limits, results, timestamped_records
 from quorate.core.machine.large_values import LargeValues, reference_to, references_in
 from quorate.core.machine.store import KV, LARGE
 from tests.core.machine.harness import World, replay
@@ -142,7 +142,7 @@ REPLACE = LargeValues.replace
         (LargeValues, "replace", lambda self, old, new: REPLACE(self, b"", new)),
         (LargeValues, "replace", lambda self, old, new: REPLACE(self, old, b"")),
         (kv, "has_references", lambda rows: False),
-        (stamped, "has_references", lambda rows: False),
+        (timestamped_records, "has_references", lambda rows: False),
     ],
     ids=["never released", "never held", "batched puts", "batched stamped puts"],
 )

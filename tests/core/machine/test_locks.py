@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from quorate.core.errors import LeaseExpired, LockLost
-from quorate.core.machine import attachments
 from quorate.core.machine import commands as c
+from quorate.core.machine import lease_attachments
 from quorate.core.machine import locks as queues
 from quorate.core.machine.results import (
     LEASE_EXISTS,
@@ -175,7 +175,7 @@ def test_a_lease_given_by_the_machine_does_not_meet_a_chosen_one() -> None:
 def test_how_much_hangs_on_a_lease_and_how_many_wait_is_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(attachments, "LEASE_ATTACHMENTS_MAX", 2)
+    monkeypatch.setattr(lease_attachments, "LEASE_ATTACHMENTS_MAX", 2)
     monkeypatch.setattr(queues, "QUEUE_WAITERS_MAX", 1)
     world = world_with_leases()
     world.run(c.put("a", b"v", ANN), c.put("b", b"v", ANN), c.put("a", b"w", BOB))

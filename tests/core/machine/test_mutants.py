@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorate.core import codec
-from quorate.core.machine import attachments, effects
+from quorate.core.machine import lease_attachments, write_batch
 from quorate.core.machine.events import EventLog
 from quorate.core.machine.line import Line
 from quorate.core.machine.locks import Queues
@@ -105,7 +105,7 @@ class KeepsDeadWaiters(Machine):
             if queue is not None and queue.holder.lease == lease:
                 locks._pass_on(key.decode(), queue)  # pyright: ignore[reportPrivateUsage]
 
-        self._leases._on_gone[attachments.LOCK] = only_the_holder  # pyright: ignore[reportPrivateUsage]
+        self._leases._on_gone[lease_attachments.LOCK] = only_the_holder  # pyright: ignore[reportPrivateUsage]
 
 
 class LosesAnEvent(Machine):
@@ -113,9 +113,9 @@ class LosesAnEvent(Machine):
 
     def _close_entry(self, index: int, term: int, applied: Applied) -> None:
         flat = self._fx.events
-        for at in range(0, len(flat), effects.EVENT_FIELDS):
+        for at in range(0, len(flat), write_batch.EVENT_FIELDS):
             if flat[at + 1] == "kv.delete":
-                del flat[at : at + effects.EVENT_FIELDS]
+                del flat[at : at + write_batch.EVENT_FIELDS]
                 break
         super()._close_entry(index, term, applied)
 
@@ -147,7 +147,7 @@ class MiscountsKeys(Machine):
             gone(lease, key)
             kv.count = before
 
-        self._leases._on_gone[attachments.KEY] = miscount  # pyright: ignore[reportPrivateUsage]
+        self._leases._on_gone[lease_attachments.KEY] = miscount  # pyright: ignore[reportPrivateUsage]
 
 
 class ReadsAClock(Machine):

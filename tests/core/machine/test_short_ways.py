@@ -12,10 +12,10 @@ from quorate.core import codec
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands, limits, machine, sessions
 from quorate.core.machine.dict_store import DictStore
-from quorate.core.machine.effects import TOLD
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.machine import Machine
-from quorate.core.machine.stamped import Stamped
+from quorate.core.machine.timestamped_records import Stamped
+from quorate.core.machine.write_batch import TOLD
 from tests.core.machine.harness import World
 from tests.core.machine.workload import random_command
 

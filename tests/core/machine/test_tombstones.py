@@ -6,7 +6,7 @@ import pytest
 
 from quorate.core.machine import commands as c
 from quorate.core.machine import limits, results
-from quorate.core.machine.stamped import read_stamped
+from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.tombstones import Tombstones
 from tests.core.machine.harness import World, replay
 

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.chaos.virtual.time import EventQueue, Life
 from quorate.core.raft.forwarding import SUBMIT_MAX_WAIT_S, Forwarding
-from quorate.core.raft.refusals import Refusal
+from quorate.core.raft.reject_reasons import Refusal
 
 
 class Leader:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from quorate.core.errors import StorageFull
-from quorate.core.raft import staging
+from quorate.core.raft import journal_buffer
 from quorate.core.raft.journal import TABLES, Journal
 from tests.core.storage.storage_tools import Bench, lmdb_bench
 
@@ -72,9 +72,11 @@ def test_drops_that_do_not_go_well_ahead_leave_the_log_full(
     log = SmallLog(tmp_path / "log")
     log.fill(20_000)
     log.make_room()
-    monkeypatch.setattr(staging, "_AHEAD", ahead)
+    monkeypatch.setattr(journal_buffer, "_AHEAD", ahead)
     if not ahead:
-        monkeypatch.setattr(staging.Staging, "ended", _ended_in_one(staging.Staging.ended))
+        monkeypatch.setattr(
+            journal_buffer.Staging, "ended", _ended_in_one(journal_buffer.Staging.ended)
+        )
     assert isinstance(log.flush(), StorageFull)
     log.bench.engine.close()
 

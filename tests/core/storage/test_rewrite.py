@@ -14,7 +14,7 @@ from quorate.core.errors import Overloaded, Stopped, StorageFailed, StorageFull
 from quorate.core.storage import copier, rewrite
 from quorate.core.storage.faults import SwitchedFaults
 from quorate.core.storage.rewrite import Rewrite
-from quorate.core.storage.seal import Seal
+from quorate.core.storage.rollback_detection import Seal
 from tests.core.storage.storage_tools import lmdb_bench, redo_bench
 
 STEPS = ("_copy", "_on_copied", "_begin", "_catch_up", "_replay", "_rename", "_on_renamed", "_end")

@@ -14,7 +14,7 @@ from typing_extensions import TypedDict
 
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
-from quorate.core.typed import models, plain, readers
+from quorate.core.typed import deserialize, pydantic_support, serialize
 from tests.core.typed import kinds as k
 from tests.core.typed.cases import CARD, EQUAL, NEVER_ENCODED, REFUSED, TRANSFER
 
@@ -47,7 +47,7 @@ def test_the_value_comes_back_equal(path, name):
     value, annotation = EQUAL[name]
     back = path(value, annotation)
     assert back == value
-    assert models.origin(type(back)) is models.origin(type(value))
+    assert pydantic_support.origin(type(back)) is pydantic_support.origin(type(value))
 
 
 @pytest.mark.parametrize("name", NEVER_ENCODED)
@@ -107,10 +107,10 @@ def test_a_dict_beside_a_dataclass_keeps_its_order():
 
 
 def test_nested_unions_are_read_in_linear_time(monkeypatch):
-    value, reads, fields = "no number", [], readers._fields
+    value, reads, fields = "no number", [], deserialize._fields
     for _ in range(14):
         value = {"left": value, "right": 1, "op": "multiply"}
-    monkeypatch.setattr(readers, "_fields", lambda *args: reads.append(1) or fields(*args))
+    monkeypatch.setattr(deserialize, "_fields", lambda *args: reads.append(1) or fields(*args))
     with pytest.raises(WrongType):
         typed.read(value, k.Expression, "it")
     assert len(reads) < 100
@@ -228,7 +228,7 @@ def test_a_generated_value_comes_back_equal_or_is_refused(data):
 @pytest.mark.parametrize(
     ("module", "name", "bug"),
     [
-        (plain, "difference", lambda *_: None),
+        (serialize, "difference", lambda *_: None),
         (typed, "difference", lambda *_: None),
     ],
     ids=["models are not read back", "arguments are not read back"],

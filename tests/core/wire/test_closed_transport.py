@@ -6,7 +6,7 @@ import socket
 import pytest
 import uvloop
 
-from quorate.core.wire.shared import write_if_open
+from quorate.core.wire.mesh_state import write_if_open
 
 
 async def write_after_cancelling(write):

@@ -16,7 +16,7 @@ from hypothesis import given, settings
 
 from quorate.core import codec
 from quorate.core.errors import Unreadable, UsageError
-from quorate.core.fitting import VALUE_DEPTH_MAX
+from quorate.core.value_checks import VALUE_DEPTH_MAX
 from tests.core.wire.any_value import VALUES, nested, told
 
 NOON = dt.datetime(2026, 1, 1, 12, tzinfo=dt.UTC)

@@ -20,8 +20,8 @@ from quorate.core.wire.frames import (
     number_frame,
     number_of,
 )
-from quorate.core.wire.lanes import Lanes
 from quorate.core.wire.limits import Lane, WireLimits
+from quorate.core.wire.send_queues import Lanes
 
 LIMITS = WireLimits(
     chunk_bytes=64,
@@ -53,7 +53,7 @@ MESSAGES = st.lists(
 def test_any_cut_of_the_stream_gives_the_same_messages(
     messages: list[tuple[Lane, bytes]], cuts: list[int], budget: int
 ) -> None:
-    # These groups of lanes take turns, which test_lanes.py checks.
+    # These groups of lanes take turns, which test_send_queues.py checks.
     kept = ((Lane.NORMAL,), (Lane.CALLS, Lane.BULK), (Lane.UPDATES,))[budget % 3]
     messages = [(lane, payload) for lane, payload in messages if lane in (Lane.URGENT, *kept)]
     lanes = Lanes(LIMITS)

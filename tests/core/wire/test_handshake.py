@@ -9,7 +9,6 @@ import pytest
 
 from quorate.core import codec
 from quorate.core.errors import ConfigError
-from quorate.core.wire.about import checked
 from quorate.core.wire.auth import Auth, NoAuth, SharedSecret, prove
 from quorate.core.wire.handshake import (
     TABLE,
@@ -25,6 +24,7 @@ from quorate.core.wire.handshake import (
     decode_reason,
     encode_reason,
 )
+from quorate.core.wire.peer_metadata import checked
 
 SECRET = SharedSecret(b"0123456789abcdef")
 A = Me("a", "tests", b"A" * 16, SECRET)

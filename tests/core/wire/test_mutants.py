@@ -18,21 +18,21 @@ from quorate.core.wire import (
     certificates,
     duplicate_ids,
     frames,
-    lanes,
     link,
-    reach,
-    reception,
+    liveness,
+    send_queues,
 )
+from quorate.core.wire import inbound as reception
 from tests.core.wire import (
     hosts,
     test_codec,
     test_frames,
     test_hostile,
     test_insiders,
-    test_lanes,
     test_links,
     test_mesh,
     test_renewal,
+    test_send_queues,
 )
 
 Mutant = Callable[[pytest.MonkeyPatch], None]
@@ -43,7 +43,7 @@ def no_twins(patch: pytest.MonkeyPatch) -> None:
 
 
 def forget_acks(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(reach.Reach, "on_ack", lambda self, number, now_s: None)
+    patch.setattr(liveness.Reach, "on_ack", lambda self, number, now_s: None)
 
 
 def forget_own_sleep(patch: pytest.MonkeyPatch) -> None:
@@ -71,18 +71,20 @@ def accept_ends(patch: pytest.MonkeyPatch) -> None:
 
 
 def one_lane(patch: pytest.MonkeyPatch) -> None:
-    before = lanes.Lanes.put
-    patch.setattr(lanes.Lanes, "put", lambda self, payload, lane: before(self, payload, Lane.BULK))
+    before = send_queues.Lanes.put
+    patch.setattr(
+        send_queues.Lanes, "put", lambda self, payload, lane: before(self, payload, Lane.BULK)
+    )
 
 
 def endless_queue(patch: pytest.MonkeyPatch) -> None:
-    before = lanes.Lanes.__init__
+    before = send_queues.Lanes.__init__
 
     def endless(self: Any, limits: Any) -> None:
         before(self, limits)
         self._max = (10_000, 10_000, 10_000)
 
-    patch.setattr(lanes.Lanes, "__init__", endless)
+    patch.setattr(send_queues.Lanes, "__init__", endless)
 
 
 def handler_silent(patch: pytest.MonkeyPatch) -> None:
@@ -162,7 +164,7 @@ SCENARIOS: list[tuple[Mutant, Callable[[], object]]] = [
     ),
     (accept_ends, test_mesh.test_running_out_of_descriptors_is_a_pause_and_not_the_end),
     (one_lane, test_mesh.test_an_urgent_message_overtakes_fifty_megabytes),
-    (endless_queue, test_lanes.test_a_full_lane_refuses_and_the_others_go_on),
+    (endless_queue, test_send_queues.test_a_full_lane_refuses_and_the_others_go_on),
     (handler_silent, test_mesh.test_a_handler_that_raises_is_fatal_and_the_reader_lives),
     (
         all_is_loopback,

@@ -8,9 +8,9 @@ import pytest
 
 from quorate.core.wire import pacer as module
 from quorate.core.wire.frames import HEADER_BYTES, Kind, number_of
-from quorate.core.wire.lanes import Lanes
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.pacer import Pacer
+from quorate.core.wire.send_queues import Lanes
 
 
 class Path:

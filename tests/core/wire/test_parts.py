@@ -8,7 +8,7 @@ from quorate.core.errors import ConfigError
 from quorate.core.wire import address
 from quorate.core.wire.duplicate_ids import decide
 from quorate.core.wire.handshake import Code, Established
-from quorate.core.wire.reach import PENDING_PINGS_MAX, Reach
+from quorate.core.wire.liveness import PENDING_PINGS_MAX, Reach
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ import pytest
 
 from quorate import Host
 from quorate.hosts import admin
-from quorate.hosts.membership.departure import ADMIN_NAMESPACE, admin_address
+from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE, admin_address
 from tests.hosts.client.world import until
 from tests.scenarios import FAST, run_real
 

@@ -14,7 +14,7 @@ import pytest
 
 from tests.hosts.admin.served import patch_global
 from tests.hosts.admin.test_watch import take
-from tests.hosts.cli.test_ask import Shell
+from tests.hosts.cli.test_dispatch import Shell
 from tests.hosts.client.world import hosts, scenario, until
 
 CONDITIONS = (

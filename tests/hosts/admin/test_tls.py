@@ -13,7 +13,7 @@ from quorate.core.wire.auth import MutualTls
 from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.host import Host
-from quorate.hosts.membership.departure import ADMIN_NAMESPACE
+from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE
 from quorate.hosts.settings.config import TlsFiles
 from tests.hosts.admin.served import (
     admin_log,

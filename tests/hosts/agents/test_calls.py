@@ -17,7 +17,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.hosts.model.environment import AgentSettings
+from quorate.hosts.model.context import AgentSettings
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Circle, Patient, Scribe, Shop, Small
 

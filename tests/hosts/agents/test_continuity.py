@@ -14,8 +14,8 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.activations import Activations
 from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.agents.health.health import Track
-from quorate.hosts.agents.health.supervisor import Supervisor
+from quorate.hosts.agents.health.monitor import Supervisor
+from quorate.hosts.agents.health.rules import Track
 from quorate.hosts.agents.messaging import deadlocks, inbox
 from quorate.hosts.agents.migration import quiesce
 from quorate.hosts.model.lifecycle import Happening

@@ -9,8 +9,8 @@ import pytest
 
 from quorate import Retry
 from quorate.core.errors import AgentError, NotCommitted, UsageError
-from quorate.core.machine.effects import TOLD
 from quorate.core.machine.kv import KvSpace
+from quorate.core.machine.write_batch import TOLD
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Clerk

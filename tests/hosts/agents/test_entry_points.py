@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, given, seed, settings
 
 from quorate import AgentError, UsageError
 from quorate.core import codec
-from quorate.core.fitting import VALUE_DEPTH_MAX
+from quorate.core.value_checks import VALUE_DEPTH_MAX
 from tests.core.wire.any_value import VALUES, told
 from tests.hosts.agents.conftest import World
 from tests.hosts.agents.people import Keeper

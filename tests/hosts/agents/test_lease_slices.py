@@ -7,7 +7,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.hosts.agents.activation.activation import Activation
-from quorate.hosts.model import slices
+from quorate.hosts.model import time_slicing
 
 AGENTS, SLICE = 120, 4
 
@@ -33,7 +33,7 @@ async def start_agents(cluster: VirtualCluster):
 def test_agents_handled_per_loop_iteration(
     monkeypatch: pytest.MonkeyPatch, state: str, method: str, slice_agents: int
 ) -> None:
-    monkeypatch.setattr(slices, "SLICE_ITEMS_MAX", slice_agents)
+    monkeypatch.setattr(time_slicing, "SLICE_ITEMS_MAX", slice_agents)
 
     async def scenario() -> None:
         async with VirtualCluster.local(1) as cluster:
@@ -62,8 +62,8 @@ def test_agents_handled_per_loop_iteration(
 def test_no_agent_of_a_lost_lease_may_act_however_slow_the_slices_are(
     monkeypatch: pytest.MonkeyPatch, waits: bool
 ) -> None:
-    monkeypatch.setattr(slices, "SLICE_ITEMS_MAX", SLICE)
-    in_slices = slices.in_slices
+    monkeypatch.setattr(time_slicing, "SLICE_ITEMS_MAX", SLICE)
+    in_slices = time_slicing.in_slices
 
     def slowly(loop: asyncio.AbstractEventLoop, *args: object) -> None:
         loop.call_later(0.1, in_slices, loop, *args)
@@ -72,7 +72,7 @@ def test_no_agent_of_a_lost_lease_may_act_however_slow_the_slices_are(
         async with VirtualCluster.local(1) as cluster:
             _, parts = await start_agents(cluster)
             former = list(parts.activations.here.values())
-            monkeypatch.setattr(slices, "in_slices", slowly)
+            monkeypatch.setattr(time_slicing, "in_slices", slowly)
             # Otherwise the new bindings would end the activations before the slices do.
             monkeypatch.setattr(parts.activations, "on_changes", lambda changes: None)
             parts.lease.on_gone([parts.lease.lease])

@@ -13,7 +13,7 @@ import pytest
 import quorate
 from quorate import AgentError, Overloaded
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.activation.pace import ROUND_S
+from quorate.hosts.agents.activation.yielding import ROUND_S
 from tests.hosts.agents.conftest import SCENARIO_S, World
 
 TURN_S = 0.05

@@ -11,8 +11,8 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group.bindings import Bindings
-from quorate.core.group.rows import Rows
+from quorate.core.group.agent_commands import Bindings
+from quorate.core.group.coordination_rows import Rows
 from quorate.core.lasting import LastingErrors
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.client.values import pack, unpack

@@ -4,7 +4,7 @@ import asyncio
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.activation.pace import TurnGate
+from quorate.hosts.agents.activation.yielding import TurnGate
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quorate.hosts.agents.activation.ranked_mailbox import IN_A_ROW, RankedMailbox
+from quorate.hosts.agents.activation.priority_mailbox import IN_A_ROW, RankedMailbox
 from quorate.hosts.model.message import Message
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Scribe

@@ -10,7 +10,7 @@ from quorate import Host, Retry
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import AgentError, NotCommitted, OutcomeUnknown, UsageError
 from quorate.hosts.agents.directory.hosts import AgentHosts
-from quorate.hosts.agents.state import requests
+from quorate.hosts.agents.state import deduplication
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Keeper, Scribe, Shop
 from tests.scenarios import FAST, run_scenario
@@ -126,17 +126,22 @@ def test_answers_are_forgotten_after_an_hour() -> None:
         await keeper.options(retry=2, timeout=5).echo("made here")
 
         def kept() -> int:
-            return len(group.machine.kv_range(ns=requests.NAMESPACE))
+            return len(group.machine.kv_range(ns=deduplication.NAMESPACE))
 
         before, now = kept(), group.time.now_ms()
         assert before >= 2
-        assert await requests.forget_old(group, now) == 0
-        gone = await requests.forget_old(group, now + 70_000)
+        assert await deduplication.forget_old(group, now) == 0
+        gone = await deduplication.forget_old(group, now + 70_000)
         assert 0 < gone < before, "an id that was made for a call is not needed after it"
         await until(lambda: kept() == before - gone)  # this host hears of it a moment later
-        assert await requests.forget_old(group, now + 1000 * (requests.KEPT_S + 1)) == before - gone
+        assert (
+            await deduplication.forget_old(group, now + 1000 * (deduplication.KEPT_S + 1))
+            == before - gone
+        )
         await until(lambda: kept() == 0)
         with pytest.raises(UsageError, match="a call with a request ID can store at most"):
-            await keeper.options(request_id="large").echo("x" * (requests.ANSWER_BYTES_MAX + 1))
+            await keeper.options(request_id="large").echo(
+                "x" * (deduplication.ANSWER_BYTES_MAX + 1)
+            )
 
     run_scenario(scenario())

@@ -10,7 +10,7 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate import ai
-from quorate.hosts.agents.runs.runs_here import IN_MEMORY_S
+from quorate.hosts.agents.runs.local_runs import IN_MEMORY_S
 from quorate.hosts.ai.approvals import Approvals
 from quorate.hosts.ai.schemas import misfit
 from tests.hosts.agents.runs.hosts import one_on_b, pause

@@ -12,7 +12,7 @@ from pydantic_ai.models.function import DeltaThinkingPart, DeltaToolCall, Functi
 import quorate
 from quorate import ai
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.runs.pieces import EventChannel
+from quorate.hosts.agents.runs.output import EventChannel
 from quorate.hosts.agents.runs.rows import PIECES, read_pieces
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED, PARROT, pay

@@ -13,13 +13,13 @@ from collections import Counter
 import pytest
 
 import quorate
-import quorate.hosts.client.connected  # Fills `REFUSED`.
+import quorate.hosts.client.client  # Fills `REFUSED`.
 from quorate.core.group.leases import Leases
-from quorate.hosts.admin.clients.handler import CALLS
+from quorate.hosts.admin.rpc.connection import CALLS
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.api import table
 from quorate.hosts.api.operation import Operation
-from quorate.hosts.client.refusing import REFUSED
+from quorate.hosts.client.host_only import REFUSED
 from quorate.hosts.membership.members import Members
 from quorate.hosts.partition.partition import Partition
 from quorate.hosts.stores.stores import Stores

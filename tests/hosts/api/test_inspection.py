@@ -8,11 +8,11 @@ from contextlib import suppress
 import pytest
 
 import quorate
-from quorate.core.group.rows import BREAKERS
+from quorate.core.group.coordination_rows import BREAKERS
 from quorate.hosts.client import frames
 from quorate.hosts.client.dial import process_name
-from quorate.hosts.client.jobs import RemoteJobs
-from quorate.hosts.health import presence, queues
+from quorate.hosts.client.queues import RemoteJobs
+from quorate.hosts.health import client_registry, queues
 from tests.hosts.admin.test_compatibility import command
 from tests.hosts.client.world import AGAIN, PATIENT, hosts, scenario
 
@@ -21,7 +21,7 @@ CALM = {"heartbeat_s": 0.3, "election_min_s": 2, "election_max_s": 3}
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
-    monkeypatch.setattr(presence, "ASK_MAX_S", 60)
+    monkeypatch.setattr(client_registry, "ASK_MAX_S", 60)
 
 
 def connect(*hosts):
@@ -61,7 +61,7 @@ async def test_clients_and_their_workers_are_seen_from_every_host() -> None:
 @scenario
 async def test_consumers_that_poll_or_announce_nothing_count_as_workers(monkeypatch) -> None:
     monkeypatch.setattr(queues, "UNSERVED_AFTER_S", 0)
-    monkeypatch.setattr(presence, "RECONNECT_S", 0)
+    monkeypatch.setattr(client_registry, "RECONNECT_S", 0)
     async with hosts() as cluster:
         a = cluster.hosts["a"]
         async with connect(a) as client:

@@ -17,7 +17,7 @@ from quorate.core.errors import CorruptStorage, Unavailable, UsageError
 from quorate.core.machine.commands import COMMAND_VERSION
 from quorate.hosts.backup.format import HEAD, PREAMBLE, Sealer
 from quorate.hosts.backup.info import BackupInfo
-from quorate.hosts.backup.reading import BackupFile
+from quorate.hosts.backup.reader import BackupFile
 
 ABOUT: dict[str, Any] = {
     "cluster": "quorate",

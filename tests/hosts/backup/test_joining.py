@@ -8,7 +8,7 @@ import quorate
 from quorate.core.raft.entries import pack_configuration
 from quorate.core.raft.leader import LeaderRules
 from quorate.core.raft.members import Configuration, Member
-from quorate.hosts.backup import recovering
+from quorate.hosts.backup import recover
 from quorate.hosts.backup.restoring import write_log
 from tests.hosts.client.world import until
 from tests.scenarios import FAST, run_real
@@ -63,13 +63,13 @@ async def groups_of_joiners(folder, names, *, snapshot=False):
 @pytest.mark.parametrize("released", [False, True])
 def test_new_hosts_adopt_the_new_group(tmp_path, monkeypatch, released, snapshot):
     if released:
-        monkeypatch.setattr(recovering, "go_alone", go_alone_as_released)
+        monkeypatch.setattr(recover, "go_alone", go_alone_as_released)
     group, joined = run_real(groups_of_joiners(tmp_path, "bd", snapshot=snapshot))
     assert joined == [group, group]
 
 
 def test_injected_bug_the_leader_sends_the_former_groups_entries(tmp_path, monkeypatch):
-    monkeypatch.setattr(recovering, "go_alone", go_alone_as_released)
+    monkeypatch.setattr(recover, "go_alone", go_alone_as_released)
     monkeypatch.setattr(LeaderRules, "_find_recovery", lambda self: 0)
     group, joined = run_real(groups_of_joiners(tmp_path, "d"))
     assert joined != [group]

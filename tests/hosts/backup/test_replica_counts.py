@@ -4,7 +4,7 @@ import pytest
 
 import quorate
 from quorate.core.wire.ports import free_addresses
-from quorate.hosts.backup.making import Making
+from quorate.hosts.backup.create import Making
 from tests.scenarios import FAST, run_real
 
 KEYS = [f"k{number:02}" for number in range(30)]

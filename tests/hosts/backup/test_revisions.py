@@ -8,7 +8,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.machine import Machine
 from quorate.hosts.backup import revisions
-from quorate.hosts.backup.disks import Disks
+from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.revisions import first_revision
 from tests.scenarios import FAST, run_real
 

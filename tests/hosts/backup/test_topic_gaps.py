@@ -2,7 +2,7 @@
 
 import quorate
 from quorate.core.machine.machine import Machine
-from quorate.hosts.topics import early
+from quorate.hosts.topics import unsequenced
 from tests.hosts.client.world import until
 from tests.scenarios import FAST, run_real
 
@@ -15,27 +15,29 @@ async def messages_after_recovery(folder, monkeypatch):
     async def never(self, name):
         """Positions that the other hosts assign do not reach the survivor."""
 
-    monkeypatch.setattr(early, "STRANDED_S", 0.02)
+    monkeypatch.setattr(unsequenced, "STRANDED_S", 0.02)
     async with quorate.Cluster.local(3, folder=folder, **SETTINGS) as cluster:
         a = cluster.hosts["a"]
         with monkeypatch.context() as patch:
-            patch.setattr(early.Early, "_place", never)
+            patch.setattr(unsequenced.Early, "_place", never)
             for value in ("lost", "second", "third"):
                 await a.topic("news").publish("item", value)
-            (first,) = [key for key in a.stores.replica.keys(early.STORE) if key.endswith(".1")]
-            a.stores.replica.put(early.STORE, first, None)
+            (first,) = [
+                key for key in a.stores.replica.keys(unsequenced.STORE) if key.endswith(".1")
+            ]
+            a.stores.replica.put(unsequenced.STORE, first, None)
             await cluster.stop()
         quorate.recover(folder / "a")
         a = await cluster.restart("a")
         await a.ready(30)
         topic = a.topic("news")
-        placements, place = [], early.Early._place
+        placements, place = [], unsequenced.Early._place
 
         async def counted(self, name):
             await place(self, name)
             placements.append(name)
 
-        monkeypatch.setattr(early.Early, "_place", counted)
+        monkeypatch.setattr(unsequenced.Early, "_place", counted)
         await topic.publish("item", "new")
         await until(
             lambda: len(placements) >= 10 or not a.runtime.agents.parts.topics.early.strands

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from quorate.consistency.check.history import Event
-from quorate.consistency.check.lines import dump
+from quorate.consistency.check.jsonl import dump
 from quorate.consistency.check.names import MODELS
 from quorate.hosts.cli.main import main
 from tests.consistency.check.known_graph import CASES as GRAPH

@@ -12,13 +12,13 @@ import quorate
 from quorate.bench.__main__ import main as bench
 from quorate.chaos.cli.main import main as chaos
 from quorate.core.errors import ConfigError
-from quorate.hosts.backup.recovering import survey
+from quorate.hosts.backup.recover import survey
 from quorate.hosts.backup.restoring import hosts_of, restore
 from quorate.hosts.cli.main import main
 from quorate.hosts.cli.parser import parse
 from quorate.hosts.cli.settings import gather
 from quorate.hosts.datadir.folder import LOG
-from tests.hosts.cli.test_ask import Shell, in_shell
+from tests.hosts.cli.test_dispatch import Shell, in_shell
 from tests.scenarios import run_real
 
 TOKEN = "hush-0123456789-abcdef"
@@ -236,7 +236,7 @@ def test_every_path_flag_refuses_a_bad_path(
 
 def test_an_empty_variable_counts_as_unset(monkeypatch: Any, capsys: Any) -> None:
     async def scenario(shell: Shell, host: quorate.Host) -> None:
-        monkeypatch.setattr("quorate.hosts.cli.ask.ADMIN_DEFAULT", host.admin_address)
+        monkeypatch.setattr("quorate.hosts.cli.dispatch.ADMIN_DEFAULT", host.admin_address)
         monkeypatch.setenv("QUORATE_ADMIN", "")
         monkeypatch.setenv("QUORATE_CA", "")
         assert await asyncio.to_thread(main, ["kv", "put", "k", "1", "--token", TOKEN]) == 0

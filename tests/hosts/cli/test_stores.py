@@ -13,8 +13,8 @@ from quorate import Host
 from quorate.consistency.store.levels import bounded
 from quorate.consistency.store.store import Store
 from quorate.core.errors import StaleReplica
+from quorate.hosts.api.formatting.store_tables import report
 from quorate.hosts.cli.main import main
-from quorate.hosts.cli.store_tables import report
 from tests.hosts.admin.served import (
     added,
 )
@@ -26,7 +26,7 @@ from tests.hosts.admin.store_states import (
     report_partition,
     write_conflict,
 )
-from tests.hosts.cli.test_ask import Shell, in_shell
+from tests.hosts.cli.test_dispatch import Shell, in_shell
 
 Capture = pytest.CaptureFixture[str]
 

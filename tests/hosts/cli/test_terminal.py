@@ -10,14 +10,14 @@ import subprocess
 import pytest
 
 from quorate import Host
-from quorate.hosts.cli import agent_tables, store_tables, tables
+from quorate.hosts.api.formatting import agent_tables, store_tables, tables
+from quorate.hosts.api.formatting.terminal import line, lines, word
 from quorate.hosts.cli.logs import LogLines
-from quorate.hosts.cli.terminal import line, lines, word
 from tests.hosts.admin.served import (
     override_status,
 )
 from tests.hosts.admin.store_states import open_carts
-from tests.hosts.cli.test_ask import Shell, in_shell
+from tests.hosts.cli.test_dispatch import Shell, in_shell
 from tests.tidy.source import ROOT
 
 Capture = pytest.CaptureFixture[str]

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 import quorate.sync
-from quorate.hosts.agents.api import pages
+from quorate.hosts.agents.api import listing
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from tests.hosts.client.world import PATIENT, Item, Shop, hosts, ports, scenario
@@ -32,7 +32,7 @@ def names(*numbers):
 
 @pytest.fixture(autouse=True)
 def short_scans(monkeypatch):
-    monkeypatch.setattr(pages, "SCAN_AGENTS", 3)
+    monkeypatch.setattr(listing, "SCAN_AGENTS", 3)
 
 
 async def populate(cluster):

@@ -3,15 +3,15 @@
 import pytest
 
 import quorate
-from quorate.core.group import requests
+from quorate.core.group import rpc
 from quorate.core.old_releases import Unsupported
-from quorate.hosts.admin.clients import group, handler
+from quorate.hosts.admin.rpc import connection, group
 from tests.hosts.client.world import connected, hosts, scenario
 
 
 @scenario
 async def test_a_client_does_not_send_a_call_that_its_host_has_not_announced(monkeypatch):
-    monkeypatch.delitem(handler.CALLS, "agents.scan")
+    monkeypatch.delitem(connection.CALLS, "agents.scan")
     async with connected() as (_, client):
         assert client._parts.link.connection.release == quorate.__version__
         with pytest.raises(Unsupported, match=r"upgrade the hosts \(agents.scan was not sent"):
@@ -30,7 +30,7 @@ async def test_a_client_recognizes_a_reworded_refusal(monkeypatch):
 
 @scenario
 async def test_a_host_recognizes_a_reworded_refusal_and_ignores_the_old_text(monkeypatch):
-    monkeypatch.setattr(requests, "NO_METHOD", "reworded")
+    monkeypatch.setattr(rpc, "NO_METHOD", "reworded")
     lookalike = quorate.UsageError("host 'b' has no method 'x'")
     async with hosts(2) as cluster:
         asking, asked = (host.group.requests for host in cluster.hosts.values())

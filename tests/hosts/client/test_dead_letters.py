@@ -6,7 +6,7 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.clients import agents as served
+from quorate.hosts.admin.rpc import agents as served
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build

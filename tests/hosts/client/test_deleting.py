@@ -10,7 +10,7 @@ from quorate.core.errors import NotFound, Refused, UsageError
 from quorate.core.group.guards.circuit import Circuit
 from quorate.core.group.guards.local_quota import LocalQuota
 from quorate.hosts.cli.main import main
-from quorate.hosts.client.groups import RemoteShare
+from quorate.hosts.client.consumer_groups import RemoteShare
 from tests import churn
 from tests.hosts.agents.runs.test_retention import Echo
 from tests.hosts.client.world import connected, scenario

@@ -4,7 +4,7 @@ import pytest
 
 import quorate
 from quorate.core.group.request_tracker import RequestTracker
-from quorate.hosts.admin.clients import handler
+from quorate.hosts.admin.rpc import connection
 from tests.hosts.client.world import Shop, connected, scenario, until
 
 
@@ -37,7 +37,7 @@ async def test_a_client_releases_its_generated_ids_and_no_others():
 
 @scenario
 async def test_a_client_ignores_that_a_host_cannot_forget(monkeypatch, caplog):
-    monkeypatch.delitem(handler.CALLS, "group.forget")
+    monkeypatch.delitem(connection.CALLS, "group.forget")
     flushes, forget_due = [], RequestTracker._forget_due
     monkeypatch.setattr(
         RequestTracker, "_forget_due", lambda self: flushes.append(forget_due(self))

@@ -14,9 +14,9 @@ import quorate
 from quorate.core.codec import Malformed
 from quorate.core.machine import commands
 from quorate.core.wire.tls import dev_certificates
-from quorate.hosts.admin.clients import handler
+from quorate.hosts.admin.rpc import connection
 from quorate.hosts.client import frames
-from quorate.hosts.client.refusing import REFUSED
+from quorate.hosts.client.host_only import REFUSED
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.model.envelope import encode_call
 from tests.hosts.client.world import PATIENT, connected, hosts, ports, scenario
@@ -71,7 +71,7 @@ def test_any_bytes_are_a_frame_or_malformed(seed: int) -> None:
 async def test_every_damaged_call_is_answered(caplog: pytest.LogCaptureFixture) -> None:
     rng, ends = random.Random(0), Counter[int]()
     async with hosts() as cluster:
-        served = handler.CallHandler(cluster.hosts["a"], "admin", lambda *_: None)
+        served = connection.CallHandler(cluster.hosts["a"], "admin", lambda *_: None)
         for id_ in range(3000):
             name, args = rng.choice(GOOD)
             served.on_frame(call(id_, name, damaged(rng, pack(args, ""))))
@@ -172,8 +172,8 @@ async def test_past_a_limit_a_call_fails_and_the_connection_stays(monkeypatch) -
         assert (ends[0], type(ends[-1])) == (None, quorate.Overloaded)
         assert client.statistics()["connections_total"] == 1
 
-        monkeypatch.setattr(handler, "UNSENT_BYTES_MAX", 1_500_000)
-        unread = handler.CallHandler(host, "admin", lambda *_: None)
+        monkeypatch.setattr(connection, "UNSENT_BYTES_MAX", 1_500_000)
+        unread = connection.CallHandler(host, "admin", lambda *_: None)
         for id_ in range(30):
             unread.on_frame(call(id_, "group.read", pack(("local", "kv_get", ("k/1", "")), "")))
         said = [unpack(frames.read_reply(await unread.next_frame()).body) for _ in range(30)]

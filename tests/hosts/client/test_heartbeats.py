@@ -15,11 +15,11 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.clients import door
-from quorate.hosts.admin.clients.heartbeats import HEARTBEAT_S
+from quorate.hosts.admin.rpc import endpoint
+from quorate.hosts.admin.rpc.heartbeats import HEARTBEAT_S
 from quorate.hosts.client import frames
+from quorate.hosts.client.connection import IDLE_PULSE_S, PULSE_S, Link
 from quorate.hosts.client.dial import Address, Connection, Dialler
-from quorate.hosts.client.link import IDLE_PULSE_S, PULSE_S, Link
 from quorate.hosts.client.values import pack
 from tests.core.group.virtual import run_virtual
 from tests.hosts.client.world import PATIENT, hosts, ports, scenario, until
@@ -86,7 +86,7 @@ def test_an_idle_client_sends_few_pulses(beats: bool) -> None:
             assert link.revision == 7
             assert not used.done()
 
-    assert door.SILENT_S > 3 * IDLE_PULSE_S
+    assert endpoint.SILENT_S > 3 * IDLE_PULSE_S
     run_virtual(story())
 
 

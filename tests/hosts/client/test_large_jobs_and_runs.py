@@ -8,10 +8,10 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.clients import door
+from quorate.hosts.admin.rpc import endpoint
 from quorate.hosts.client import frames, values
-from quorate.hosts.deploying.check import RunCheck
-from quorate.hosts.deploying.snapshot import snapshot_of
+from quorate.hosts.deploy_check.check import RunCheck
+from quorate.hosts.deploy_check.snapshot import snapshot_of
 from tests.hosts.client.world import AGAIN, PATIENT, connected, hosts, scenario
 
 SIZE_BYTES = 32 << 20 if os.environ.get("QUORATE_SOAK") else 1_100_000
@@ -75,7 +75,7 @@ async def test_an_old_client_gets_an_error_instead_of_a_frame_that_it_cannot_rea
         await host.kv.put("k", bytes(6000))
         assert await client.kv.get("k") == bytes(6000)
         old = quorate.connect(host.admin_address, **PATIENT)
-        monkeypatch.setattr(door, "frames", SimpleNamespace(**vars(frames) | OLD_RELEASE))
+        monkeypatch.setattr(endpoint, "frames", SimpleNamespace(**vars(frames) | OLD_RELEASE))
         async with old:
             with pytest.raises(quorate.LimitExceeded, match="limit of 5000"):
                 await old.kv.get("k")
@@ -83,7 +83,7 @@ async def test_an_old_client_gets_an_error_instead_of_a_frame_that_it_cannot_rea
 
 @scenario
 async def test_a_call_that_an_old_host_cannot_read_fails_and_keeps_the_connection(monkeypatch):
-    monkeypatch.setattr(door, "frames", SimpleNamespace(**vars(frames) | OLD_RELEASE))
+    monkeypatch.setattr(endpoint, "frames", SimpleNamespace(**vars(frames) | OLD_RELEASE))
     async with connected() as (host, client):
         await host.agents.start(Mirror, "mirror")
         mirror = client.agents.get("mirror")

@@ -13,8 +13,8 @@ import pytest
 import quorate
 import quorate.sync
 from quorate.bench.tools.commits import export
-from quorate.core.group import large
-from quorate.hosts.deploying.snapshot import snapshot_of
+from quorate.core.group import large_values
+from quorate.hosts.deploy_check.snapshot import snapshot_of
 from tests.core.group.coordination.test_large_values import big, use_every_call
 from tests.hosts.client.world import PATIENT, Line, connected, hosts, scenario, until
 from tests.scenarios import FAST
@@ -39,8 +39,8 @@ asyncio.run(main())
 
 @pytest.fixture
 def small(monkeypatch):
-    monkeypatch.setattr(large, "INLINE_BYTES_MAX", 200)
-    monkeypatch.setattr(large, "CHUNK_BYTES", 100)
+    monkeypatch.setattr(large_values, "INLINE_BYTES_MAX", 200)
+    monkeypatch.setattr(large_values, "CHUNK_BYTES", 100)
 
 
 @scenario

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.hosts.admin.clients import door
+from quorate.hosts.admin.rpc import endpoint
 from tests.hosts.client.world import (
     AGAIN,
     PATIENT,
@@ -137,8 +137,8 @@ async def test_it_renews_its_lease_and_loses_it_with_the_last_host() -> None:
 
 @scenario
 async def test_a_client_that_leaves_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorate.hosts.client.connected.GIVE_UP_S", 60)
-    monkeypatch.setattr("quorate.core.group.undoing.TRY_S", 60)
+    monkeypatch.setattr("quorate.hosts.client.client.GIVE_UP_S", 60)
+    monkeypatch.setattr("quorate.core.group.background_release.TRY_S", 60)
 
     async def hold() -> None:
         async with client.lock("door"):
@@ -165,7 +165,7 @@ async def test_a_client_that_leaves_leaves_nothing(monkeypatch: pytest.MonkeyPat
 
 @scenario
 async def test_a_silent_client_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(door, "SILENT_S", 1.0)
+    monkeypatch.setattr(endpoint, "SILENT_S", 1.0)
     async with (
         hosts() as cluster,
         Line(cluster.hosts["a"]) as line,

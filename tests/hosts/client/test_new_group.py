@@ -11,9 +11,9 @@ import quorate
 import quorate.sync
 from quorate import Compacted, LockLost, StaleReplica
 from quorate.core.wire.ports import free_addresses
-from quorate.hosts.admin.clients import handler
+from quorate.hosts.admin.rpc import connection
+from quorate.hosts.client.connection import Link
 from quorate.hosts.client.dial import Dialler
-from quorate.hosts.client.link import Link
 from tests.hosts.client.world import PATIENT, scenario, until
 from tests.scenarios import FAST
 
@@ -153,7 +153,7 @@ async def test_released_clients_and_hosts_reload_after_a_restore(tmp_path, monke
     if released == "client":
         monkeypatch.setattr(Dialler, "_identify", ask_nothing)
     else:
-        monkeypatch.delitem(handler.CALLS, "group.identity")
+        monkeypatch.delitem(connection.CALLS, "group.identity")
     async with (
         site_of(tmp_path, "restore") as site,
         quorate.connect(site.admin, **PATIENT) as client,

@@ -10,7 +10,7 @@ import pytest
 
 import quorate
 from quorate import Agent, Cluster, LimitExceeded, durable
-from quorate.core import pages
+from quorate.core import pagination
 from quorate.hosts.cli.main import main
 from quorate.hosts.client import values
 from quorate.hosts.queues import jobs
@@ -49,18 +49,18 @@ async def pages_of(read):
 
 
 def test_a_page_takes_what_fits_and_always_one_row():
-    assert pages.cut([b"x" * 900] * 3, 10, 2100) == ([b"x" * 900] * 2, True)
-    assert pages.cut([b"x" * 900] * 2, 10, 100) == ([b"x" * 900], True)
-    assert pages.cut("abc", 2) == (["a", "b"], True)
-    assert pages.cut("abc", 3) == (["a", "b", "c"], False)
-    assert pages.size_of({"k": ["é" * 100]}) > 200
+    assert pagination.cut([b"x" * 900] * 3, 10, 2100) == ([b"x" * 900] * 2, True)
+    assert pagination.cut([b"x" * 900] * 2, 10, 100) == ([b"x" * 900], True)
+    assert pagination.cut("abc", 2) == (["a", "b"], True)
+    assert pagination.cut("abc", 3) == (["a", "b", "c"], False)
+    assert pagination.size_of({"k": ["é" * 100]}) > 200
 
 
 @pytest.mark.parametrize("bug", [False, True])
 def test_a_client_lists_more_than_one_message_holds(bug, monkeypatch):
     monkeypatch.setattr(values, "BODY_BYTES_MAX", values.OLD_BODY_BYTES_MAX)  # the lower limit
     if bug:
-        monkeypatch.setattr(pages, "size_of", lambda _: 0)
+        monkeypatch.setattr(pagination, "size_of", lambda _: 0)
 
     async def scenario(cluster, client):
         for number in range(20):
@@ -96,7 +96,7 @@ async def fill(host):
 
 
 def test_every_list_is_cut_on_every_transport(monkeypatch, capsys):
-    monkeypatch.setattr(pages, "PAGE_BYTES_MAX", SMALL_BYTES)
+    monkeypatch.setattr(pagination, "PAGE_BYTES_MAX", SMALL_BYTES)
     monkeypatch.setattr(jobs, "PAGE_BYTES", SMALL_BYTES)
     monkeypatch.setattr("quorate.hosts.api.pages.LIST_BYTES_MAX", SMALL_BYTES)
 
@@ -138,7 +138,7 @@ def test_every_list_is_cut_on_every_transport(monkeypatch, capsys):
 
 
 def test_state_conflicts_and_dead_letters_say_that_more_exist(monkeypatch):
-    monkeypatch.setattr(pages, "PAGE_BYTES_MAX", SMALL_BYTES)
+    monkeypatch.setattr(pagination, "PAGE_BYTES_MAX", SMALL_BYTES)
     patch_global(monkeypatch, "LIST_BYTES_MAX", SMALL_BYTES)
 
     async def scenario(cluster, client):

@@ -8,8 +8,8 @@ import pytest
 
 import quorate
 from quorate.core import codec
-from quorate.hosts.admin.clients import door, group, handler
-from quorate.hosts.client import link
+from quorate.hosts.admin.rpc import connection, endpoint, group
+from quorate.hosts.client import connection as link
 from tests.hosts.client.test_rolling_restart import Slow, load, progress, slow_agent
 from tests.hosts.client.world import PATIENT, Line, Shop, hosts, scenario, signs, until
 
@@ -54,7 +54,7 @@ async def test_the_client_follows_the_leader_under_load():
 @pytest.mark.parametrize("has_bug", [False, True])
 @scenario
 async def test_a_long_call_ends_on_the_old_connection(monkeypatch, has_bug):
-    monkeypatch.setattr(door, "SILENT_S", 3)
+    monkeypatch.setattr(endpoint, "SILENT_S", 3)
     if has_bug:  # no pulses on the old connection
         monkeypatch.setattr(link.Link, "_while_it_answers", lambda *_: asyncio.Event().wait())
     async with hosts(3, **STABLE) as cluster:
@@ -75,7 +75,7 @@ async def test_a_long_call_ends_on_the_old_connection(monkeypatch, has_bug):
 @scenario
 async def test_the_client_stays_if_it_may_not_use_the_leader(monkeypatch, why):
     if why == "an old host":
-        monkeypatch.delitem(handler.CALLS, "group.leader")
+        monkeypatch.delitem(connection.CALLS, "group.leader")
     async with hosts(3, **STABLE) as cluster:
         _, follower = await roles(cluster)
         async with Line(follower) as line:

@@ -17,7 +17,7 @@ from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.admin.server import AdminServer
 from quorate.hosts.client import frames
 from quorate.hosts.client.dial import Dialler, usable_peers
-from quorate.hosts.membership.departure import admin_address
+from quorate.hosts.membership.client_redirect import admin_address
 from tests.hosts.admin.served import patch_global
 from tests.hosts.client.world import (
     PATIENT,

@@ -11,7 +11,7 @@ import pytest
 
 import quorate
 from quorate.bench.tools.commits import export
-from quorate.hosts.admin.clients import handler
+from quorate.hosts.admin.rpc import connection
 from quorate.hosts.cli.main import main
 from tests.hosts.client.world import connected, scenario, until
 from tests.scenarios import FAST
@@ -58,7 +58,7 @@ async def test_a_ttl_counts_from_the_time_of_the_host():
 
 @scenario
 async def test_a_client_of_a_released_host_puts_the_ttl_on_a_lease(monkeypatch):
-    monkeypatch.delitem(handler.CALLS, "group.time")
+    monkeypatch.delitem(connection.CALLS, "group.time")
     async with connected() as (host, client):
         await client.kv.put("k", 1, ttl=60)
         assert host.machine.lease((await client.kv.get_record("k")).lease).ttl_ms == 60_000

@@ -7,8 +7,8 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group.bindings import Bindings
-from quorate.hosts.health import census, survey
+from quorate.core.group.agent_commands import Bindings
+from quorate.hosts.health import census, collect
 from quorate.hosts.health.overview import overview_of
 from quorate.hosts.health.verdict import evaluate
 from quorate.hosts.partition.view import links_of
@@ -90,9 +90,9 @@ def test_a_cut_link_is_no_dead_host_from_wherever_it_is_seen():
 def test_a_silent_host_does_not_make_it_late_and_an_older_one_is_no_problem():
     async def scenario():
         async with led_by_a() as (_, a, b, c):
-            del a.group.requests._handlers[survey.REPORT]
+            del a.group.requests._handlers[collect.REPORT]
             assert (await b.health()).text.endswith("all 3 hosts answer, and host a is the leader.")
-            c.group.requests.handle(survey.REPORT, lambda *_: None)
+            c.group.requests.handle(collect.REPORT, lambda *_: None)
             async with asyncio.timeout(1):
                 health = await a.health(timeout=1)
             assert [one.kind for one in health.problems] == ["silent"]

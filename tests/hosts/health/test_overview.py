@@ -3,7 +3,7 @@
 import asyncio
 
 import quorate
-from quorate.hosts.health import survey
+from quorate.hosts.health import collect
 from quorate.hosts.health.overview import overview_of
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
@@ -20,7 +20,7 @@ def test_deadlocks_and_restarts_are_named_beside_an_older_host():
     async def scenario():
         async with one_on_b(Proud) as (cluster, one):
             a, b, c = cluster.hosts.values()
-            del c.group.requests._handlers[survey.REPORT]
+            del c.group.requests._handlers[collect.REPORT]
             two = await a.agents.start(Proud, "two", hints={"host": "b"})
             await asyncio.gather(one.greet("two"), two.greet("one"), return_exceptions=True)
             parts = b.runtime.agents.parts

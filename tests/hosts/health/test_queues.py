@@ -6,9 +6,9 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.health import presence
+from quorate.hosts.health import client_registry
 from quorate.hosts.health.queues import UNSERVED_AFTER_S
-from quorate.hosts.queues.roster import KEPT_S, Roster
+from quorate.hosts.queues.consumers import KEPT_S, Roster
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -33,11 +33,13 @@ def test_only_ready_jobs_without_a_worker_are_reported(count):
 
 
 async def only_own_consumers(self, queues, timeout_s):
-    return await self._gather(presence.CONSUMERS, {self._runtime.host_id: [queues]}, timeout_s)
+    return await self._gather(
+        client_registry.CONSUMERS, {self._runtime.host_id: [queues]}, timeout_s
+    )
 
 
 BUGS = {
-    "workers of other hosts are missed": ("presence.Presence.consumers", only_own_consumers),
+    "workers of other hosts are missed": ("client_registry.Presence.consumers", only_own_consumers),
     "new jobs are reported": ("queues.UNSERVED_AFTER_S", 0),
     "nothing is reported": ("verdict._of_queues", lambda _: ()),
 }
@@ -100,7 +102,7 @@ def test_a_stage_without_a_worker_is_named_unless_a_host_cannot_say(monkeypatch)
             assert texts[3:] == ["Ready jobs have no worker in 2 more queues."]
 
             with monkeypatch.context() as patch:  # as in an earlier release
-                patch.delitem(c.group.requests._handlers, presence.CONSUMERS)
+                patch.delitem(c.group.requests._handlers, client_registry.CONSUMERS)
                 assert await reported(a) == []
                 assert (await a.request("queues.show", name="v"))["unanswered"] == ["c"]
             await cluster.kill(c)

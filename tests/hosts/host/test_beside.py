@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import get_type_hints
 
 import quorate
-from quorate.consistency.layers.options import CacheOptions
+from quorate.consistency.cache.options import CacheOptions
 from quorate.hosts.settings.keywords import CacheKeywords
 
 OTHERS_TESTS = """

@@ -13,9 +13,9 @@ import pytest
 
 import quorate
 import quorate.sync
+from quorate.core.class_loader import load_class
 from quorate.core.errors import UnknownClass
 from quorate.core.group.guards.limit import Budget
-from quorate.core.loading import load_class
 
 
 class Account(quorate.Agent):

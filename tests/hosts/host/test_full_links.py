@@ -7,9 +7,9 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core.group import proposer, requests
+from quorate.core.group import proposer, rpc
 from quorate.core.wire.limits import WireLimits
-from quorate.hosts import runtime, wiring
+from quorate.hosts.runtime import runtime, wiring
 
 BYTES_PER_S = 1e6
 
@@ -58,7 +58,7 @@ def test_heartbeats_behind_the_data_depose_the_leader(monkeypatch: pytest.Monkey
 
 
 def test_renewals_behind_the_data_end_the_lease(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(requests, "URGENT_METHODS", frozenset())
+    monkeypatch.setattr(rpc, "URGENT_METHODS", frozenset())
     assert run(fill_links("follower")) == (True, False)
 
 

@@ -7,7 +7,7 @@ import pytest
 import quorate
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
 from quorate.core.old_releases import Unsupported
-from quorate.hosts.health import survey
+from quorate.hosts.health import collect
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.test_upgrades import on_cluster
 
@@ -121,7 +121,7 @@ def test_hosts_without_health_reports_count(monkeypatch):
     def refuse(self, peer, args, reply):
         reply(Unsupported("health.report"))
 
-    monkeypatch.setattr(survey.Survey, "_on_asked", refuse)
+    monkeypatch.setattr(collect.Survey, "_on_asked", refuse)
 
     async def test(cluster):
         await fill(cluster.hosts["b"])

@@ -13,8 +13,8 @@ import pytest
 import quorate
 from quorate import Host, Then, UsageError
 from quorate.core.errors import Timeout
-from quorate.core.group import own_loop
-from quorate.core.group.own_loop import OwnLoop
+from quorate.core.group import loop_guard
+from quorate.core.group.loop_guard import OwnLoop
 
 AWAIT_S = 20.0
 
@@ -185,7 +185,7 @@ def test_a_host_is_stopped_from_another_loop(tmp_path: Path) -> None:
 
 
 def test_a_loop_that_waits_for_the_thread_that_calls_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(own_loop, "TAKEN_WITHIN_S", 0.01)
+    monkeypatch.setattr(loop_guard, "TAKEN_WITHIN_S", 0.01)
     done: list[str] = []
     said: list[BaseException] = []
 

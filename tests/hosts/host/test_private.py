@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.core.storage.private import close_to_others
-from quorate.hosts.datadir.private import OURS, name_open_files
+from quorate.core.storage.permissions import close_to_others
+from quorate.hosts.datadir.permissions import OURS, name_open_files
 from quorate.hosts.host import Host
 from tests.scenarios import FAST
 

@@ -12,8 +12,8 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group.group import Group
 from quorate.core.raft import lag
 from quorate.core.raft.engine import HardenedRaft
-from quorate.hosts.admin.clients.group import can_serve
 from quorate.hosts.admin.health import not_ready_reason
+from quorate.hosts.admin.rpc.group import can_serve
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.stalls.disruptions import DisruptionMonitor
 

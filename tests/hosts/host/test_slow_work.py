@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.hosts.topics.delegated import Which
+from quorate.hosts.topics.remote_groups import Which
 from tests.hosts.host.test_slow_hosts import busy_cluster, disk_of, set_sync_time, wait
 
 

@@ -6,8 +6,8 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.versions import CommandVersions
 from quorate.core.version import COMMAND_VERSION
-from quorate.core.wire.about import checked
-from quorate.hosts.cli import tables
+from quorate.core.wire.peer_metadata import checked
+from quorate.hosts.api.formatting import tables
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, add_old_member, run_scenario
 

@@ -6,7 +6,7 @@ import os
 import pytest
 
 from quorate.core.errors import InvariantBroken
-from quorate.core.raft import pin
+from quorate.core.raft import pysyncobj_pin
 from quorate.hosts.agents.placement.control_groups import ControlGroups
 from quorate.hosts.agents.placement.probe import SystemProbe
 
@@ -65,9 +65,9 @@ def test_without_its_source_the_engine_is_known_by_its_version(monkeypatch):
 
     monkeypatch.setattr(inspect, "getsource", lambda _: "changed")
     with pytest.raises(InvariantBroken, match="not the audited"):
-        pin.require_audited_engine()
+        pysyncobj_pin.require_audited_engine()
     monkeypatch.setattr(inspect, "getsource", missing)
-    pin.require_audited_engine()
+    pysyncobj_pin.require_audited_engine()
     monkeypatch.setattr("pysyncobj.version.VERSION", "0.3.18")
     with pytest.raises(InvariantBroken, match="without its source"):
-        pin.require_audited_engine()
+        pysyncobj_pin.require_audited_engine()

@@ -9,7 +9,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine import job_rows
-from quorate.hosts.queues import working
+from quorate.hosts.queues import handler_runner
 from quorate.hosts.queues.writes import Writes
 from tests.combined.attempts.test_steps import handle_a_failed_task_group
 from tests.hosts.agents.runs.hosts import pause
@@ -177,7 +177,7 @@ def test_injected_bugs_dead_letter_innocent_jobs(bug, monkeypatch):
 
 
 def test_a_suspect_that_waits_for_another_job_does_not_deadlock(monkeypatch):
-    monkeypatch.setattr(working, "ALONE_S", 5)
+    monkeypatch.setattr(handler_runner, "ALONE_S", 5)
 
     @on_three_hosts
     async def scenario(cluster, beside):

@@ -12,7 +12,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.api.supervisor import Keeper
 from quorate.hosts.agents.health.restarts import Restarts
-from quorate.hosts.agents.placement import replacer
+from quorate.hosts.agents.placement import failover
 from quorate.hosts.model import failed_starts
 from quorate.hosts.model.envelope import error_of, error_parts
 from tests.hosts.agents.runs.hosts import pause
@@ -255,7 +255,7 @@ async def does_nothing(*_):
 @pytest.mark.parametrize(
     ("bug", "test"),
     [
-        ((replacer, "is_lost_start", lambda *_: False), test_a_start_that_kills_its_host_counts),
+        ((failover, "is_lost_start", lambda *_: False), test_a_start_that_kills_its_host_counts),
         ((Keeper, "_count_lost_starts", does_nothing), test_a_start_that_kills_its_host_counts),
         ((Restarts, "hand_back", does_nothing), test_an_orderly_stop_does_not_count),
     ],

@@ -10,7 +10,7 @@ from quorate.core.machine import ops
 from quorate.core.machine.commands import FINISH_JOB_VERSION
 from quorate.core.machine.job_queue import Stage
 from quorate.core.machine.jobs import Jobs
-from quorate.hosts.queues import feed
+from quorate.hosts.queues import fetcher
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.test_offers import fails_if, roles, with_and_without_bug
 from tests.hosts.queues.test_queues import on_three_hosts
@@ -104,7 +104,7 @@ def test_finish_job_is_refused_until_all_members_have_it(monkeypatch):
 @with_and_without_bug
 def test_a_job_that_a_transaction_finishes_is_two_entries(is_injected, monkeypatch):
     wait, found = Stage.wait, []
-    monkeypatch.setattr(feed, "CONFIRM_S", 0.5)  # longer than one job, and shorter than all
+    monkeypatch.setattr(fetcher, "CONFIRM_S", 0.5)  # longer than one job, and shorter than all
 
     def keep_the_offer(stage, id_, waiter, **options):
         if options or waiter.offered:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from queue import Queue
 
 import quorate
-from quorate.hosts.model.loop_bound import needs_loop
+from quorate.hosts.model.loop_detection import needs_loop
 from tests.hosts.queues.test_queues import on_three_hosts
 
 

@@ -11,7 +11,7 @@ from quorate.core.machine import job_queue
 from quorate.core.machine import jobs as machine_jobs
 from quorate.core.machine.commands import OFFERS_VERSION
 from quorate.core.machine.job_rows import JobRow
-from quorate.hosts.queues import feed, working
+from quorate.hosts.queues import fetcher, handler_runner
 from quorate.hosts.queues.waits import Waits
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.test_attempts import now
@@ -117,7 +117,7 @@ def test_an_absent_worker_delays_no_job(how, is_injected, monkeypatch):
         async def vanish(self):
             self._is_listed = False
 
-        monkeypatch.setattr(feed.Feed, "_leave_list", vanish)
+        monkeypatch.setattr(fetcher.Feed, "_leave_list", vanish)
 
     @on_three_hosts
     async def scenario(cluster, beside):
@@ -144,7 +144,7 @@ def test_an_absent_worker_delays_no_job(how, is_injected, monkeypatch):
 def test_a_frozen_worker_with_a_long_ttl_holds_no_job(is_injected, monkeypatch):
     took_s = []
     if is_injected:
-        monkeypatch.setattr(working, "OFFER_TTL_MAX_S", 60)
+        monkeypatch.setattr(handler_runner, "OFFER_TTL_MAX_S", 60)
 
     @on_three_hosts
     async def scenario(cluster, beside):
@@ -244,7 +244,7 @@ def test_a_job_that_kills_its_worker_at_once_gets_no_extra_start(tries, is_injec
 def test_a_crash_after_the_confirmation_counts_at_once(is_injected, monkeypatch):
     found = []
     if is_injected:
-        monkeypatch.setattr(feed, "CONFIRM_S", 100)
+        monkeypatch.setattr(fetcher, "CONFIRM_S", 100)
 
     @on_three_hosts
     async def scenario(cluster, beside):

@@ -35,7 +35,7 @@ class _Stream(Iterator[_Row], Protocol[_Row]):
     def next(self, timeout: float | None = None) -> _Row: ...
 """
 DUNDERS = {f"__a{name}__": f"__{name}__" for name in ("enter", "exit", "iter", "next")}
-KEPT = {"quorate.core.group.followed.Followed", "quorate.hosts.queues.working.Stage"}
+KEPT = {"quorate.core.group.mirror.Followed", "quorate.hosts.queues.handler_runner.Stage"}
 """Types that are the same in the synchronous and the asynchronous API."""
 HIDDEN = {
     "Host": INSIDE,
@@ -94,8 +94,8 @@ class Stub(ast.NodeTransformer):
         if isinstance(found, TypeVar) and name in ("T", "R"):
             return parsed(f"_{name}")
         if name in ("AsyncIterator", "AgentPages", "Work"):
-            self.visit_type(quorate.core.pages.LocalPages)
-            self.imports.add("from quorate.hosts.agents.api.pages import AgentInfo")
+            self.visit_type(quorate.core.pagination.LocalPages)
+            self.imports.add("from quorate.hosts.agents.api.listing import AgentInfo")
             other = {"AgentPages": "LocalPages[AgentInfo]", "Work": "Callable[[Any], Any]"}
             return parsed(other.get(name, "_Stream"))
         if module.startswith("quorate.") and isinstance(found, type):

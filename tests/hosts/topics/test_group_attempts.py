@@ -10,8 +10,8 @@ import pytest
 import quorate
 from quorate import Retry
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.topics import claims, dead_letters, rows
-from quorate.hosts.topics.groups import Share
+from quorate.hosts.topics import attempts, dead_letters, rows
+from quorate.hosts.topics.consumer_groups import Share
 from quorate.hosts.topics.topics import Topics
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import Order, publish, scenario, values
@@ -141,7 +141,7 @@ async def test_cancelling_and_stopping_in_order_do_not_count(cluster, a, b, c):
         await cluster.stop_host(c)
         c = await cluster.restart(c.id)
         await pause(3)
-        claim = claims.read_claim(*rows.under(c.machine, rows.CLAIM).values())
+        claim = attempts.read_claim(*rows.under(c.machine, rows.CLAIM).values())
         assert claim.attempts == 0
     last = watch(a, retry=1)
     await anext(last)
@@ -220,7 +220,7 @@ async def does_nothing(self):
         ((Share, "_isolate", lambda *_: True), lambda: run_scenario(poisoned(1, 2))),
         ((Topics, "hand_back", does_nothing), test_cancelling_and_stopping_in_order_do_not_count),
         (
-            (claims, "after_failure", lambda _, n, *__: (n + 1, None)),
+            (attempts, "after_failure", lambda _, n, *__: (n + 1, None)),
             test_the_error_decides_what_counts,
         ),
     ],
@@ -270,7 +270,7 @@ def test_a_retry_that_is_being_claimed_at_a_shutdown_does_not_count(hand_over, m
         with pytest.raises(quorate.Stopped):
             await asking
         await pause(1)
-        claim = claims.read_claim(*rows.under(a.machine, rows.CLAIM).values())
+        claim = attempts.read_claim(*rows.under(a.machine, rows.CLAIM).values())
         assert (claim.lease, claim.attempts) == (0, 1)
 
     test()

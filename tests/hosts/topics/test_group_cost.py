@@ -7,9 +7,9 @@ from unittest.mock import patch
 import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.topics import claims, group_index, groups, rows
+from quorate.hosts.topics import attempts, consumer_groups, group_index, rows
 from quorate.hosts.topics.background import BackgroundWork
-from quorate.hosts.topics.groups import Share
+from quorate.hosts.topics.consumer_groups import Share
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, scenario, values
 from tests.scenarios import FAST, run_scenario
@@ -86,7 +86,7 @@ async def test_a_head_that_does_not_react_is_passed_over(cluster, a, b, c):
         cut_off(cluster, c)
         async with members([a, b], handle):
             await publish(a.topic("t"), [1])
-            await pause(groups.TURN_S + 0.1)
+            await pause(consumer_groups.TURN_S + 0.1)
             assert seen == [0, 1]
             await publish(a.topic("t"), [2])
             await pause(0.1)
@@ -103,7 +103,7 @@ async def test_a_message_reads_no_other_claims_and_waiting_starts_no_rounds(clus
     await publish(a.topic("t"), ["slow"] * 100)
     async with members([a] * 60 + [b] * 60, handle):
         await pause(2)
-        with counting(claims, "read_claim") as read:
+        with counting(attempts, "read_claim") as read:
             for _ in range(10):
                 await publish(c.topic("t"), ["fast"])
                 await pause(0.1)

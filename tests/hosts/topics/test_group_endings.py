@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate import Retry
-from quorate.hosts.topics import groups, rows
+from quorate.hosts.topics import consumer_groups, rows
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, scenario, values
 from tests.hosts.topics.test_group_attempts import dead, run_for, watch
@@ -52,7 +52,7 @@ def test_copies_are_bounded(monkeypatch):
         await run_for(3, watch(b, retry=Retry(2, delay=100)).work(lambda _: 1 / 0))
         assert [len(rows.under(a.machine, kind)) for kind in (rows.CLAIM, rows.COPY)] == [5, 2]
 
-    monkeypatch.setattr(groups, "COPIED_MESSAGES_MAX", 2)
+    monkeypatch.setattr(consumer_groups, "COPIED_MESSAGES_MAX", 2)
     test()
 
 

@@ -3,10 +3,10 @@
 import pytest
 
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
-from quorate.hosts.topics.publishing import Publisher
+from quorate.hosts.topics.publisher import Publisher
 from quorate.hosts.topics.retention import Retention
 from quorate.hosts.topics.subjects import Subjects
-from tests.hosts.topics import test_agents, test_groups, test_packs, test_watches
+from tests.hosts.topics import test_agents, test_consumer_groups, test_packs, test_watches
 
 
 async def tells_nobody(self, topic, going):
@@ -38,7 +38,7 @@ MUTANTS = {
         test_packs.test_concurrent_messages_share_rows_and_keep_their_order
     ),
     (Retention, "_tell_groups", tells_nobody): (
-        test_groups.test_a_group_is_told_of_its_own_messages_that_were_dropped
+        test_consumer_groups.test_a_group_is_told_of_its_own_messages_that_were_dropped
     ),
     (DurableMessages, "_on_failure", never_gives_up): (
         test_agents.test_a_handler_that_always_fails_does_not_stop_what_is_behind_it

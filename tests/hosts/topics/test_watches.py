@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate.core.machine.patterns import Pattern
 from quorate.core.tracing import correlation_id
-from quorate.hosts.topics import early, rows
+from quorate.hosts.topics import rows, unsequenced
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import Order, cut_off, heal, publish, read, scenario, values
 
@@ -61,7 +61,7 @@ async def test_a_minority_publishes_and_reads_and_nothing_comes_twice(cluster, a
     with pytest.raises(quorate.NoQuorum):
         await publish(c.topic("t"), [0])
     await publish(c.topic("t", ttl=1000), [1, 2], consistency="eventual")
-    with patch.object(early, "WAITING_MESSAGES_MAX", 2), pytest.raises(quorate.Overloaded):
+    with patch.object(unsequenced, "WAITING_MESSAGES_MAX", 2), pytest.raises(quorate.Overloaded):
         await c.topic("t").publish("n", 0)
     await publish(a.topic("t"), [3])
     assert (await values(here), await values(there)) == ([1, 2], [3])
@@ -70,7 +70,7 @@ async def test_a_minority_publishes_and_reads_and_nothing_comes_twice(cluster, a
     assert await values(there, 3) == [1, 2]
     assert await values(here) == await values(moved) == [3]
     assert here.cursor == there.cursor
-    assert await a.stores.request_handler.store(early.STORE).keys() == []
+    assert await a.stores.request_handler.store(unsequenced.STORE).keys() == []
 
 
 @scenario()
@@ -81,7 +81,7 @@ async def test_eventual_messages_outlive_their_host_and_a_restart(cluster, a, b,
     await c.topic("t").publish("n", 2)
     await cluster.kill(c)
     heal(cluster)
-    with patch.object(early, "GATHER_S", 100):
+    with patch.object(unsequenced, "GATHER_S", 100):
         await b.topic("t").publish("n", 1, wait_for=2)
     await cluster.kill(b)
     await cluster.restart(c.id)

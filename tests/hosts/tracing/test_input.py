@@ -118,7 +118,7 @@ def test_opentelemetry_is_used_only_once_it_is_configured():
         assert parent() == {PARENT!r} and "opentelemetry" not in sys.modules
         from opentelemetry import trace
         from opentelemetry.sdk.trace import TracerProvider
-        assert parent() == {PARENT!r} and "quorate.core.spans" not in sys.modules
+        assert parent() == {PARENT!r} and "quorate.core.otel" not in sys.modules
         trace.set_tracer_provider(TracerProvider())
         assert parent() != {PARENT!r} and {TRACE!r} in parent()
     """

@@ -7,7 +7,7 @@ from contextlib import nullcontext
 import pytest
 
 import quorate
-from quorate.hosts.agents.reminders.carried import NAMESPACE
+from quorate.hosts.agents.reminders.metadata import NAMESPACE
 from quorate.hosts.cli.logs import LogLines
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.tracing.witness import NOTHING, ORDER, SEEN, TRACE, Witness, an_order, had, see
@@ -175,8 +175,8 @@ def test_nothing_leaks_into_the_next_turn():
     [
         ("hosts.agents.activation.activation.in_use", one_after_the_other, "leaked"),
         ("core.tracing.clear", one_after_the_other, "leaked"),
-        ("hosts.agents.reminders.carried.keep", through_everything, r"lost in \['reminder'\]"),
-        ("hosts.agents.runs.runs_here.capture", through_everything, r"lost in \['step'"),
+        ("hosts.agents.reminders.metadata.keep", through_everything, r"lost in \['reminder'\]"),
+        ("hosts.agents.runs.local_runs.capture", through_everything, r"lost in \['step'"),
     ],
 )
 def test_a_injected_fault_is_found(monkeypatch, left_out, scenario, found):
@@ -205,7 +205,7 @@ def test_the_request_id_is_that_of_the_call_at_hand():
 
 
 def test_reminders_and_timers_keep_what_they_were_set_with(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.agents.reminders.carried.REST_S", 0)
+    monkeypatch.setattr("quorate.hosts.agents.reminders.metadata.REST_S", 0)
 
     async def scenario():
         async with one_on_b(Witness) as (cluster, one):

@@ -19,7 +19,7 @@ from quorate.core import codec, typed
 from quorate.core.errors import LimitExceeded, Timeout, Unavailable, UsageError
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.typed.results import answer_reader
-from quorate.core.typed.scopes import call_signature
+from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.runs.call_scopes import BodyScope
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
@@ -39,10 +39,10 @@ from quorate.hosts.agents.runs.rows import (
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice, last_step
 from quorate.hosts.model.envelope import decode_call, encode_call, error_of
 from quorate.hosts.model.failures import text_of
-from quorate.hosts.model.stored import encoded
+from quorate.hosts.model.validation import encoded
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.runs.pieces import EventChannel
+    from quorate.hosts.agents.runs.output import EventChannel
     from quorate.hosts.model.classes import AgentClass, Method
 
 REFUSALS_MAX: Final = 1000

@@ -18,7 +18,7 @@ from typing import Any, Final
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded
 from quorate.hosts.agents.runs.replay.history import History
-from quorate.hosts.agents.runs.replay.strands import digest, simple_text
+from quorate.hosts.agents.runs.replay.tasks import digest, simple_text
 from quorate.hosts.agents.runs.rows import BEGUN, PATCH, StepRow
 
 PATCHES_MAX: Final = 1000

@@ -16,10 +16,14 @@ from types import FrameType
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
-from quorate.hosts.agents.runs.replay.callers import has_own_events, inspect_caller, module_of
-from quorate.hosts.agents.runs.replay.hooks import Callback, LoopHooks, Ready
+from quorate.hosts.agents.runs.replay.loop_patch import Callback, LoopHooks, Ready
 from quorate.hosts.agents.runs.replay.requests import Request
-from quorate.hosts.agents.runs.replay.strands import (
+from quorate.hosts.agents.runs.replay.stack_inspection import (
+    has_own_events,
+    inspect_caller,
+    module_of,
+)
+from quorate.hosts.agents.runs.replay.tasks import (
     Blocked,
     Strand,
     StrandTask,

@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.replay.requests import Request
-from quorate.hosts.agents.runs.replay.strands import Blocked
+from quorate.hosts.agents.runs.replay.tasks import Blocked
 from quorate.hosts.agents.runs.rows import StepRow
 
 ASKED_WITHIN_S: Final = 5.0

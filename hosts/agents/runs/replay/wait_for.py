@@ -11,7 +11,7 @@ import inspect
 from collections.abc import Awaitable
 from typing import Final, TypeVar
 
-from quorate.hosts.agents.runs.replay.callers import inspect_caller
+from quorate.hosts.agents.runs.replay.stack_inspection import inspect_caller
 from quorate.hosts.agents.runs.steps import current_run
 
 T = TypeVar("T")

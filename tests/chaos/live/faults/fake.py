@@ -11,8 +11,8 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any
 
+from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults.fault import Scene
-from quorate.chaos.live.lab.links import OPEN, Condition, Pair
 from quorate.chaos.process.errors import ChildFailed, LabError
 
 BYTES_S = 1000.0

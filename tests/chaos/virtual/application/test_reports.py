@@ -12,7 +12,7 @@ import pytest
 import quorate
 from quorate.chaos.application.plugin import fault_names
 from quorate.chaos.application.timeline import SHOWN_LINES_MAX, Timeline
-from quorate.chaos.virtual.reduce import fewest
+from quorate.chaos.virtual.shrink import fewest
 from tests.chaos.virtual.application.running import PROCESS_S, environment, run_pytest
 
 FORGETFUL = """

@@ -9,13 +9,13 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.time import EPOCH_S
 from quorate.core.clock import SystemClock
-from quorate.core.group import request_keeper, wall_clocks
+from quorate.core.group import request_id_expiry, wall_clocks
 from quorate.core.group.cluster_time import ClusterTime
 from quorate.core.group.versions import COMMANDS
 from quorate.core.machine.timekeeping import TimeRecord
 from quorate.core.version import COMMAND_VERSION
-from quorate.hosts import runtime
-from quorate.hosts.runtime import Runtime
+from quorate.hosts.runtime import runtime
+from quorate.hosts.runtime.runtime import Runtime
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -196,7 +196,7 @@ def test_a_restarted_host_counts_a_ttl_from_the_present():
 
 
 def test_an_idle_cluster_writes_one_entry_a_minute_and_no_revision(monkeypatch):
-    monkeypatch.setattr(request_keeper, "LOOK_S", 1.0)
+    monkeypatch.setattr(request_id_expiry, "LOOK_S", 1.0)
 
     async def test(cluster):
         a = cluster.hosts["a"]
@@ -238,8 +238,8 @@ def test_a_new_member_gets_time_and_deadlines_from_a_snapshot(monkeypatch):
 
 
 def test_request_ids_age_across_restarts(monkeypatch):
-    monkeypatch.setattr(request_keeper, "LOOK_S", 1.0)
-    monkeypatch.setattr(request_keeper, "KEPT_S", 20.0)
+    monkeypatch.setattr(request_id_expiry, "LOOK_S", 1.0)
+    monkeypatch.setattr(request_id_expiry, "KEPT_S", 20.0)
 
     async def test(cluster):
         await cluster.hosts["a"].kv.put("k", 1, request_id="r")

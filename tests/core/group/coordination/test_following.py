@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group import followed
+from quorate.core.group import mirror
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -91,7 +91,7 @@ async def test_no_key_goes_back_and_lost_history_is_read_anew(cluster, a, b):
         changes.take_page = one_by_one
         return changes
 
-    copy = await followed.follow(b.group, "", read, watch)
+    copy = await mirror.follow(b.group, "", read, watch)
     await pause(1)
     assert seen == [{"1": 0, "2": 2}, *[{"1": 1, "2": 2}] * 3, {"2": 2}]
 

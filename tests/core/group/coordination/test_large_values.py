@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate import Else, If, Then
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group import large
+from quorate.core.group import large_values
 from quorate.core.machine import limits
 from quorate.core.machine.commands import JOBS_VERSION, LARGE_VERSION
 from quorate.core.machine.large_values import LargeValues
@@ -24,8 +24,8 @@ AGAIN = quorate.Retry(100, delay=0.05, delay_max=0.2)
 
 @pytest.fixture
 def small(monkeypatch):
-    monkeypatch.setattr(large, "INLINE_BYTES_MAX", 200)
-    monkeypatch.setattr(large, "CHUNK_BYTES", 100)
+    monkeypatch.setattr(large_values, "INLINE_BYTES_MAX", 200)
+    monkeypatch.setattr(large_values, "CHUNK_BYTES", 100)
     monkeypatch.setattr(limits, "UPLOAD_KEPT_MS", 12_000)
     monkeypatch.setattr(limits, "RELEASED_KEPT_MS", 7_000)
 
@@ -123,7 +123,7 @@ def test_a_repeated_request_is_applied_once_and_expiry_releases(small):
 
 
 def test_reads_are_limited_by_the_real_size(small, monkeypatch):
-    monkeypatch.setattr(large, "READ_BYTES_MAX", 2500)
+    monkeypatch.setattr(large_values, "READ_BYTES_MAX", 2500)
 
     async def story(_, host):
         for key in "abcde":
@@ -139,16 +139,16 @@ def test_reads_are_limited_by_the_real_size(small, monkeypatch):
 
 def test_a_slow_reader_reads_again_and_a_slow_watcher_is_told(small, monkeypatch):
     async def story(_, host):
-        watch, load = host.kv.watch("k"), large.Large.load
+        watch, load = host.kv.watch("k"), large_values.Large.load
         await host.kv.put("k", big(1))
 
         async def late(self, data, timeout=None):
-            monkeypatch.setattr(large.Large, "load", load)
+            monkeypatch.setattr(large_values.Large, "load", load)
             await host.kv.put("k", big(2))
             await pause(10)
             return await load(self, data, timeout)
 
-        monkeypatch.setattr(large.Large, "load", late)
+        monkeypatch.setattr(large_values.Large, "load", late)
         assert await host.kv.get("k") == big(2)
         assert "overwritten or deleted" in str((await anext(watch)).value)
         assert (await anext(watch)).value == big(2)

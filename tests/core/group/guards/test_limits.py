@@ -6,8 +6,8 @@ from bisect import bisect_left
 import pytest
 
 import quorate
-from quorate.core.attempts import after_failure
 from quorate.core.group.guards import guards, local_quota
+from quorate.core.retry_policy import after_failure
 from tests.core.group.guards.hosts import cut_off, heal, now, scenario
 from tests.hosts.agents.runs.hosts import pause
 

@@ -20,7 +20,7 @@ from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.hooks import Hooks
 from quorate.core.raft.members import Change, Configuration, Member
-from quorate.core.raft.refusals import Refusal
+from quorate.core.raft.reject_reasons import Refusal
 from quorate.core.raft.state import Results
 
 STEP_S = 0.005

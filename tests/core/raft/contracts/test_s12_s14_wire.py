@@ -24,9 +24,9 @@ from pysyncobj.tcp_connection import TcpConnection
 
 from quorate.core.wire import Lane
 from quorate.core.wire.frames import FROM_DIALLER, Decoder
-from quorate.core.wire.lanes import Lanes
 from quorate.core.wire.limits import WireLimits
 from quorate.core.wire.ports import free_ports
+from quorate.core.wire.send_queues import Lanes
 from tests.core.raft.contracts.base import BaseWorld, virtual_time
 from tests.core.raft.contracts.ours import OurWorld
 from tests.core.wire.hosts import cluster, connected, make, until

@@ -8,10 +8,11 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import CorruptStorage
-from quorate.hosts.agents.activation.meter import Meter
+from quorate.hosts.agents.activation.cpu_meter import Meter
 from quorate.hosts.agents.health import backup, restart_policy
 from quorate.hosts.agents.health.backup import Backup, Row
-from quorate.hosts.agents.health.health import (
+from quorate.hosts.agents.health.memory import OBJECTS_MAX, weigh
+from quorate.hosts.agents.health.rules import (
     CLEAN_AGAIN_S,
     STUCK_LOOKS,
     THROTTLE_LONGEST_S,
@@ -20,7 +21,6 @@ from quorate.hosts.agents.health.health import (
     Track,
     evaluate,
 )
-from quorate.hosts.agents.health.memory import OBJECTS_MAX, weigh
 
 MB = 1024 * 1024
 

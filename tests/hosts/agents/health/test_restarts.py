@@ -18,8 +18,8 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.health.monitor import BEAT_S, LATE_S, Supervisor
 from quorate.hosts.agents.health.restarts import Restarts
-from quorate.hosts.agents.health.supervisor import BEAT_S, LATE_S, Supervisor
 from tests.hosts.agents.reminders.world import MiniEngine, World, told
 
 log: list[tuple[Any, ...]] = []

@@ -12,7 +12,7 @@ from quorate.hosts.agents.ownership.down_notices import DownNotices
 from quorate.hosts.agents.ownership.monitors import NOT_FOUND, Monitor, Monitors
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.ownership import Ownership
-from quorate.hosts.agents.reminders.schedule import Delivery
+from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.model.turn import current_turn
 from tests.hosts.agents.ownership import test_downs, test_owners, world
 

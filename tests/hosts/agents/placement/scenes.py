@@ -7,10 +7,10 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from quorate.hosts.agents.placement.choose import BOUND, HostPool
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.demand import Demand, demand
-from quorate.hosts.agents.placement.views import HostView, Load
+from quorate.hosts.agents.placement.host_views import HostView, Load
+from quorate.hosts.agents.placement.requirements import Demand, demand
+from quorate.hosts.agents.placement.selection import BOUND, HostPool
 
 ANY = demand("shop")
 """The demand of an agent that requires only its class."""

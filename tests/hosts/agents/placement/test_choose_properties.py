@@ -7,10 +7,10 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorate.hosts.agents.placement.choose import HostPool, explain, short_of
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.demand import Demand
-from quorate.hosts.agents.placement.views import HostView
+from quorate.hosts.agents.placement.host_views import HostView
+from quorate.hosts.agents.placement.requirements import Demand
+from quorate.hosts.agents.placement.selection import HostPool, explain, short_of
 from tests.hosts.agents.placement.scenes import (
     ANY,
     check_bound,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from quorate.core.errors import ClusterAtCapacity
-from quorate.hosts.agents.placement.demand import demand
 from quorate.hosts.agents.placement.occupancy import PENDING_S, READ_PAGE_AGENTS
+from quorate.hosts.agents.placement.requirements import demand
 from tests.hosts.agents.placement.scenes import names
 from tests.hosts.agents.placement.world import World, told
 

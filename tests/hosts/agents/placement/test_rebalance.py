@@ -7,9 +7,8 @@ from typing import Any
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from quorate.hosts.agents.placement.choose import HostPool
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.demand import Demand, demand
+from quorate.hosts.agents.placement.host_views import HostView, Load
 from quorate.hosts.agents.placement.rebalance import (
     MovableAgent,
     Move,
@@ -17,7 +16,8 @@ from quorate.hosts.agents.placement.rebalance import (
     levelled,
     rebalance,
 )
-from quorate.hosts.agents.placement.views import HostView, Load
+from quorate.hosts.agents.placement.requirements import Demand, demand
+from quorate.hosts.agents.placement.selection import HostPool
 from tests.hosts.agents.placement.scenes import (
     ANY,
     check_quotas,

@@ -8,9 +8,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from quorate.hosts.agents.placement.choose import HostPool, choose
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.views import point
+from quorate.hosts.agents.placement.host_views import point
+from quorate.hosts.agents.placement.selection import HostPool, choose
 from tests.hosts.agents.placement.scenes import ANY, hosts, names
 
 ROOT = Path(__file__).resolve().parents[4]

@@ -10,16 +10,16 @@ from types import SimpleNamespace
 from typing import Any
 
 from quorate.core.errors import NotCommitted
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, AgentHosts, HostRow, row_value
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.agents.placement.demand import Demand
 from quorate.hosts.agents.placement.placement import Placement
+from quorate.hosts.agents.placement.requirements import Demand
 from quorate.hosts.model.classes import Base, Classes
-from quorate.hosts.model.environment import Reading
+from quorate.hosts.model.context import Reading
 from quorate.hosts.model.spec import Spec
 from tests.core.group.mini import HOP_S, MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual

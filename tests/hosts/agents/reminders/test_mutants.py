@@ -9,9 +9,9 @@ import pytest
 
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.agents.reminders import due
+from quorate.hosts.agents.reminders import due_times
+from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.reminders import Reminders
-from quorate.hosts.agents.reminders.schedule import Delivery, Key
 from quorate.hosts.model.turn import current_turn
 from tests.hosts.agents.reminders.world import World, told
 
@@ -176,6 +176,6 @@ def test_the_product_holds(what: str) -> None:
 def test_the_fault_is_found(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     scenario, fault = SCENARIOS[what]
     if fault is None:
-        monkeypatch.setattr(due, "stands_already", lambda *_, **__: False)
+        monkeypatch.setattr(due_times, "stands_already", lambda *_, **__: False)
     with pytest.raises(AssertionError):
         told(scenario, fault or Reminders)

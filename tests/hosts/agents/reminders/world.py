@@ -14,22 +14,22 @@ from typing import Any
 from quorate.core import codec
 from quorate.core.admission import LineStatistics
 from quorate.core.errors import AgentNotFound, Fenced, Moved, QuorateError, StartFailed
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
-from quorate.hosts.agents.activation.pace import TurnGate
+from quorate.hosts.agents.activation.yielding import TurnGate
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.health.backups import Backups
+from quorate.hosts.agents.health.monitor import Supervisor
 from quorate.hosts.agents.health.restarts import Restarts
-from quorate.hosts.agents.health.supervisor import Supervisor
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.model.classes import Base, Classes
-from quorate.hosts.model.environment import AgentSettings
+from quorate.hosts.model.context import AgentSettings
 from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import Happening
 from quorate.hosts.model.message import Message

@@ -4,8 +4,8 @@ import asyncio
 from contextlib import contextmanager
 
 from quorate.core.machine import commands
-from quorate.core.machine.effects import OPEN_RUNS
 from quorate.core.machine.kv import KvSpace
+from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs import collecting, rows
 
 

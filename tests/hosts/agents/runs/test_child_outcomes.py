@@ -8,8 +8,8 @@ from contextlib import nullcontext, suppress
 import pytest
 
 import quorate
-from quorate.hosts.deploying.check import RunCheck
-from quorate.hosts.deploying.snapshot import Snapshot
+from quorate.hosts.deploy_check.check import RunCheck
+from quorate.hosts.deploy_check.snapshot import Snapshot
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.test_children import (
     EVENTS,
@@ -241,7 +241,7 @@ def test_run_check_lists_another_method_and_other_arguments(seconds):
 @pytest.mark.parametrize(
     ("target", "bug", "scenario"),
     [
-        ("undoing._children_to_undo", lambda *_: {}, failed_undo_shows),
+        ("compensation._children_to_undo", lambda *_: {}, failed_undo_shows),
         ("proxy_interceptor.OutcomeTracker", lambda **_: nullcontext(), error_has_unknown_outcome),
         ("call_scopes.BodyScope._check_position", lambda *_, is_child: None, other_method_suspends),
     ],

@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_virtual
-from quorate.hosts.agents.messaging.known import MethodsHere
+from quorate.hosts.agents.messaging.proxy_types import MethodsHere
 from quorate.hosts.agents.runs import child_links
 from tests.hosts.agents.runs.hosts import pause
 
@@ -410,7 +410,7 @@ def test_the_ids_of_children_count_towards_the_size_of_a_page(monkeypatch):
             await run
             await host.runs.start(host.agents.get(Worker, "worker").work("y"), request_id="q")
             assert len(await host.runs.list("[pq]")) == 2
-            monkeypatch.setattr("quorate.core.pages.PAGE_BYTES_MAX", 3000)
+            monkeypatch.setattr("quorate.core.pagination.PAGE_BYTES_MAX", 3000)
             assert len(await host.runs.list("[pq]")) == 1
 
     run_scenario(scenario())
@@ -570,7 +570,7 @@ def test_a_run_from_before_links_continues_and_its_later_calls_are_children(monk
 
     async def scenario():
         monkeypatch.setattr(child_links, "LINKS_VERSION", 99)
-        monkeypatch.setattr("quorate.hosts.agents.runs.runs_here.LINKS_VERSION", 99)
+        monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.LINKS_VERSION", 99)
         async with family(body) as (_, host, run):
             await pause(5)
             monkeypatch.undo()

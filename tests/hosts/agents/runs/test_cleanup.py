@@ -7,7 +7,7 @@ from quorate.core.machine import commands
 from quorate.hosts.agents.runs import collecting, orphans, rows
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, counted_reads, writes_of
-from tests.hosts.deploying.clusters import running
+from tests.hosts.deploy_check.clusters import running
 from tests.scenarios import run_scenario
 
 ROUND_S = 5

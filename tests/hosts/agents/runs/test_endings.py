@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 import quorate
-from quorate.hosts.agents.runs import executor, undoing
+from quorate.hosts.agents.runs import compensation, executor
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, KEYS, do, fail, play, step, take_back
 
@@ -354,7 +354,7 @@ def test_a_step_whose_result_cannot_be_recorded_is_done_once_and_named():
 
 
 def test_an_undo_that_hangs_does_not_block_the_others(monkeypatch):
-    monkeypatch.setattr(undoing, "ATTEMPT_MAX_S", 0.5)
+    monkeypatch.setattr(compensation, "ATTEMPT_MAX_S", 0.5)
 
     async def body(_):
         await step("charge", undo=take_back)

@@ -14,7 +14,7 @@ from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.runs import read_page
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, counted_reads, writes_of
-from tests.hosts.deploying.clusters import running
+from tests.hosts.deploy_check.clusters import running
 from tests.scenarios import run_scenario
 
 AGENTS = ("a", "a b", "ab", "é")

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group.large import Large
+from quorate.core.group.large_values import Large
 from quorate.core.group.versions import CommandVersions
 from quorate.core.machine import limits
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX

@@ -129,7 +129,7 @@ def test_a_scheduled_run_from_before_links_continues(monkeypatch):
         return await quorate.receive("go")
 
     async def scenario():
-        for module in ("child_links", "runs_here", "schedules"):
+        for module in ("child_links", "local_runs", "schedules"):
             target = f"quorate.hosts.agents.runs.{module}.LINKS_VERSION"
             monkeypatch.setattr(target, 99)
         async with family(body) as (_, host, _):

@@ -6,14 +6,14 @@ import pytest
 
 import quorate
 from quorate.core.errors import NotCommitted, NotFound, OutcomeUnknown, Refused, UsageError
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.versions import CommandVersions
 from quorate.hosts.agents.runs import collecting, keys, rows
 from quorate.hosts.agents.runs.run import Run
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, writes_of
 from tests.hosts.agents.runs.test_cleanup import ROUND_S, owners, parts_of
-from tests.hosts.deploying.clusters import running
+from tests.hosts.deploy_check.clusters import running
 from tests.scenarios import run_scenario
 
 

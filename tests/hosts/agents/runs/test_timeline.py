@@ -6,8 +6,8 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import codec
 from quorate.hosts.agents.runs import timeline
-from quorate.hosts.agents.runs.doing import KEPT_ATTEMPTS_MAX
 from quorate.hosts.agents.runs.rows import StepRow
+from quorate.hosts.agents.runs.step_runner import KEPT_ATTEMPTS_MAX
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.agents.runs.orders import CALLS, Orders
 from tests.scenarios import FAST, run_scenario

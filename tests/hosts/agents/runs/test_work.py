@@ -8,10 +8,10 @@ import pytest
 import quorate
 from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.reminders.delivery import Deliveries
+from quorate.hosts.agents.runs import execution, local_runs
 from quorate.hosts.agents.runs import run as handles
-from quorate.hosts.agents.runs import running, runs_here
 from quorate.hosts.agents.runs.rows import MAIL, STEPS
-from quorate.hosts.agents.runs.waiting import Wait, Waits
+from quorate.hosts.agents.runs.waits import Wait, Waits
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import CODE, fail, play, step
 
@@ -148,6 +148,6 @@ def test_a_run_that_wakes_regularly_is_not_replayed_for_each_result(work, monkey
         assert work[STEPS] < 5 * 40
         assert (stage.run.status, stage.in_memory()) == ("waiting", 0)
 
-    monkeypatch.setattr(runs_here, "IN_MEMORY_S", 0.5)
-    monkeypatch.setattr(running, "CHEAP_REPLAY_ROWS", 3)
+    monkeypatch.setattr(local_runs, "IN_MEMORY_S", 0.5)
+    monkeypatch.setattr(execution, "CHEAP_REPLAY_ROWS", 3)
     play(scenario, 1)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import Fenced, InvariantBroken, NoQuorum, OutcomeUnknown, Overloaded
-from quorate.hosts.agents.state.marks import TurnMark
+from quorate.hosts.agents.state.markers import TurnMark
 from quorate.hosts.agents.state.position import find_last
 from tests.hosts.agents.state.world import Agent, World, until
 

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from quorate.hosts.agents.state import applying, counting
+from quorate.hosts.agents.state import apply, quota
 from quorate.hosts.agents.state.commit import Committer
-from quorate.hosts.agents.state.counting import Used
-from quorate.hosts.agents.state.marks import NO_TURN
+from quorate.hosts.agents.state.markers import NO_TURN
+from quorate.hosts.agents.state.quota import Used
 from quorate.hosts.agents.state.recovery import Gathered, Recovery
-from quorate.hosts.agents.state.settling import Settling
+from quorate.hosts.agents.state.unknown_commits import Settling
 from tests.hosts.agents.state.test_cleanup import cleaned_everywhere
 from tests.hosts.agents.state.test_commit import (
     Doubt,
@@ -89,7 +89,7 @@ def test_a_doubt_is_forgotten(world: World, monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_a_crdt_is_done_again_by_its_operations(monkeypatch: pytest.MonkeyPatch) -> None:
     """Under dots of the host that does them, as if they were new."""
-    real = applying.apply
+    real = apply.apply
 
     def anew(core: Any, part: Any, turn_key: str, deps: Any) -> Any:
         replica = core.plane.replica
@@ -99,7 +99,7 @@ def test_a_crdt_is_done_again_by_its_operations(monkeypatch: pytest.MonkeyPatch)
         part = part._replace(deltas=[d for d in part.deltas if d.delta.kind != "pn_counter"])
         return real(core, part, turn_key, deps)
 
-    monkeypatch.setattr(applying, "apply", anew)
+    monkeypatch.setattr(apply, "apply", anew)
     fails(counted_once(), run_scenario)
 
 
@@ -116,7 +116,7 @@ def test_nothing_is_counted(world: World, monkeypatch: pytest.MonkeyPatch) -> No
             return
         raise AssertionError("more than it may keep")
 
-    monkeypatch.setattr(counting, "look", nothing)
+    monkeypatch.setattr(quota, "look", nothing)
     monkeypatch.setattr("quorate.hosts.agents.state.commit.apply_quickly", lambda *_: None)
     fails(scenario(), world.run)
 

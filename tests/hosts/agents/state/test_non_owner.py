@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.state.logs import AgentPort
+from quorate.hosts.agents.state.event_logs import AgentPort
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reading import StateReads
 from tests.hosts.agents.state.world import cut

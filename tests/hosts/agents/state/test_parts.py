@@ -16,7 +16,7 @@ from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded, UsageError
 from quorate.hosts.agents.state.drafts import Dots, Draft, copied
 from quorate.hosts.agents.state.keys import STORE, Keys, Usage, base36, life_of, scope_of
-from quorate.hosts.agents.state.marks import (
+from quorate.hosts.agents.state.markers import (
     DOTS_MAX,
     NO_TURN,
     Joined,

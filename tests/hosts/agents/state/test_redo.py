@@ -10,7 +10,7 @@ import pytest
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.state import redo
-from quorate.hosts.agents.state.marks import REDO_ENTRIES_MAX
+from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
 from quorate.hosts.agents.state.progress import Progress
 from tests.hosts.agents.state.test_commit import after, both, shown
 from tests.hosts.agents.state.world import Agent, Place, until

@@ -11,7 +11,7 @@ from typing import Any
 
 from quorate import Cluster, Host
 from quorate.core.errors import InvariantBroken
-from quorate.core.group.bindings import Bindings
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
 from quorate.core.wire.ports import free_addresses

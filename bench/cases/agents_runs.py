@@ -1,0 +1,60 @@
+"""Compares the cost of a durable step with a strong write and with DBOS.
+
+A run is 20 sequential steps that each just return 100 bytes. The same generator makes the baseline
+writes, also 20 in a row. A single caller runs on the leader, and many callers are spread over all
+hosts.
+"""
+
+from __future__ import annotations
+
+from quorate.bench.cases.agents_calls import rows
+from quorate.bench.cases.agents_state import Case
+from quorate.bench.cases.base import Context
+from quorate.bench.load.closed_loop import Load, together
+from quorate.bench.systems import AgentGroup, AgentSystem
+
+WRITE = "strong write"
+OPS = {WRITE: "put", "strong turn": "strong", "step": "steps", "step that writes": "writing_steps"}
+ONE, MANY = "one caller", "48 callers"
+CALLERS = {ONE: 1, MANY: 48}
+CASES = tuple(
+    Case(f"{what}, {callers}", op, count)
+    for callers, count in CALLERS.items()
+    for what, op in OPS.items()
+)
+
+
+async def ask(context: Context) -> None:
+    """Every case at every system that has it, `repetitions` times."""
+    loads: dict[tuple[str, str], list[Load]] = {}
+    cpu: dict[tuple[str, str], list[float]] = {}
+    plan = context.plan
+    for _ in range(plan.repetitions):
+        for kind in context.patient_with(context.agent_systems, "steps"):
+            async with context.unless_lost(kind), context.running(kind) as system:
+                if isinstance(system, AgentGroup):
+                    await system.make("stepper", CALLERS[MANY] // len(system.hosts))
+                for case in (case for case in CASES if case.op in kind.ops):
+                    await _load(system, case, plan.warmup_s)
+                    before = await system.cpu()
+                    load = await _load(system, case, plan.seconds)
+                    used_s = await system.cpu() - before
+                    loads.setdefault((kind.name, case.name), []).append(load)
+                    cpu.setdefault((kind.name, case.name), []).append(used_s * 1e6 / load.ops)
+                    context.say(f"runs {kind.name}: {case.name}: {load.ops_per_s:,.0f}/s")
+                    context.found["agents_runs"] = rows(context.agent_systems, CASES, loads, cpu)
+
+
+async def _load(system: AgentSystem, case: Case, seconds: float) -> Load:
+    hosts = system.hosts[: case.callers]
+    if case.callers == 1 and isinstance(system, AgentGroup):
+        hosts = (await system.leader(),)
+    answers = await system.all(
+        "step_load",
+        hosts,
+        op=case.op,
+        callers=case.callers // len(hosts),
+        seconds=seconds,
+        timeout_s=seconds + system.command_timeout_s,
+    )
+    return together([Load.from_json(answer) for answer in answers])

@@ -1,0 +1,96 @@
+"""Decides from this host's copy of the records whether a cached value may be served.
+
+The record must exist and be unexpired, and no dependency may have changed since the computation
+began. The caller has already waited for the read level.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Literal, NamedTuple
+
+from quorate.consistency.cache import records
+from quorate.consistency.cache.index import Index
+from quorate.consistency.cache.options import Wanted
+from quorate.consistency.cache.records import ENTRY_MARK, FLIGHT_MARK, Entry, Flight, Seen
+from quorate.core.clock import Clock
+from quorate.core.machine.machine import Machine
+
+Verdict = Literal["fresh", "stale", "none"]
+"""`stale` means that the value may be served while it is refreshed."""
+
+
+class Look(NamedTuple):
+    """What the group holds under a key."""
+
+    entry: Entry | None
+    entry_revision: int
+    flight: Flight | None
+    flight_revision: int
+
+
+class Looking:
+    """Reads the records of one cache. `opened_at()` is the revision at which its watch began."""
+
+    def __init__(
+        self,
+        namespace: str,
+        index: Index,
+        clock: Clock,
+        now_ms: Callable[[], int],
+        opened_at: Callable[[], int],
+    ) -> None:
+        self._ns = namespace
+        self._index = index
+        self._clock = clock
+        self.now_ms = now_ms
+        self._opened_at = opened_at
+        self.outdated = 0
+
+    def look(self, machine: Machine, key: str) -> Look:
+        entry_row = machine.kv_get(ENTRY_MARK + key, self._ns)
+        flight_row = machine.kv_get(FLIGHT_MARK + key, self._ns)
+        entry = None if entry_row is None else records.decode_bytes(entry_row.value)
+        flight = None if flight_row is None else records.decode_bytes(flight_row.value)
+        return Look(
+            entry if isinstance(entry, Entry) else None,
+            0 if entry_row is None else entry_row.mod_revision,
+            flight if isinstance(flight, Flight) else None,
+            0 if flight_row is None else flight_row.mod_revision,
+        )
+
+    def verdict(self, machine: Machine, key: str, look: Look) -> Verdict:
+        entry = look.entry
+        if entry is None:
+            return "none"
+        if not all(self.is_unmoved(machine, seen) for seen in entry.depends_on):
+            self.outdated += 1
+            return "none"
+        age_s = self.age_s(key, entry, look.entry_revision)
+        if age_s < entry.ttl_ms / 1000:
+            return "fresh"
+        return "stale" if age_s < (entry.ttl_ms + entry.stale_ms) / 1000 else "none"
+
+    def age_s(self, key: str, entry: Entry, revision: int) -> float:
+        """Return the entry's age in seconds. `index.py` explains which clock is used."""
+        known = self._index.get(key)
+        if known is not None and known.revision == revision:
+            return self._clock.monotonic() - known.born_at
+        if revision > self._opened_at():
+            return 0.0  # just written; the watch has not delivered it yet
+        return max(0.0, (self.now_ms() - entry.at_ms) / 1000)
+
+    def is_unmoved(self, machine: Machine, seen: Seen) -> bool:
+        row = machine.kv_get_or_tombstone(seen.key, seen.namespace)
+        return (0 if row is None else row.mod_revision) == seen.revision
+
+    def seen_now(
+        self, machine: Machine, wanted: Sequence[Wanted], versions: Sequence[dict[int, int]]
+    ) -> tuple[Seen, ...]:
+        """Describe the dependencies before a computation, given the versions of store keys."""
+        found: list[Seen] = []
+        for one, version in zip(wanted, versions, strict=True):
+            row = machine.kv_get_or_tombstone(one.key, one.namespace)
+            revision = 0 if row is None else row.mod_revision
+            found.append(Seen(one.namespace, one.key, revision, version))
+        return tuple(found)

@@ -1,0 +1,380 @@
+"""The public API of a cache, whose values are computed once per cluster.
+
+Invariants:
+- A value is served only if its record exists at the requested read level, has not expired, and has
+  no changed dependency.
+- `invalidate` removes the entry and any running computation's record in one strong write. A
+  linearizable call that starts afterwards never gets a value whose computation began before. With
+  `level="local"`, this holds on each host once it has applied that write.
+- One computation runs per key. Its record is attached to a lease of its host, and the function is
+  cancelled on lease loss before another can start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import Any, TypeVar, Unpack, cast
+
+from quorate.consistency.cache import options as told
+from quorate.consistency.cache.cache_commands import Applied, Flights
+from quorate.consistency.cache.cache_compute import Compute, Computing, Plan
+from quorate.consistency.cache.cache_lookup import Look, Looking
+from quorate.consistency.cache.cache_watcher import Follower
+from quorate.consistency.cache.dependencies import AskOwners, StoreDependencies
+from quorate.consistency.cache.index import Index
+from quorate.consistency.cache.options import CacheOptions, Level
+from quorate.consistency.cache.records import (
+    ENTRY_MARK,
+    FLIGHT_MARK,
+    Entry,
+    Flight,
+    failure_of,
+)
+from quorate.core import codec
+from quorate.core.endings import end_tasks
+from quorate.core.errors import Timeout
+from quorate.core.group.group import Group
+from quorate.core.group.idempotency import Change
+from quorate.core.group.leases import Leases
+from quorate.core.machine import commands
+from quorate.core.shielding import shield
+from quorate.core.typed import results
+
+T = TypeVar("T")
+ENDING_S = 1.0
+"""Seconds to wait for a background refresh to end when the host stops."""
+
+
+class Cache:
+    """A cluster-wide cache that computes each missing value once. Open it with `host.cache(name)`.
+
+    Entries are stored in the Raft group. Concurrent callers on all hosts wait for a single
+    computation, which runs in the first caller's task. If that caller is cancelled, times out or
+    loses its host, a waiting caller takes over with its own function.
+
+    Example:
+        ```python
+        prices = host.cache("prices", ttl=30)
+        price = await prices.get_or_compute("apple", lambda: fetch_price("apple"))
+        await prices.invalidate("apple")
+        ```
+    """
+
+    def __init__(
+        self,
+        group: Group,
+        leases: Leases,
+        name: str,
+        options: CacheOptions,
+        ask_owners: AskOwners | None = None,
+    ) -> None:
+        self.name = told.check_name(name)
+        self.options = options
+        self._group = group
+        self._ns = f"c:{name}"
+        self._index = Index(
+            entries_max=options.entries_max,
+            bytes_max=options.bytes_max,
+            grace_s=options.sweep_grace_s * (1 + group.rng.random()),
+        )
+        self._flights = Flights(group, leases, self._ns, options.lease_s)
+        self._follower = Follower(
+            group, self._ns, index=self._index, flights=self._flights, now_ms=self._now_ms
+        )
+        self._looking = Looking(
+            self._ns,
+            self._index,
+            group.clock,
+            self._now_ms,
+            lambda: self._follower.opened_at_revision,
+        )
+        self._stores = StoreDependencies(ask_owners)
+        self._computing = Computing(group, options, self._flights, self._looking, self._stores)
+        self._refreshing: dict[str, asyncio.Task[None]] = {}
+        self._beginning: dict[str, asyncio.Future[None]] = {}
+        """Keys for which a local caller is currently trying to start a computation."""
+        names = ("hits", "misses", "waited", "invalidated", "stale_served", "refreshed")
+        self._counts = dict.fromkeys(names, 0)
+
+    def reconfigure(self, options: CacheOptions) -> None:
+        """Apply new options. Existing entries keep their TTL."""
+        self.options = self._computing.options = options
+        self._index.limit(entries_max=options.entries_max, bytes_max=options.bytes_max)
+        self._flights.lease_s = options.lease_s
+
+    # --- calls -----------------------------------------------------------------------------------
+
+    async def get_or_compute(
+        self,
+        key: str,
+        fn: Callable[[], Awaitable[T]] | Callable[[], T],
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        level: Level | None = None,
+        depends_on: Sequence[Any] = (),
+        stale: float | None = None,
+        error_ttl: float | None = None,
+    ) -> T:
+        """Return the cached value of a key, computing it if necessary.
+
+        Args:
+            key: The cache key, up to 440 bytes.
+            fn: A synchronous or async function without arguments that computes the value. A cached
+                value is converted to the function's return annotation.
+            ttl: Seconds for which the value is fresh. Defaults to the cache's setting.
+            timeout: Seconds to wait, including the computation. Defaults to the host's `timeout_s`.
+            level: `"linearizable"`, or `"local"` to read this host's copy, which may not yet
+                reflect an invalidation on another host. Defaults to the cache's setting.
+            depends_on: Up to 64 keys whose changes invalidate the value. Use `"key"` or
+                `("namespace", "key")` for `host.kv`, and `(store, "key")` for a store.
+            stale: Seconds for which an expired value is still served while it is refreshed in the
+                background. Defaults to the cache's setting.
+            error_ttl: Seconds for which a failure of `fn` is cached. Defaults to the cache's
+                setting.
+
+        Returns:
+            The cached or computed value.
+
+        Raises:
+            ComputationFailed: Another caller's computation failed, or a failure is cached. If this
+                call runs `fn`, its exception propagates unchanged.
+            Timeout: No value was available before the deadline.
+            LimitExceeded: The key or the value is too large.
+            Unavailable: The Raft group could not be reached.
+        """
+        plan = Plan(
+            told.positive(self.options.ttl_s if ttl is None else ttl, "ttl"),
+            self.options.stale_s if stale is None else stale,
+            self.options.error_ttl_s if error_ttl is None else error_ttl,
+            told.dependencies(depends_on),
+        )
+        self._stores.remember(plan.depends_on)
+        seconds = self._group.seconds(timeout)
+        reader = results.answer_reader(fn)
+        if reader is not None:
+            fn = results.checked(fn, reader, f"cache {self.name!r}, key {key!r:.60}")
+        work = self._get(told.check_key(key), fn, plan, level or self.options.level, seconds)
+        deadline = asyncio.timeout(seconds)
+        try:
+            async with deadline:
+                value = await work
+        except TimeoutError:
+            if not deadline.expired():
+                raise  # raised by the function or the group, not by this deadline
+            raise Timeout(
+                f"cache {self.name!r}: no value of {key!r} within {seconds:g} s"
+            ) from None
+        if reader is not None and reader.converts:
+            with suppress(ValueError):  # a plain result need not fit the annotation
+                value = reader.again(value)
+        return cast(T, value)
+
+    async def get(
+        self,
+        key: str,
+        default: Any = None,
+        *,
+        level: Level | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """Return the cached value of a key, without computing it.
+
+        Args:
+            key: The cache key.
+            default: The result if there is no fresh value. A cached failure counts as no value.
+            level: `"linearizable"` or `"local"`. Defaults to the cache's setting.
+            timeout: Seconds to wait. Defaults to the host's `timeout_s`.
+
+        Returns:
+            The value, or `default`.
+
+        Raises:
+            Unavailable: A linearizable read could not reach a majority.
+        """
+        self._follower.start()
+        machine = await self._group.read_point(level or self.options.level, timeout)
+        look = self._looking.look(machine, told.check_key(key))
+        entry = look.entry
+        if entry is None or entry.failed or self._looking.verdict(machine, key, look) != "fresh":
+            return default
+        if await self._is_outdated(entry):
+            return default
+        self._index.touch(key)
+        self._counts["hits"] += 1
+        with suppress(codec.Malformed):  # written by another version: treat it as a miss
+            return codec.decode_value(entry.value)
+        return default
+
+    async def invalidate(self, key: str, **change: Unpack[Change]) -> Applied:
+        """Remove a key's value, and prevent a running computation from being cached.
+
+        After this call returns, linearizable calls on all hosts ignore the old value. Calls with
+        `level="local"` ignore it once their host has applied the invalidation.
+
+        Args:
+            key: The cache key.
+            **change: `timeout` (in seconds), `request_id` and `retry`, as for `host.kv.put`.
+
+        Returns:
+            The term, log index and revision of the write.
+
+        Raises:
+            Unavailable: The write was not acknowledged, for example because there is no majority.
+        """
+        told.check_key(key)
+        done = await self._group.once.again(
+            lambda left_s: self._flights.invalidate(key, left_s), **change
+        )
+        self._counts["invalidated"] += 1
+        return done
+
+    async def clear(self, **change: Unpack[Change]) -> None:
+        """Invalidate all keys. This happens in batches and is not atomic.
+
+        Args:
+            **change: `timeout` (in seconds), `request_id` and `retry`, as for `host.kv.put`.
+
+        Raises:
+            Unavailable: A batch was not acknowledged. Some keys may already be invalidated.
+        """
+        await self._group.once.again(self._clear, **change)
+
+    async def _clear(self, timeout: float) -> None:
+        for prefix in (ENTRY_MARK, FLIGHT_MARK):
+            more = True
+            while more:
+                command = commands.delete_prefix(prefix, self._ns)
+                _, _, answer = await self._group.propose(command, 64, timeout)
+                more = bool(answer[2])
+        self._counts["invalidated"] += 1
+
+    # --- look-ups ---------------------------------------------------------------------------------
+
+    async def _get(self, key: str, fn: Compute, plan: Plan, level: str, seconds: float) -> Any:
+        self._follower.start()
+        machine = await self._group.read_point(level, seconds)
+        missed = False
+        outdated_revision = 0
+        while True:
+            look = self._looking.look(machine, key)
+            verdict = self._looking.verdict(machine, key, look)
+            if look.entry_revision == outdated_revision:
+                verdict = "none"
+            if look.entry is not None and verdict != "none" and await self._is_outdated(look.entry):
+                outdated_revision = look.entry_revision
+                machine = await self._group.read_point("local", seconds)
+                continue  # the records may have changed during the check
+            if look.entry is not None and verdict != "none":
+                self._counts["hits"] += not missed
+                if verdict == "stale":
+                    self._counts["stale_served"] += 1
+                    self._refresh(key, fn, plan, look)
+                with suppress(codec.Malformed):  # written by another version: recompute it
+                    return self._serve(key, look.entry)
+            self._counts["misses"] += not missed
+            missed = True
+            if look.flight is not None and not self._is_orphan(look.flight):
+                self._counts["waited"] += 1
+                landed = await self._follower.landing(key, look.flight_revision)
+                if landed is not None and not await self._is_outdated(landed.entry):
+                    with suppress(codec.Malformed):
+                        return self._serve(key, landed.entry)
+            elif key in self._beginning:  # only one local caller asks the group
+                await shield(self._beginning[key])
+            else:
+                done, value = await self._compute(key, fn, plan, look)
+                if done:
+                    return value
+            machine = await self._group.read_point("local", seconds)
+
+    async def _is_outdated(self, entry: Entry) -> bool:
+        """Return whether a store key that the entry depends on has had an eventual update."""
+        outdated = bool(entry.depends_on) and await self._stores.changed(entry.depends_on)
+        self._looking.outdated += outdated
+        return outdated
+
+    async def _compute(self, key: str, fn: Compute, plan: Plan, look: Look) -> tuple[bool, Any]:
+        begun = self._beginning[key] = self._group.own_loop.create_future()
+
+        def on_begun() -> None:
+            if not begun.done():
+                begun.set_result(None)
+                del self._beginning[key]
+
+        try:
+            return await self._computing.compute(key, fn, plan, look, on_begun)
+        finally:
+            on_begun()
+
+    def _serve(self, key: str, entry: Entry) -> Any:
+        self._index.touch(key)
+        if entry.failed:
+            raise failure_of(entry)
+        return codec.decode_value(entry.value)
+
+    def _is_orphan(self, flight: Flight) -> bool:
+        """Return whether the record names this host although the computation is not running.
+
+        That happens when the command that started it had an unknown outcome.
+        """
+        return flight.host == self._group.host_id and flight.id not in self._flights.live
+
+    def _refresh(self, key: str, fn: Compute, plan: Plan, look: Look) -> None:
+        """Refresh an expired value in the background, unless a computation is already running."""
+        if key in self._refreshing or (
+            look.flight is not None and not self._is_orphan(look.flight)
+        ):
+            return
+
+        async def refresh() -> None:
+            try:
+                done, _ = await self._computing.compute(key, fn, plan, look, lambda: None)
+                self._counts["refreshed"] += done
+            except Exception:  # already counted; after the stale period, callers recompute
+                return
+            finally:
+                del self._refreshing[key]
+
+        task = self._group.own_loop.create_task(refresh(), f"refresh {key}")
+        self._refreshing[key] = task
+
+    # --- time and shutdown ------------------------------------------------------------------------
+
+    def _now_ms(self) -> int:
+        time = self._group.time
+        if time.era:
+            return time.now_ms()
+        # After a restart, cluster time is behind until a leader reports it: entries would look new.
+        return max(time.now_ms(), time.from_wall_ms(int(self._group.clock.wall() * 1000)))
+
+    async def close(self, *, give_up: bool = True) -> None:
+        """Stop this host's background work for the cache. The entries remain in the cluster.
+
+        The host calls this method when it stops. It does not raise.
+
+        Args:
+            give_up: Whether to revoke this host's lease, so that other hosts can take over its
+                running computations immediately.
+        """
+        await end_tasks(list(self._refreshing.values()), ENDING_S)
+        await self._follower.close()
+        await self._flights.close(give_up=give_up)
+
+    def statistics(self) -> dict[str, object]:
+        """Return this host's statistics for the cache.
+
+        Returns:
+            `entries`, `bytes`, `computing`, and counters such as `hits_total` and `misses_total`.
+        """
+        return {
+            "entries": len(self._index),
+            "bytes": self._index.size_bytes,
+            "computing": len(self._flights.live),
+            "outdated_total": self._looking.outdated,
+            **{f"{name}_total": n for name, n in self._counts.items()},
+            **{f"{name}_total": n for name, n in self._computing.counts.items()},
+            **{f"{name}_total": n for name, n in self._follower.counts.items()},
+        }

@@ -1,0 +1,148 @@
+"""One host's index of a cache's entries, for expiry and LRU eviction.
+
+An entry's age is measured on this host's monotonic clock, from when the host learned of it. An
+entry that predates the opening of the cache starts at its age in cluster time. The size limits
+apply to the whole cache. Recency reflects this host's reads and all hosts' writes.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import OrderedDict
+from typing import NamedTuple
+
+from quorate.consistency.cache.records import Entry
+
+
+class Kept(NamedTuple):
+    """One entry as this host knows it."""
+
+    revision: int
+    size_bytes: int
+    born_at: float
+    """Monotonic seconds of this host."""
+    ttl_s: float
+    stale_s: float
+    mine: bool
+    """Whether this host computed the entry, and is therefore the first to remove it."""
+
+
+class Index:
+    """The entries of one cache, least recently used first.
+
+    This host waits an extra `grace_s` before it removes an entry that another host computed.
+    """
+
+    def __init__(self, *, entries_max: int, bytes_max: int, grace_s: float) -> None:
+        self._entries_max = entries_max
+        self._bytes_max = bytes_max
+        self._grace_s = grace_s
+        self._kept: OrderedDict[str, Kept] = OrderedDict()
+        self._due: list[tuple[float, str, int]] = []
+        self._crowded_at: float | None = None
+        self.size_bytes = 0
+
+    def limit(self, *, entries_max: int, bytes_max: int) -> None:
+        """Change the size limits."""
+        self._entries_max, self._bytes_max = entries_max, bytes_max
+
+    def __len__(self) -> int:
+        return len(self._kept)
+
+    def get(self, key: str) -> Kept | None:
+        return self._kept.get(key)
+
+    def add(
+        self,
+        key: str,
+        revision: int,
+        entry: Entry,
+        *,
+        now: float,
+        mine: bool,
+        age_s: float = 0.0,
+    ) -> None:
+        """Index an entry, unless a newer revision is known.
+
+        `age_s` is the age in cluster time of an entry that existed when the cache was opened.
+        """
+        known = self._kept.get(key)
+        if known is not None and known.revision >= revision:
+            return
+        self.remove(key)
+        life_s = (entry.ttl_ms + entry.stale_ms) / 1000
+        born_at = now - min(max(0.0, age_s), life_s)
+        size_bytes = len(key.encode()) + len(entry.value)
+        kept = Kept(revision, size_bytes, born_at, entry.ttl_ms / 1000, entry.stale_ms / 1000, mine)
+        self._kept[key] = kept
+        self.size_bytes += size_bytes
+        due_at = born_at + life_s + (0.0 if mine else self._grace_s)
+        heapq.heappush(self._due, (due_at, key, revision))
+        self._note_crowding(now if mine else now + self._grace_s)
+
+    def remove(self, key: str) -> None:
+        kept = self._kept.pop(key, None)
+        if kept is not None:
+            self.size_bytes -= kept.size_bytes
+        if not self._is_crowded():
+            self._crowded_at = None
+
+    def clear(self) -> None:
+        self._kept.clear()
+        self._due.clear()
+        self.size_bytes, self._crowded_at = 0, None
+
+    def touch(self, key: str) -> None:
+        """Mark the entry as recently used."""
+        if key in self._kept:
+            self._kept.move_to_end(key)
+
+    # --- expiry and eviction ----------------------------------------------------------------------
+
+    def next_due_at(self) -> float | None:
+        """Return when `take_due` will next have work, or None if nothing is scheduled."""
+        times = [] if self._crowded_at is None else [self._crowded_at]
+        if self._due:
+            times.append(self._due[0][0])
+        return min(times, default=None)
+
+    def take_due(self, now: float, limit: int) -> tuple[list[tuple[str, int]], int]:
+        """Return up to `limit` (key, revision) pairs to remove, and how many are evictions.
+
+        An entry that the caller fails to remove is returned again later.
+        """
+        found: list[tuple[str, int]] = []
+        while self._due and self._due[0][0] <= now and len(found) < limit:
+            _, key, revision = heapq.heappop(self._due)
+            kept = self._kept.get(key)
+            if kept is not None and kept.revision == revision:
+                found.append((key, revision))
+                heapq.heappush(self._due, (now + max(1.0, self._grace_s), key, revision))
+        expired = len(found)
+        if self._crowded_at is not None and self._crowded_at <= now:
+            found += self._crowd({key for key, _ in found}, limit - len(found))
+            if len(found) < limit:
+                self._crowded_at = now + max(1.0, self._grace_s)
+        return found, len(found) - expired
+
+    def _crowd(self, going: set[str], limit: int) -> list[tuple[str, int]]:
+        entries = len(self._kept) - len(going)
+        size_bytes = self.size_bytes - sum(self._kept[key].size_bytes for key in going)
+        found: list[tuple[str, int]] = []
+        for key, kept in self._kept.items():
+            if len(found) >= limit:
+                break
+            if entries <= self._entries_max and size_bytes <= self._bytes_max:
+                break
+            if key not in going:
+                found.append((key, kept.revision))
+                entries -= 1
+                size_bytes -= kept.size_bytes
+        return found
+
+    def _is_crowded(self) -> bool:
+        return len(self._kept) > self._entries_max or self.size_bytes > self._bytes_max
+
+    def _note_crowding(self, at: float) -> None:
+        if self._is_crowded():
+            self._crowded_at = at if self._crowded_at is None else min(at, self._crowded_at)

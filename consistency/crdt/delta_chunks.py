@@ -1,0 +1,229 @@
+"""Splits a large CRDT into portions, each of which is a valid delta.
+
+A portion agrees with the full state on some dots and says nothing about the others. Portions may
+therefore be lost, duplicated or cut from successive states, and the receiver needs no reassembly.
+Unseen dots are sent before removals, so a re-added element is never missing in between. An
+interrupted transfer resumes from the receiver's causal context.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, NamedTuple, cast
+
+from quorate.consistency.crdt.base import Crdt
+from quorate.consistency.crdt.dot_store import Dotted
+from quorate.consistency.crdt.maps import OrMap
+from quorate.consistency.versions.context import (
+    CausalContext,
+    Spans,
+    common,
+    inside,
+    union,
+    without,
+)
+
+NEWS, GONE = 0, 1
+Place = tuple[int, int, int]
+"""A cursor (phase, actor, seq). Everything up to it has been sent."""
+START: Final[Place] = (NEWS, 0, 0)
+NUMBER_BYTES: Final = 10
+"""The maximum encoded size of a number, a string header or one end of an interval."""
+DOTS_MAX = 4096
+"""Dots in one portion. A portion is built in one turn of the event loop, and the time that takes
+depends on the number of elements rather than on their bytes."""
+
+Path = tuple[tuple[str, Crdt], ...]
+"""The path through nested maps, as (key, child) pairs."""
+Leaf = tuple[Path, Dotted[Any]]
+
+
+class Portion(NamedTuple):
+    """One portion. `after` is the cursor for the next one, or None if this is the last."""
+
+    crdt: Crdt
+    after: Place | None
+
+
+def alive_bytes(crdt: Crdt, bytes_max: int) -> int:
+    """Estimate the size of the live data, and stop counting at `bytes_max`."""
+    found = 0
+    for path, leaf in _leaves(crdt):
+        for held in leaf.dots.values():
+            for payload in held.values():
+                found += _cost(path, payload)
+                if found >= bytes_max:
+                    return found
+    return found
+
+
+def portion(
+    crdt: Crdt, bytes_max: int, *, after: Place = START, seen: CausalContext | None = None
+) -> Portion:
+    """Return the portion that follows the cursor `after`.
+
+    It has up to about `bytes_max` bytes and `DOTS_MAX` elements, though a single element may be
+    larger. `seen` is the receiver's causal context, or None if the receiver has nothing.
+    """
+    cut = _Cut(crdt, bytes_max, {} if seen is None else seen.spans)
+    phase, actor, seq = after
+    if phase == NEWS:
+        end = cut.walk(cut.notification, actor, seq)
+        cut.settle()
+        if end is not None:
+            return Portion(cut.part, (NEWS, *end))
+        actor = seq = 0
+    end = cut.walk(cut.gone, actor, seq) if seen is not None else None
+    return Portion(cut.part, None if end is None else (GONE, *end))
+
+
+class _Cut:
+    """Builds one portion."""
+
+    def __init__(self, crdt: Crdt, bytes_max: int, seen: dict[int, Spans]) -> None:
+        self._whole, self._seen = crdt, seen
+        self._leaves = list(_leaves(crdt))
+        self._bytes_max = bytes_max
+        self._bytes = 0
+        # Every portion of a map lists all its fields, so a large map must not need too many.
+        self._dots_left = DOTS_MAX + len(self._leaves) // 8
+        self.part = _like(crdt, CausalContext())
+
+    def settle(self) -> None:
+        """Update the indexes of the portion, once all its dots are in."""
+        for _, leaf in _leaves(self.part):
+            leaf.settle()
+
+    def walk(self, tell: Any, actor: int, seq: int) -> tuple[int, int] | None:
+        """Call `tell(actor, seq)` for each actor from a cursor. Return where it stopped, or
+        None.
+        """
+        for one in self._whole.context.actors():
+            if one >= actor:
+                end: int | None = tell(one, seq if one == actor else 0)
+                if end is not None:
+                    return one, end
+        return None
+
+    def notification(self, actor: int, low: int) -> int | None:
+        """Add the dots that the receiver has not seen, and mutable payloads that may be newer."""
+        spans, seen = self._whole.context.spans[actor], self._seen.get(actor, ())
+        end: int | None = None
+        for seq, (path, leaf) in self._alive(actor, low, skip=seen):
+            payload = leaf.dots[actor][seq]
+            version = leaf.version_of(payload)
+            known = bool(seen) and inside(seen, seq)
+            if known and version is None:
+                continue
+            cost = _cost(path, payload)
+            if not self._dots_left or (self._bytes and self._bytes + cost > self._bytes_max):
+                end = seq - 1
+                break
+            self._bytes += cost
+            self._dots_left -= 1
+            self._put(path, leaf, actor, seq)
+            if version is not None:  # also include its dot and that of its last change
+                self._speak_of(actor, (seq - 1, seq))
+                self._speak_of(actor, (version - 1, version))
+        high = spans[-1] if end is None else end
+        if low < high:
+            self._speak_of(actor, without(common(spans, (low, high)), seen))
+        return end
+
+    def gone(self, actor: int, low: int) -> int | None:
+        """Add the dots that the receiver has seen and that are no longer live."""
+        spans, seen = self._whole.context.spans[actor], self._seen.get(actor, ())
+        if not seen or low >= spans[-1]:
+            return None
+        both = common(common(spans, (low, spans[-1])), seen)
+        dead = without(both, _spans_of(seq for seq, _ in self._alive(actor, low)))
+        room = max(1, (self._bytes_max - self._bytes) // (2 * NUMBER_BYTES))
+        told = dead[: 2 * room]
+        self._bytes += len(told) * NUMBER_BYTES
+        self._speak_of(actor, told)
+        return told[-1] if len(told) < len(dead) else None
+
+    def _alive(self, actor: int, low: int, skip: Spans = ()) -> Iterable[tuple[int, Leaf]]:
+        """The actor's dots above `low`, in order, each with the leaf that has it. Dots in `skip`
+        may be left out if their payloads never change."""
+        having = [leaf for leaf in self._leaves if actor in leaf[1].dots]
+        if len(having) == 1:
+            only = having[0]
+            held = only[1].dots[actor]
+            seqs = sorted(held)
+            if low >= seqs[-1]:
+                return ()
+            if only[1].version_of(held[seqs[0]]) is not None:
+                skip = ()
+            return ((seq, only) for seq in _within(seqs, without((low, seqs[-1]), skip)))
+        found = [
+            (seq, at) for at, leaf in enumerate(having) for seq in leaf[1].dots[actor] if seq > low
+        ]
+        found.sort()
+        return ((seq, having[at]) for seq, at in found)
+
+    def _speak_of(self, actor: int, spans: Spans) -> None:
+        if spans:
+            mine = self.part.context.spans
+            mine[actor] = union(mine.get(actor, ()), spans)
+
+    def _put(self, path: Path, leaf: Dotted[Any], actor: int, seq: int) -> None:
+        home = self.part
+        for key, like in path:
+            kinds = cast(OrMap, home).children.setdefault(key, {})
+            home = kinds.get(like.code) or kinds.setdefault(
+                like.code, _like(like, self.part.context)
+            )
+        cast("Dotted[Any]", home).put_dot(actor, seq, leaf.dots[actor][seq])
+
+
+def _like(crdt: Crdt, context: CausalContext) -> Crdt:
+    """Return an empty CRDT of the same kind. A map delta keeps its `touched` keys."""
+    made = type(crdt)(context)
+    if isinstance(crdt, OrMap) and isinstance(made, OrMap):
+        made.touched, made.fresh = crdt.touched, crdt.fresh
+    return made
+
+
+def _leaves(crdt: Crdt, path: Path = ()) -> Iterator[Leaf]:
+    """Yield the dot stores: the CRDT itself, or the CRDTs nested in a map."""
+    if isinstance(crdt, OrMap):
+        for key, kinds in crdt.children.items():
+            for child in kinds.values():
+                yield from _leaves(child, (*path, (key, child)))
+    else:
+        yield path, cast("Dotted[Any]", crdt)
+
+
+def _cost(path: Path, payload: Any) -> int:
+    cost = _size(payload)
+    for key, _ in path:
+        cost += 4 * len(key) + NUMBER_BYTES
+    return cost
+
+
+def _size(payload: Any) -> int:
+    if type(payload) is bytes:
+        return len(payload) + NUMBER_BYTES
+    if type(payload) is tuple:
+        return sum(map(_size, cast("tuple[Any, ...]", payload)))
+    return NUMBER_BYTES
+
+
+def _within(seqs: list[int], spans: Spans) -> Iterator[int]:
+    """Yield those of the ascending `seqs` that lie in `spans`, without visiting the others."""
+    for low, high in zip(spans[::2], spans[1::2], strict=True):
+        for at in range(bisect_right(seqs, low), bisect_right(seqs, high)):
+            yield seqs[at]
+
+
+def _spans_of(seqs: Iterable[int]) -> Spans:
+    """Combine ascending sequence numbers into intervals."""
+    found: list[int] = []
+    for seq in seqs:
+        if found and found[-1] == seq - 1:
+            found[-1] = seq
+        elif not found or found[-1] < seq:
+            found += (seq - 1, seq)
+    return tuple(found)

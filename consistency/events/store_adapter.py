@@ -1,0 +1,117 @@
+"""The implementation of `LogPort` for a real store."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from quorate.consistency.events.event import STRONG, Event, decoded
+from quorate.consistency.events.port import Kept
+from quorate.consistency.replica.local_writes import Update
+from quorate.consistency.store.first_update import wait_for_actor
+from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.options import check_session
+from quorate.consistency.store.store import Store
+from quorate.consistency.store.tokens import Past
+from quorate.core import codec
+from quorate.core.errors import Unreadable
+from quorate.core.group.group import Group
+
+
+class StorePort:
+    """Adapts a store and its keyspace to `LogPort`."""
+
+    def __init__(self, store: Store, core: Keyspace, plain: bool) -> None:
+        self._store = store
+        self._plain = plain
+        self._core = core
+        self._plane = core.plane
+
+    @property
+    def host(self) -> str:
+        return self._plane.host_id
+
+    @property
+    def actor(self) -> int:
+        return self._plane.replica.actor
+
+    @property
+    def store(self) -> str:
+        return self._store.name
+
+    @property
+    def group(self) -> Group:
+        return self._plane.group
+
+    async def wait_for_actor(self, timeout: float | None) -> None:
+        await wait_for_actor(self._plane, self._plane.until(timeout))
+
+    def stamp(self, floor: int) -> int:
+        return self._plane.replica.hlc.now(floor)
+
+    def is_whole(self) -> bool:
+        return self._core.whole
+
+    def is_plain(self) -> bool:
+        return self._plain
+
+    async def cover(self, level: Any, session: Any, timeout: float | None) -> None:
+        if level == "local" and session is None:
+            return
+        probe = "\0cover"
+        await self._store.get(probe, level=level, session=session, timeout=timeout)
+
+    def peek(self, key: str) -> Any:
+        return decoded(self._core.view(key).value)
+
+    async def fetch(self, key: str, level: Any, session: Any, timeout: float | None) -> Any:
+        if self._core.whole and (level == "local" or session is not None):
+            return self.peek(key)  # `cover` has waited
+        try:
+            return await self._store.get(key, level=level, session=session, timeout=timeout)
+        except Unreadable as error:
+            return decoded(error.data or None)
+
+    def put_now(self, key: str, value: Any, session: Any, timeout: float | None) -> Awaitable[Kept]:
+        plane = self._plane
+        plane.check()
+        until = plane.until(timeout)
+        update = plane.replica.put(self._store.name, key, codec.encode_value(value))
+        return self._durable(update, until)
+
+    async def _durable(self, update: Update, until: float) -> Kept:
+        plane = self._plane
+        await plane.durable.wait(update.seq, until)
+        past = Past({plane.replica.actor: update.seq}, 0, update.stamp)
+        return Kept(True, plane.me, lambda: plane.keyring.token(past))
+
+    async def put(self, key: str, value: Any, options: dict[str, Any]) -> Kept:
+        receipt = await self._store.put(key, value, **options)
+        return Kept(receipt.durable, receipt.replicas, lambda: receipt.token)
+
+    async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
+        if self._core.whole and session is None:
+            return [decoded(value) for value in self._core.view(key).siblings]
+        level = "local" if session is None else "session"
+        return await self._store.siblings(key, level=level, session=session, timeout=timeout)
+
+    async def elements(self, key: str, session: Any, timeout: float | None) -> list[str]:
+        level = "local" if session is None else "session"
+        found = await self._store.read_crdt(
+            key, "g_set", level=level, session=session, timeout=timeout
+        )
+        return [one for one in found or () if isinstance(one, str)]
+
+    async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
+        await self._store.g_set(key).add(element, **options)
+
+    def saw(self, event: Event, session: Any) -> None:
+        known = check_session(session, f"log {event.log!r}")
+        if known is not None and event.strand == STRONG:
+            known.saw({}, self._plane.strong.applied_index, event.stamp)
+
+    def on_problem(self, text: str) -> None:
+        self._plane.on_problem(text)
+
+    def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
+        return self._plane.listen(self._store.name, prefix, listener)

@@ -1,0 +1,279 @@
+"""The responding side of an exchange.
+
+Each request is answered from the current data with one bounded message, so the responder keeps no
+session and an exchange can be restarted at any point. A push is answered once it is durable, and
+the number of waiting pushes per peer is limited. A malformed request raises and changes nothing.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections import Counter
+from collections.abc import Callable
+from typing import Any
+
+from quorate.consistency.merkle import messages
+from quorate.consistency.merkle.chunks import seen_here
+from quorate.consistency.merkle.hashing import Hashing
+from quorate.consistency.merkle.initiator import ExchangeConfig
+from quorate.consistency.merkle.ports import START, Absorbed, Data, Message
+from quorate.consistency.merkle.steps import (
+    LISTED_BUCKETS_MAX,
+    LOWER_LEVEL,
+    SCANNED_BYTES_MAX,
+    STATES_BYTES_MAX,
+    STATES_MAX_KEYS,
+    Round,
+    exported,
+)
+from quorate.consistency.merkle.tree import (
+    BUCKET_LEVEL,
+    BUCKETS,
+    FAN_OUT,
+    PAGES,
+    PARTITION_LEVEL,
+    pack,
+)
+from quorate.core import codec
+from quorate.core.codec import Malformed
+
+LONG_KEYS_MAX = 100
+"""The maximum number of large keys listed in one response."""
+Reply = Callable[[dict[str, Any]], None]
+
+
+class Answering:
+    """Answers the exchange requests of all peers."""
+
+    def __init__(self, data: Data, settings: ExchangeConfig, hashing: Hashing) -> None:
+        self._data = data
+        self._hashing = hashing
+        self._view = Round(data, (), part_bytes=settings.part_bytes)
+        self._pushes_max = settings.pushes_per_peer_max
+        self._waiting: Counter[str] = Counter()
+        self.answered = self.busy = self.keys_sent = self.keys_received = self.parts_sent = 0
+
+    def on_request(self, peer: str, request: Message, reply: Reply) -> None:
+        """Answer with `reply(body)`, now or after a sync. Raises `UsageError` if malformed."""
+        what = request.get("o")
+        if what == "roots":
+            partitions = messages.partitions_of(request, "parts")
+            roots: dict[str, Any] = messages.map_of(request, "roots", int)
+            self._hashing.then(roots, lambda: reply(self._roots(partitions, roots)))
+        elif what == "nodes":
+            reply(self._nodes(request))
+        elif what == "list":
+            self._reply_states(self._list(request), reply)
+        elif what == "pull":
+            self._reply_states(self._pull(request), reply)
+        elif what == "seen":
+            store, key = messages.text_of(request, "store"), messages.text_of(request, "key")
+            reply({"seen": seen_here(self._view, store, key)})
+        elif what == "part":
+            self._part(request, reply)
+        elif what == "sync":
+            self._data.barrier(lambda: reply({}))
+        elif what == "push":
+            self._push(peer, request, reply)
+        else:
+            raise Malformed(f"an exchange message has the unknown operation {str(what)[:40]!r}")
+        self.answered += 1
+
+    def _reply_states(self, body: dict[str, Any], reply: Reply) -> None:
+        """Reply once the states are on disk. Otherwise a crash could cause their dots to be
+        reused.
+        """
+        if body["states"]:
+            self._data.barrier(lambda: reply(body))
+        else:
+            reply(body)
+
+    def _roots(self, partitions: list[int], roots: dict[str, int]) -> dict[str, Any]:
+        # Settle first, so that the trees contain everything that `applied` covers.
+        self._data.settle()
+        nodes: dict[str, bytes] = {}
+        for store, theirs in roots.items():
+            tree = self._view.tree(store)
+            if tree.root_of(partitions) != theirs:
+                level = tree.level(PARTITION_LEVEL)
+                nodes[store] = pack(level[partition] for partition in partitions)
+        others = {name: n for name, n in self._data.stores().items() if name not in roots}
+        return {
+            "actors": list(self._data.own_actors),
+            "applied": dict(self._data.applied),
+            "nodes": nodes,
+            "others": others,
+            "cuts": True,
+        }
+
+    def _nodes(self, request: Message) -> dict[str, Any]:
+        store = messages.text_of(request, "store")
+        partitions = messages.shorts_of(request, "at", PAGES)
+        if len(partitions) > messages.PARTITIONS_PER_STEP:
+            raise Malformed("an exchange message asks for too many partitions at once")
+        theirs = messages.digests_of(request, "own", len(partitions) * FAN_OUT)
+        tree = self._view.tree(store)
+        lower = tree.level(LOWER_LEVEL)
+        at: list[int] = []
+        own = array("Q")
+        for place, partition in enumerate(partitions):
+            for child in range(FAN_OUT):
+                node = partition * FAN_OUT + child
+                if lower[node] != theirs[place * FAN_OUT + child]:
+                    at.append(node)
+                    own += tree.level(BUCKET_LEVEL, node * FAN_OUT, FAN_OUT)
+        return {"at": messages.pack_shorts(at), "own": pack(own)}
+
+    def _list(self, request: Message) -> dict[str, Any]:
+        store = messages.text_of(request, "store")
+        buckets = messages.shorts_of(request, "at", BUCKETS)
+        if len(buckets) > LISTED_BUCKETS_MAX:
+            raise Malformed("an exchange message lists too many buckets at once")
+        counts = messages.counts_of(request, "counts", len(buckets))
+        theirs = messages.digests_of(request, "own", sum(counts))
+        after = messages.key_of(request, "after")
+        answer = _Answer(self._view, store, cuts=request.get("cuts") is True)
+        place = upto = 0
+        for bucket, count in zip(buckets, counts, strict=True):
+            listed = set(theirs[place : place + count])
+            place += count
+            if not answer.take(self._view.bucket(store, bucket), listed, after):
+                break
+            after = None
+            upto += 1
+            if answer.has_read_enough:
+                break
+        self.keys_sent += len(answer.states)
+        return {
+            "states": answer.states,
+            "upto": upto,
+            "after": answer.after,
+            "want": pack(answer.want),
+            "left": answer.left,
+            "long": answer.long,
+        }
+
+    def _pull(self, request: Message) -> dict[str, Any]:
+        store = messages.text_of(request, "store")
+        partitions = messages.partitions_of(request, "parts")
+        first = messages.number_of(request, "first", BUCKETS - 1)
+        after = messages.key_of(request, "after")
+        answer = _Answer(self._view, store, cuts=request.get("cuts") is True)
+        tree, ended = self._view.tree(store), BUCKETS
+        for partition in partitions:
+            for bucket in tree.used_buckets(partition):
+                if bucket < first:
+                    continue
+                since = after if bucket == first else None
+                is_full = answer.has_read_enough and bool(answer.states or answer.long)
+                if is_full or not answer.take(self._view.bucket(store, bucket), set(), since):
+                    ended = bucket
+                    break
+            if ended < BUCKETS:
+                break
+        self.keys_sent += len(answer.states)
+        return {
+            "states": answer.states,
+            "next": ended,
+            "after": answer.after,
+            "left": answer.left,
+            "long": answer.long,
+        }
+
+    def _part(self, request: Message, reply: Reply) -> None:
+        store, key = messages.text_of(request, "store"), messages.text_of(request, "key")
+        seen = messages.plain_of(request, "seen")
+        after = messages.place_of(request, "after") or START
+        found = None
+        if store in self._data.stores():
+            found = self._data.part(store, key, self._view.part_bytes, after, seen)
+        if found is None:
+            reply({"state": None, "next": None})
+            return
+        state, place = found
+        body = {"state": codec.dumps(state), "next": place}
+        self.keys_sent += place is None
+        self.parts_sent += 1
+        self._data.barrier(lambda: reply(body))
+
+    def _push(self, peer: str, request: Message, reply: Reply) -> None:
+        store = messages.text_of(request, "store")
+        entries = messages.entries_of(request, store)
+        cut = messages.vector_of(request, "cut")
+        entries += [[store, key, ["gone", cut]] for key in messages.strings_of(request, "gone")]
+        if self._waiting[peer] >= self._pushes_max:
+            self.busy += 1
+            reply({"busy": True})
+            return
+
+        def absorbed(result: Absorbed) -> None:
+            self._waiting[peer] -= 1
+            gone = [key for _, key in result.gone]
+            body: dict[str, Any] = {"gone": gone, "cut": dict(result.cut) if gone else {}}
+            reply(body if result.failed is None else {**body, "failed": result.failed})
+
+        self._waiting[peer] += 1
+        try:
+            if request.get("more") is True and len(entries) == 1:
+                self._data.absorb_part(entries[0], messages.size_of(request), absorbed)
+            else:
+                self._data.absorb(entries, absorbed)
+        except BaseException:
+            self._waiting[peer] -= 1
+            raise
+        self._data.settle(STATES_MAX_KEYS)  # otherwise a later call settles all of them at once
+        self.keys_received += len(entries)
+
+
+class _Answer:
+    """Builds the response to one `list` or `pull` request."""
+
+    def __init__(self, view: Round, store: str, *, cuts: bool) -> None:
+        self._view, self._data, self._store = view, view.data, store
+        self._scanned_max = view.scanned_bytes + SCANNED_BYTES_MAX
+        self._long_bytes = view.part_bytes if cuts else None
+        self._size = 0
+        self.states: list[list[Any]] = []
+        self.long: list[str] = []
+        """The keys whose states the peer must request in parts."""
+        self.want: list[int] = []
+        self.after: str | None = None
+        """The last key looked at in the bucket that did not fit whole."""
+        self.left = 0
+
+    @property
+    def has_read_enough(self) -> bool:
+        """Whether further buckets are left to the next request."""
+        return self._view.scanned_bytes >= self._scanned_max
+
+    def take(self, rows: list[tuple[str, int]], listed: set[int], after: str | None) -> bool:
+        """Add the states of a bucket whose digests are not `listed`. Return False if not all fit.
+
+        Keys are taken in sorted order, so a key that changes between requests keeps its position.
+        """
+        self.after = after
+        for key, digest in sorted(rows):
+            if digest in listed or (after is not None and key <= after):
+                continue
+            if len(self.states) >= STATES_MAX_KEYS:
+                return False
+            if self._long_bytes is not None and self._data.is_long(
+                self._store, key, self._long_bytes
+            ):
+                if len(self.long) >= LONG_KEYS_MAX:
+                    return False
+                self.long.append(key)
+                self.after = key
+                continue
+            data = exported(self._data, self._store, key)
+            if data is not None and len(data) > messages.STATE_BYTES_MAX:
+                self.left += 1
+            elif data is not None:
+                if self.states and self._size + len(key) + len(data) > STATES_BYTES_MAX:
+                    return False
+                self._size += len(key) + len(data)
+                self.states.append([key, data])
+            self.after = key
+        self.after = None
+        self.want += listed.difference(digest for _, digest in rows)
+        return True

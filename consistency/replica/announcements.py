@@ -1,0 +1,85 @@
+"""Sends a replica's identity and replication progress to its peers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.consistency.replica.definitions import ReplicaConfig
+from quorate.consistency.replica.holding import Holding
+from quorate.consistency.replica.identity import Identity
+from quorate.consistency.replica.key_owners import KeyOwners
+from quorate.consistency.replica.local_writes import Writer
+from quorate.consistency.replica.outgoing import Send, message
+from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.states import Vector
+from quorate.consistency.versions.hlc import HybridClock
+
+TELL_ANYWAY_TICKS = 20
+"""An unchanged progress report is repeated after this many ticks."""
+
+
+class Announcements:
+    """Sends `hello` when a link comes up, and periodic `know` messages to all peers."""
+
+    def __init__(
+        self,
+        *,
+        identity: Identity,
+        knowledge: Knowledge,
+        writer: Writer,
+        holding: Holding,
+        key_owners: KeyOwners,
+        hlc: HybridClock,
+        config: ReplicaConfig,
+        send: Send,
+    ) -> None:
+        self._identity = identity
+        self._knowledge = knowledge
+        self._writer = writer
+        self._holding = holding
+        self._key_owners = key_owners
+        self._hlc = hlc
+        self._drift_max_ms = config.drift_max_ms
+        self._send = send
+        self._told: dict[str, tuple[Any, int]] = {}
+        self._ticks = 0
+
+    def heads(self) -> Vector:
+        """Return the last sequence number of each of this host's actors."""
+        applied = self._knowledge.applied
+        heads = {actor: applied.get(actor, 0) for actor in self._identity.own}
+        if self._writer.actor in heads:  # a provisional actor is not announced
+            heads[self._writer.actor] = self._writer.head
+        return heads
+
+    def greet(self, peer: str, *, reply: bool = False) -> None:
+        """Send this host's identity and progress to `peer`."""
+        self._told.pop(peer, None)
+        parts = message(
+            "hello",
+            h=self.heads(),
+            v=dict(self._knowledge.applied),
+            p=self._holding.vector(),
+            s=self._knowledge.highest(),
+            m=self._key_owners.others(),
+            r=reply,
+            e=self._key_owners.epoch,
+            w=self._hlc.times_ms(),
+        )
+        self._send(peer, parts, False)
+
+    def tell(self, *, now: bool = False) -> None:
+        """Report progress to each peer whose last report is outdated, or to all peers if `now`."""
+        self._ticks += 1
+        epoch = self._key_owners.epoch
+        vector, heads = dict(self._knowledge.applied), self.heads()
+        own_ms, wall_ms = times_ms = self._hlc.times_ms()
+        # changes when the wall clock is set
+        jumped = round((wall_ms - own_ms) / self._drift_max_ms)
+        notification = epoch, vector, heads, jumped
+        for peer in self._key_owners.others():
+            told, at = self._told.get(peer, (None, 0))
+            if told == notification and not now and self._ticks - at < TELL_ANYWAY_TICKS:
+                continue
+            if self._send(peer, message("know", e=epoch, v=vector, h=heads, w=times_ms), False):
+                self._told[peer] = (notification, self._ticks)

@@ -1,0 +1,401 @@
+"""Builds the components of a replica and passes events between them.
+
+An update is applied in memory, logged, synced, acknowledged and then pushed. `Writer.put`,
+`RedoLog._turn` and `_on_synced` implement that order. The replica's API is in `replica.py`.
+"""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+from quorate.consistency.replica.announcements import Announcements
+from quorate.consistency.replica.clock_agreement import ClockAgreement
+from quorate.consistency.replica.collector import Collector
+from quorate.consistency.replica.conflict_feed import ConflictFeed
+from quorate.consistency.replica.definitions import (
+    ReplicaConfig,
+)
+from quorate.consistency.replica.exchange_states import ExchangeStates
+from quorate.consistency.replica.flusher import Done, Flusher, Mark
+from quorate.consistency.replica.freshness import Freshness
+from quorate.consistency.replica.holding import Holding
+from quorate.consistency.replica.hooks import ReplicaHooks
+from quorate.consistency.replica.identity import Identity
+from quorate.consistency.replica.incoming import Incoming
+from quorate.consistency.replica.key_owners import KeyOwners
+from quorate.consistency.replica.key_states import KeyStates
+from quorate.consistency.replica.local_writes import Writer
+from quorate.consistency.replica.merge import StateMerger
+from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, Outgoing, Send, message
+from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.quarantine import Unread
+from quorate.consistency.replica.recovery import Recovery
+from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
+from quorate.consistency.replica.rescans import Rescans
+from quorate.consistency.replica.states import Vector
+from quorate.consistency.replica.vouching import Vouching
+from quorate.consistency.ring.placement import Ring
+from quorate.consistency.versions.hlc import HybridClock
+from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.errors import QuorateError, Stopped
+from quorate.core.storage.engine import LogEngine
+from quorate.core.storage.state_store import StateStore
+
+
+class ReplicaParts:
+    """One host's log, states and streams. See `StoreReplica`."""
+
+    def __init__(
+        self,
+        *,
+        host_id: str,
+        log: LogEngine,
+        state: StateStore,
+        send: Send,
+        clock: Clock,
+        scheduler: Scheduler,
+        rng: random.Random,
+        hooks: ReplicaHooks,
+        config: ReplicaConfig | None = None,
+        mark: str = "",
+        restored: bool = False,
+    ) -> None:
+        self.host_id = host_id
+        self.config = config = config or ReplicaConfig()
+        self.hooks = hooks
+        self.send = send
+        self._now = clock.monotonic
+        self.now = clock.monotonic
+        self.scheduler = scheduler
+        self.stopped = False
+        self._pumping = False
+        self._notices_wait = False
+        self._routed_by: object = None
+        """The ring, the members and the replica counts that `outgoing.routes` was made for."""
+        self._hurried_at: dict[str, float] = {}
+        """When each peer was last asked to push its progress at once."""
+        self._timer: Timer | None = None
+        self.hlc = HybridClock(clock, drift_max_ms=config.drift_max_ms)
+        self.knowledge = Knowledge()
+        self.log = RedoLog(
+            log,
+            scheduler,
+            config,
+            now=clock.monotonic,
+            before_commit=self._before_commit,
+            on_synced=self._on_synced,
+            on_full=self._on_full,
+            on_fatal=self._on_fatal,
+        )
+        self.key_states = KeyStates(state, config.cache_keys_max)
+        self.key_owners = KeyOwners(host_id, self.key_states)
+        self.feed = ConflictFeed(state, config.conflicts_max)
+        self.unread = Unread(self.key_states, hooks.on_problem, self._tell_unread)
+        self.merger = StateMerger(
+            self.key_states,
+            self.feed,
+            on_change=hooks.on_changed,
+            observer=hooks.observer,
+            on_conflict=hooks.on_conflict,
+            on_overwritten=hooks.on_overwritten,
+            unread=self.unread,
+        )
+        self.writer = Writer(self.key_states, self.merger, self.log, self.hlc, config)
+        self.outgoing = Outgoing(
+            self.log,
+            send,
+            config,
+            heads=self._own_durable,
+            times_ms=self.hlc.times_ms,
+            now=clock.monotonic,
+        )
+        # A single member has no peer to compare clocks with, so its own wall clock decides.
+        self.hlc.walls_agree = lambda: (
+            self.key_owners.members == (host_id,) or self.outgoing.walls_agree()
+        )
+        self.freshness = Freshness(self.knowledge.seen, clock.monotonic)
+        self.collector = Collector(
+            host_id, self.key_states, self.merger, self.knowledge, scheduler, self.key_owners
+        )
+        self.flusher = Flusher(
+            self.key_states,
+            scheduler,
+            config,
+            snapshot=self._snapshot,
+            complete=self._complete,
+            on_flushed=self._on_flushed,
+            on_fatal=self._on_fatal,
+        )
+        self.identity = Identity(log, self.log, rng, mark, restored=restored)
+        self.exchange = ExchangeStates(
+            key_states=self.key_states,
+            merger=self.merger,
+            unread=self.unread,
+            knowledge=self.knowledge,
+            key_owners=self.key_owners,
+            freshness=self.freshness,
+            writer=self.writer,
+            log=self.log,
+            flusher=self.flusher,
+            hlc=self.hlc,
+            scheduler=scheduler,
+            now=clock.monotonic,
+            config=config,
+            on_fresh=hooks.on_fresh,
+        )
+        self.rescans = Rescans(
+            key_owners=self.key_owners,
+            flusher=self.flusher,
+            writer=self.writer,
+            outgoing=self.outgoing,
+            plan_pump=self.plan_pump,
+        )
+        self.holding = Holding(config.parts_bytes_max)
+        self.announcements = Announcements(
+            identity=self.identity,
+            knowledge=self.knowledge,
+            writer=self.writer,
+            holding=self.holding,
+            key_owners=self.key_owners,
+            hlc=self.hlc,
+            config=config,
+            send=send,
+        )
+        self.clocks = ClockAgreement(
+            hlc=self.hlc,
+            config=config,
+            writer=self.writer,
+            outgoing=self.outgoing,
+            now=clock.monotonic,
+            send=send,
+            tell=lambda: self.announcements.tell(now=True),
+            has_peers=lambda: bool(self.key_owners.others()),
+            on_problem=hooks.on_problem,
+        )
+        self.vouching = Vouching(
+            host_id=host_id,
+            identity=self.identity,
+            knowledge=self.knowledge,
+            writer=self.writer,
+            log=self.log,
+            states=state,
+            key_owners=self.key_owners,
+            hooks=hooks,
+            wait_until=clock.monotonic() + config.vouch_wait_s,
+            on_new_actor=self._announce_actor,
+        )
+        self.incoming = Incoming(
+            identity=self.identity,
+            knowledge=self.knowledge,
+            vouching=self.vouching,
+            merger=self.merger,
+            log=self.log,
+            flusher=self.flusher,
+            holding=self.holding,
+            outgoing=self.outgoing,
+            freshness=self.freshness,
+            announcements=self.announcements,
+            clocks=self.clocks,
+            rescans=self.rescans,
+            scheduler=scheduler,
+            send=send,
+            hooks=hooks,
+            on_acked=self._on_acked,
+            plan_pump=self.plan_pump,
+        )
+        self._recover()
+
+    def _recover(self) -> None:
+        """Restore the replica from disk. Raises `CorruptStorage`."""
+        recovery = Recovery(
+            key_states=self.key_states,
+            log=self.log,
+            identity=self.identity,
+            knowledge=self.knowledge,
+            merger=self.merger,
+            join=self.exchange.replay,
+        )
+        mark, head, logged = recovery.run(self.host_id)
+        self.vouching.begin(head, logged)
+        self.flusher.flushed_group = mark.group
+        if mark.ring is not None:
+            self.key_owners.take(mark.ring)
+            self.rescans.promised_epoch = mark.ring.epoch
+        self.unread.try_again(self.merger.join_update, self.merger.join_state)
+
+    # --- lifecycle --------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Start the periodic progress reports and maintenance."""
+        self._on_timer()
+
+    def stop(self) -> None:
+        """Stop sending and writing. Unsynced updates are not acknowledged."""
+        self.stopped = True
+        self.writer.closed = Stopped("the host is stopped or stopping")
+        self.log.stop()
+        self.flusher.stop()
+        self.collector.stop()
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def close_cleanly(self) -> None:
+        """Write the log and the states synchronously. Call it before `stop` in a clean shutdown.
+
+        Raises `StorageFull` or `StorageFailed`; the log still has every acknowledged durable
+        update.
+        """
+        self.log.blocking()
+        self.flusher.blocking()
+        self.identity.close_cleanly()
+
+    def flush(self, done: Done | None = None) -> None:
+        """Write the changed states to disk."""
+        self.flusher.flush(done)
+
+    def _on_timer(self) -> None:
+        """Report progress, resend pushes and collect tombstones, every `know_s` seconds.
+
+        A host whose clock is rejected always reports, so that its peers can recheck the clock.
+        """
+        if self.stopped:
+            return
+        self._timer = self.scheduler.call_later(self.config.know_s, self._on_timer)
+        self.vouching.check()
+        self.announcements.tell(now=self.clocks.is_refused)
+        self.clocks.look_at_refusals()
+        if self.key_owners.placement is not None:
+            self.outgoing.look_for_gaps()
+        self.plan_pump()
+        self.exchange.join_old_parts()
+        self.collector.run()
+        self._on_flushed(self.flusher.flushed_group)
+
+    @property
+    def actor(self) -> int:
+        """The writer ID under which this host numbers its updates."""
+        return self.writer.actor
+
+    @property
+    def own_actors(self) -> list[int]:
+        """The current and former actors of this data folder."""
+        return self.identity.own
+
+    @property
+    def head(self) -> int:
+        """The last sequence number that this host has assigned."""
+        return self.writer.head
+
+    @property
+    def applied(self) -> Vector:
+        """For each actor, the sequence number up to which this host's updates are on disk."""
+        return self.knowledge.applied
+
+    @property
+    def ring(self) -> Ring | None:
+        return self.key_owners.ring
+
+    # --- messages and events ----------------------------------------------------------------------
+
+    def on_message(self, peer: str, parts: dict[str, Any]) -> None:
+        """Handle a message from another replica. Raises `UsageError` if it is malformed."""
+        if not self.stopped:
+            self.incoming.on_message(peer, parts)
+
+    def on_peer(self, peer: str, *, up: bool) -> None:
+        """Handle a link going up or down."""
+        if up:
+            self.announcements.greet(peer)
+        else:
+            self.outgoing.on_down(peer)
+
+    def _before_commit(self) -> None:
+        self.writer.close_batch()
+        if self.writer.logged > self.knowledge.seen.get(self.actor, 0):
+            self.knowledge.saw(self.actor, self.writer.logged, self.log.group)
+
+    def _on_synced(self, group: int) -> None:
+        """Acknowledge and then push the updates of a synced commit group."""
+        moved = self.knowledge.on_synced(group)
+        self.writer.on_synced(group)
+        self.identity.on_synced(self.log.synced)
+        self.incoming.send_acks()
+        self.exchange.on_synced(self.log.synced)
+        own = moved.get(self.actor)
+        if own is not None:
+            self.hooks.on_durable(own)
+            self.plan_pump()
+        if moved:
+            self.hooks.on_applied()
+        self.flusher.plan()
+
+    def plan_pump(self) -> None:
+        if not self._pumping:
+            self._pumping = True
+            self.scheduler.call_soon(self._pump)
+
+    def _pump(self) -> None:
+        self._pumping = False
+        if self.stopped or self.key_owners.placement is None:
+            return
+        synced = (self.log.synced + 1 << PLACE_BITS) - 1
+        if self.outgoing.pump(synced) and not self._notices_wait:
+            self._notices_wait = True
+            self.scheduler.call_later(NOTICE_WAIT_S, self._resume_notices)
+        if self.outgoing.pump_rescans(synced):
+            self.scheduler.call_later(self.config.retry_s / 10, self.plan_pump)
+
+    def _resume_notices(self) -> None:
+        self._notices_wait = False
+        self.plan_pump()
+
+    def _on_acked(self, peer: str, actor: int, upto: int) -> None:
+        """Handle a peer's acknowledgement of pushed updates."""
+        if self.outgoing.on_ack(peer, actor, upto) and actor == self.actor:
+            self.hooks.on_held(peer, upto)
+        self.plan_pump()
+
+    def _announce_actor(self) -> None:
+        """Announce a new actor, because peers reject pushes from an unknown one."""
+        for peer in self.key_owners.others():
+            self.announcements.greet(peer, reply=True)
+
+    def _tell_unread(self, store: str, key: str, text: str) -> None:
+        """Tell the peers that this host cannot read an update."""
+        if self._timer is not None:
+            for peer in self.key_owners.others():
+                self.send(peer, message("ack", v={}, unread=[store, key, text]), False)
+
+    def _own_durable(self) -> Vector:
+        applied = self.knowledge.applied
+        return {actor: applied[actor] for actor in self.identity.own if actor in applied}
+
+    def _snapshot(self) -> Mark:
+        return Mark(self.log.synced, 0, dict(self.knowledge.applied), {}, {})
+
+    def _complete(self, mark: Mark) -> None:
+        mark.head = self.vouching.head
+        self.vouching.save()
+        mark.collected = self.merger.collected
+        mark.ring = self.ring
+        mark.actors = self.knowledge.actors
+
+    def _on_flushed(self, group: int) -> None:
+        hosts = self.key_owners.others() if self.key_owners.placement is not None else None
+        acked = 0 if hosts is None else self.outgoing.acked_position(hosts)
+        forced = self.log.trim(group, acked)
+        if forced is not None:
+            self.hooks.on_problem(
+                "updates were dropped from the log before every owner had them; a host has been "
+                "unreachable for too long and will be repaired by anti-entropy"
+            )
+
+    def _on_full(self, full: bool) -> None:
+        self.hooks.on_problem("the disk is full" if full else "the disk has space again")
+
+    def _on_fatal(self, error: BaseException) -> None:
+        self.stop()
+        if isinstance(error, QuorateError):
+            self.writer.closed = error
+        self.hooks.on_fatal(error)

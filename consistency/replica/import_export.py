@@ -1,0 +1,174 @@
+"""Reads key states from a copy of a replica's tables, and writes them into a new replica's tables.
+
+The copy is a point-in-time snapshot and is read in bounded chunks. The new tables have the normal
+format, so the replica opens them as it would after a restart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from quorate.consistency.replica.conflict_feed import KNOWN, ROW, ConflictFeed, conflict_of
+from quorate.consistency.replica.definitions import Conflict
+from quorate.consistency.replica.flusher import MARK, Mark
+from quorate.consistency.replica.key_states import CONFLICTS, KEYS, META, KeyStates, StoreStates
+from quorate.consistency.replica.states import (
+    BESIDE_LOGS,
+    GROUP,
+    KeyState,
+    RegisterState,
+    Vector,
+    state_of,
+)
+from quorate.consistency.ring.placement import PARTITIONS, Ring
+from quorate.core import codec
+from quorate.core.errors import CorruptStorage
+from quorate.core.storage.chunked_scan import piece
+from quorate.core.storage.engine import Engine
+from quorate.core.storage.state_store import StateStore
+
+STATE_DEPTH_MAX = 40
+_DIGEST_BYTES = 8
+
+Piece = tuple[list[Any], bytes | None]
+"""(rows, start of the next chunk or None after the last)"""
+
+
+class CopiedStates:
+    """Reads the `STATE_TABLES` of an engine that is not being written."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self.stores: dict[str, int] = {
+            key[6:].decode(): codec.loads(value)
+            for key, value in engine.scan(META, b"store/", b"store0")
+        }
+        """Store numbers by name."""
+        mark = engine.get(META, MARK)
+        known = Mark(0, 0, {}, {}, {}) if mark is None else Mark.decode(mark)
+        self.applied, self.actors = known.applied, known.actors
+
+    def states(self, store: str, partition: int, start: bytes = b"") -> Piece:
+        """Read `[key, encoded state]` rows of one partition, in order, from `start`."""
+        number = self.stores.get(store)
+        if number is None:
+            return [], None
+        first = number.to_bytes(2, "big") + bytes((partition,))
+        stop = (int.from_bytes(first, "big") + 1).to_bytes(3, "big")
+        rows, after = piece(self._engine, KEYS, start or first, stop)
+        return [[key[4:].decode(), value[_DIGEST_BYTES:]] for key, value in rows], after
+
+    def partitions(self, store: str) -> bytes:
+        """Return the numbers of the store's partitions that hold keys, one byte each."""
+        prefix = self.stores[store].to_bytes(2, "big")
+        found, start = bytearray(), prefix
+        while (rows := self._engine.scan(KEYS, start, limit=1)) and rows[0][0][:2] == prefix:
+            found.append(rows[0][0][2])
+            start = (int.from_bytes(rows[0][0][:3], "big") + 1).to_bytes(3, "big")
+        return bytes(found)
+
+    def conflicts(self, store: str, start: bytes = b"") -> Piece:
+        """Read the encoded conflicts of a store, oldest first, from `start`."""
+        number = self.stores.get(store)
+        if number is None:
+            return [], None
+        first = number.to_bytes(2, "big") + ROW
+        rows, after = piece(self._engine, CONFLICTS, start or first, first[:2] + KNOWN)
+        return [body for _, body in rows], after
+
+
+def carried_state(body: bytes) -> KeyState:
+    """Decode a key's state. Raises `Malformed` or `UnknownType`."""
+    return state_of(codec.loads(body, depth_max=STATE_DEPTH_MAX))
+
+
+def carried_conflict(store: str, body: bytes) -> Conflict:
+    """Decode a conflict. Raises `Malformed`."""
+    try:
+        return conflict_of(store, codec.loads(body, depth_max=STATE_DEPTH_MAX))
+    except (TypeError, ValueError) as error:
+        if isinstance(error, codec.Malformed):
+            raise
+        raise codec.Malformed(f"a conflict cannot be read: {error}") from error
+
+
+def seen_by(state: KeyState) -> Vector:
+    """Return the highest sequence number of each actor in a state's context and dependencies."""
+    seen: Vector = {}
+    found: list[Vector] = []
+    if isinstance(state, RegisterState):
+        found = [state.context, *(entry.deps for entry in state.entries if entry.deps)]
+    else:
+        context = state.crdt.context
+        found = [{actor: context.high(actor) for actor in context.spans}, state.deps]
+    for vector in found:
+        for actor, seq in vector.items():
+            if GROUP < actor < BESIDE_LOGS and seq > seen.get(actor, 0):
+                seen[actor] = seq
+    return seen
+
+
+class NewStates:
+    """Writes existing states into the empty tables of a new replica.
+
+    `wanted(replicas)` returns the partitions that the new host owns for that replica count.
+    """
+
+    def __init__(self, disk: StateStore, wanted: Callable[[int], Iterable[int]]) -> None:
+        self._disk = disk
+        self._key_states = KeyStates(disk, 0)
+        self._feed = ConflictFeed(disk, 1 << 40)
+        self._wanted = wanted
+        self._owned: frozenset[int] = frozenset(range(PARTITIONS))
+        self._store: StoreStates | None = None
+
+    def begin(self, store: str, replicas: int) -> None:
+        """Select the store for the following calls."""
+        self._save_pages()
+        self._store = self._key_states.store(store)
+        self._owned = frozenset(self._wanted(replicas))
+
+    def take(self, rows: Iterable[tuple[str, KeyState]]) -> None:
+        """Add states to the current store. Each key may be given only once."""
+        held = self._begun()
+        for key, state in rows:
+            if held.point(key) >> 24 in self._owned:
+                state.digest = None  # not in the Merkle tree yet
+                held.add(key, state)
+        held.settle_all()
+        held.states.clear()
+        self._flush_if_much()
+
+    def take_conflicts(self, conflicts: Iterable[Conflict]) -> None:
+        """Add conflicts to the current store, oldest first."""
+        held = self._begun()
+        for conflict in conflicts:
+            if held.point(conflict.key) >> 24 in self._owned:
+                self._feed.add(held, conflict)
+        self._flush_if_much()
+
+    def finish(self, applied: Vector, actors: dict[int, str], ring: Ring | None) -> None:
+        """Write the final mark and flush. Each update up to `applied` is either present or lost."""
+        self._save_pages()
+        mark = Mark(0, 0, applied, {}, actors, ring)
+        self._disk.put(META, MARK, mark.encode())
+        self._disk.flush_blocking()
+
+    def save(self) -> None:
+        """Flush the states added so far, so that another instance can continue."""
+        self._save_pages()
+        self._disk.flush_blocking()
+
+    def _begun(self) -> StoreStates:
+        if self._store is None:
+            raise CorruptStorage("states arrived before the definition of their store")
+        return self._store
+
+    def _flush_if_much(self) -> None:
+        if self._disk.wants_flush:
+            self._disk.flush_blocking()
+
+    def _save_pages(self) -> None:
+        if self._store is not None:
+            self._store.save_pages()

@@ -1,0 +1,388 @@
+"""Applies local updates in memory, and batches them into one log record per loop iteration.
+
+Sequence numbers are assigned in order and never reused. An update that raises changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from quorate.consistency.crdt import Crdt, decode
+from quorate.consistency.crdt.delta_chunks import alive_bytes
+from quorate.consistency.replica import batches
+from quorate.consistency.replica.definitions import (
+    VALUE_BYTES_MAX,
+    ReplicaConfig,
+    check_key,
+)
+from quorate.consistency.replica.key_states import KeyStates, StoreStates
+from quorate.consistency.replica.merge import StateMerger
+from quorate.consistency.replica.redo_log import RedoLog
+from quorate.consistency.replica.splitting import update_parts
+from quorate.consistency.replica.states import (
+    BESIDE_LOGS,
+    GROUP,
+    CrdtState,
+    RegisterState,
+    Vector,
+    joined,
+    new_entry,
+)
+from quorate.consistency.versions.hlc import HybridClock
+from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.errors import (
+    LimitExceeded,
+    Overloaded,
+    QuorateError,
+    StaleReplica,
+    StorageFull,
+    UsageError,
+    WrongType,
+)
+from quorate.core.tuples import maker
+
+UPDATE_OVERHEAD_BYTES = 64
+
+
+class Update(NamedTuple):
+    """The identity of a local update."""
+
+    store: str
+    key: str
+    seq: int
+    stamp: int
+    lsn: int
+    """The commit group: durable here once the replica's `synced_lsn` is at it."""
+
+
+_new_update = maker(Update)
+Delta = Crdt | list[Any]
+"""A CRDT's delta, or a result of `Crdt.operate_briefly`."""
+
+
+def _decoded(delta: Delta) -> Crdt:
+    return decode(delta) if isinstance(delta, list) else delta
+
+
+def _both(earlier: Delta, later: Delta) -> Delta:
+    """Join two deltas of one key."""
+    if isinstance(earlier, list) and isinstance(later, list) and earlier[:3] == later[:3]:
+        return later
+    both = _decoded(earlier)
+    both.merge(_decoded(later))
+    return both
+
+
+def register_over(state: CrdtState) -> RegisterState:
+    """Return an empty register that has seen all of a CRDT, and so replaces it on every host."""
+    context = state.crdt.context
+    seen = {actor: context.high(actor) for actor in context.actors() if actor < BESIDE_LOGS}
+    deps = {actor: seq for actor, seq in state.deps.items() if actor != GROUP}
+    register = RegisterState([], joined(seen, deps))
+    register.digest = state.digest
+    return register
+
+
+class Writer:
+    """Makes the local updates of one replica."""
+
+    def __init__(
+        self,
+        key_states: KeyStates,
+        merger: StateMerger,
+        log: RedoLog,
+        hlc: HybridClock,
+        config: ReplicaConfig,
+    ) -> None:
+        self._key_states = key_states
+        self._merger = merger
+        self._log = log
+        self._hlc = hlc
+        self._config = config
+        self.actor = 0
+        self.head = 0
+        """The last assigned sequence number."""
+        self.logged = 0
+        """The last sequence in a log record."""
+        self.check_caller: Callable[[], object] = lambda: None
+        """Raises an error if called from the wrong event loop or thread."""
+        self.is_hidden: Callable[[str, str], bool] = lambda store, key: False
+        """Given (store, key), whether a strong record hides the key's CRDT. A write then replaces
+        it.
+        """
+        self.before_first_update: Callable[[], None] | None = None
+        """Set while `actor` is provisional; makes it permanent (see `vouching.py`)."""
+        self.closed: QuorateError | None = None
+        self.clock_error: QuorateError | None = None
+        self.leaving: QuorateError | None = None
+        """Set after this host has handed over its keys, when an update might not reach an owner."""
+        self._rows: dict[tuple[str, str], batches.Update] = {}
+        """The updates of the current batch, one per key; a later update subsumes an earlier one. A
+        CRDT's row holds the delta object, or its brief form, until the batch is closed.
+        """
+        self._batch_bytes = 0
+        self._together = 0
+        """The number of following updates that must go in the current batch."""
+        self.unsynced_bytes = 0
+        self._sizes: list[tuple[int, int]] = []
+        self.written = 0
+
+    def begin(self, actor: int, head: int, logged: int) -> None:
+        """Continue as `actor`, numbering updates after `head` and batches after `logged`."""
+        self.actor, self.head, self.logged = actor, head, logged
+
+    def _check(self, key: str, size_bytes: int) -> None:
+        self.check_caller()
+        if self.closed is not None:
+            raise self.closed
+        if self.clock_error is not None:
+            raise self.clock_error
+        if self.leaving is not None:
+            raise self.leaving
+        if self._log.full:
+            raise StorageFull("this host's disk is full; nothing was written")
+        # Updates that were admitted together must not be refused halfway.
+        if self.unsynced_bytes > self._config.unsynced_bytes_max and not self._together:
+            raise self._disk_is_behind()
+        if size_bytes > VALUE_BYTES_MAX:
+            raise LimitExceeded(
+                f"key {key!r}: {size_bytes} bytes; at most {VALUE_BYTES_MAX} are allowed"
+            )
+        if self.before_first_update is not None:
+            self.before_first_update()
+
+    def _disk_is_behind(self) -> Overloaded:
+        return Overloaded(
+            f"{self.unsynced_bytes} bytes are waiting for this host's disk; slow down",
+            retry_after=FULL_RETRY_AFTER_S,
+        )
+
+    def put(
+        self,
+        store: str,
+        key: str,
+        value: bytes | None,
+        deps: Vector | None,
+        floor: int,
+        stamp: int = 0,
+    ) -> Update:
+        """Write a register, replacing all its local entries. A `stamp` must exceed theirs."""
+        check_key(key)
+        size_bytes = 0 if value is None else len(value)
+        self._check(key, size_bytes)
+        held = self._store(store)
+        state = held.states.get(key) or held.load(key)
+        if state is None:
+            if held.definition.resolver != "lww" and not self._merger.holds(held, key):
+                raise StaleReplica(
+                    f"store {store!r}, key {key!r}: this host does not hold the key, so a write "
+                    "here could silently overwrite its own earlier values: retry when an owner "
+                    "is reachable; nothing was written"
+                )
+            state = self._merger.new_register(held, key)
+        elif not isinstance(state, RegisterState):
+            if not self.is_hidden(store, key):
+                raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a register")
+            state = register_over(state)
+        for entry in state.entries:
+            if entry.stamp > floor:
+                floor = entry.stamp
+        stamp = stamp or self._hlc.now(floor)
+        actor, seq = self.actor, self.head + 1
+        self.head = seq
+        context = {**state.context, actor: seq}
+        state.entries = [new_entry((actor, seq, stamp, value, deps))]
+        state.context = context
+        group = self._log.group
+        self._merger.changed(held, key, state, group)
+        self._earlier(store, key, 0)
+        self._add([store, key, 0, seq, stamp, context, value, deps, None], size_bytes)
+        return _new_update((store, key, seq, stamp, group))
+
+    def operate(
+        self,
+        store: str,
+        key: str,
+        kind: str,
+        op: str,
+        args: list[Any],
+        deps: Vector | None,
+        floor: int,
+    ) -> Update:
+        """Apply an operation to a CRDT, creating the CRDT if necessary."""
+        check_key(key)
+        self._check(key, 0)
+        held = self._store(store)
+        state = held.states.get(key) or held.load(key)
+        if state is None:
+            state = self._merger.new_crdt(kind)
+        if isinstance(state, RegisterState) or state.kind != kind:
+            raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {kind}")
+        if self.is_hidden(store, key) and op != "reset" and not state.is_dead:
+            # Reads show a deleted key, so the operation must not bring the old content back.
+            self.operate(store, key, kind, "reset", [], deps, floor)
+        crdt = state.crdt
+        stamp = self._hlc.now(max(floor, state.stamp))
+        seq, size_bytes = self.head + 1, crdt.delta_bytes
+        delta: Delta | None = crdt.operate_briefly(op, args, self.actor, seq)
+        if delta is None:
+            seq = self.head + crdt.dots_needed(op, args)
+            delta = crdt.operate(op, args, self.actor, seq, stamp)
+            size_bytes = size_bytes or alive_bytes(delta, self._config.unsynced_bytes_max)
+        is_long = size_bytes >= self._config.batch_bytes_max and not self._together
+        if is_long:
+            self.close_batch()  # it is logged in parts, which need their own range of numbers
+        self.head = seq
+        state.took(stamp, deps)
+        group = self._log.group
+        self._merger.changed(held, key, state, group)
+        before = self._earlier(store, key, kind)
+        if before is not None:
+            delta = _both(before[batches.FIRST], delta)
+            deps = joined(before[batches.DEPS] or {}, deps or {}) or None
+        row = [store, key, kind, seq, stamp, delta, None, deps, None]
+        if is_long:
+            self._log_long(row, size_bytes)
+        else:
+            self._add(row, size_bytes)
+        return _new_update((store, key, seq, stamp, group))
+
+    def join_delta(
+        self,
+        store: str,
+        key: str,
+        delta: Crdt,
+        stamp: int,
+        deps: Vector | None,
+        floor: int,
+    ) -> Update:
+        """Apply a prepared delta whose dots belong to no host's log.
+
+        The update gets a local sequence number, which is added to its dependencies so that sessions
+        can wait for it.
+        """
+        check_key(key)
+        self._check(key, 0)
+        held = self._store(store)
+        state = held.states.get(key) or held.load(key)
+        if state is None:
+            state = self._merger.new_crdt(delta.kind)
+        if isinstance(state, RegisterState) or state.kind != delta.kind:
+            raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {delta.kind}")
+        before = self._earlier(store, key, delta.kind)
+        sent: Delta = delta
+        if before is not None:
+            sent = _both(before[batches.FIRST], delta)
+            deps = joined(before[batches.DEPS] or {}, deps or {}) or None
+        state.crdt.merge(delta)
+        stamp = self._hlc.now(max(floor, state.stamp, stamp))
+        seq = self.head = self.head + 1
+        deps = {**(deps or {}), self.actor: seq}
+        state.took(stamp, deps)
+        group = self._log.group
+        self._merger.changed(held, key, state, group)
+        self._add([store, key, delta.kind, seq, stamp, sent, None, deps, None], 64)
+        return _new_update((store, key, seq, stamp, group))
+
+    def admit(self, updates: int, size_bytes: int) -> None:
+        """See `StoreReplica.admit`."""
+        size_bytes += updates * UPDATE_OVERHEAD_BYTES
+        config = self._config
+        self._check("", 0)
+        if self.unsynced_bytes + size_bytes > config.unsynced_bytes_max:
+            raise self._disk_is_behind()
+        if self._rows and (
+            len(self._rows) + updates >= config.batch_updates_max
+            or self._batch_bytes + size_bytes >= config.batch_bytes_max
+        ):
+            self.close_batch()
+        self._together = updates
+
+    def delete(self, store: str, key: str, deps: Vector | None, floor: int) -> Update:
+        """Write a tombstone for a register, or reset a CRDT."""
+        held = self._store(store)
+        state = held.load(check_key(key))
+        if isinstance(state, CrdtState) and not self.is_hidden(store, key):
+            return self.operate(store, key, state.kind, "reset", [], deps, floor)
+        return self.put(store, key, None, deps, floor)
+
+    def _store(self, store: str) -> StoreStates:
+        held = self._key_states.stores.get(store)
+        if held is None:
+            raise UsageError(f"store {store!r} was never defined on this host")
+        return held
+
+    def _earlier(self, store: str, key: str, kind: int | str) -> batches.Update | None:
+        """Remove and return the key's row in the current batch, so that it can be superseded."""
+        row = self._rows.get((store, key))
+        if row is None:
+            return None
+        if row[batches.KIND] != kind:
+            self.close_batch()
+            return None
+        del self._rows[store, key]
+        return row
+
+    def _add(self, row: batches.Update, size_bytes: int) -> None:
+        rows = self._rows
+        rows[row[0], row[1]] = row
+        size_bytes += UPDATE_OVERHEAD_BYTES
+        self._batch_bytes += size_bytes
+        self.unsynced_bytes += size_bytes
+        self.written += 1
+        config = self._config
+        if len(rows) == 1:
+            self._log.plan()
+        if self._together:
+            self._together -= 1
+        if not self._together and (
+            len(rows) >= config.batch_updates_max or self._batch_bytes >= config.batch_bytes_max
+        ):
+            self.close_batch()
+
+    def close_batch(self) -> None:
+        """Make a log record of the updates since the last one."""
+        self._together = 0
+        if not self._rows:
+            return
+        rows = list(self._rows.values())
+        self._rows.clear()
+        self._sizes.append((self._log.group, self._batch_bytes))
+        self._batch_bytes = 0
+        self._log_rows(rows, self.head)
+
+    def _log_long(self, row: batches.Update, size_bytes: int) -> None:
+        """Log a large update as several records of one atomic commit."""
+        self.written += 1
+        self.unsynced_bytes += size_bytes
+        self._sizes.append((self._log.group, size_bytes))
+        row[batches.FIRST] = _decoded(row[batches.FIRST])
+        for part in update_parts(row, self.actor, self._config.part_bytes):
+            self._log_rows([part], part[batches.SEQ])
+
+    def _log_rows(self, rows: list[batches.Update], upto: int) -> None:
+        stamp_max = 0
+        for row in rows:
+            if row[batches.STAMP] > stamp_max:
+                stamp_max = row[batches.STAMP]
+            if row[batches.KIND] != 0 and type(row[batches.FIRST]) is not list:
+                row[batches.FIRST] = row[batches.FIRST].brief()
+        batch = batches.Batch(self.actor, self.logged, upto, stamp_max, rows)
+        self._log.append_own(batches.encode_batch(batch), self.actor, self.logged, upto)
+        self.logged = upto
+
+    def log_empty_batch(self, actor: int, prev: int, upto: int) -> None:
+        """Extend the log of a former actor from `prev` to `upto`, without any update."""
+        body = batches.encode_batch(batches.Batch(actor, prev, upto, 0, []))
+        self._log.append_own(body, actor, prev, upto)
+
+    def on_synced(self, group: int) -> None:
+        """Stop counting the batches up to `group` as unsynced."""
+        done = 0
+        for at, size_bytes in self._sizes:
+            if at > group:
+                break
+            done += 1
+            self.unsynced_bytes -= size_bytes
+        del self._sizes[:done]

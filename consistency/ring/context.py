@@ -1,0 +1,161 @@
+"""The state that a mover's components share, and their helper for syncing with a peer."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+
+from quorate.consistency.merkle.exchange import Exchange
+from quorate.consistency.merkle.initiator import Report
+from quorate.consistency.merkle.ports import Send
+from quorate.consistency.ring.placement import Placement
+from quorate.consistency.ring.ports import Movable
+from quorate.core.clock import Clock, Scheduler
+
+REPLICAS_DEFAULT = 3
+"""The replica count for the first request, which is sent even if no store is known."""
+Parts = Callable[[int], frozenset[int]]
+"""From a number of replicas to the partitions to compare."""
+
+
+class MoverHooks:
+    """The callbacks from a mover to its host. They must not raise."""
+
+    def on_ready(self, epoch: int) -> None:
+        """This host has all shards that it gained under this ring, and should tell the
+        coordinator.
+        """
+
+    def on_report(self, report: Report) -> None:
+        """An exchange with a peer ended."""
+
+    def on_problem(self, text: str) -> None: ...
+
+    def on_lost(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
+        """These removed hosts were the last holders of some shards. Call `done` to accept that."""
+        done()
+
+
+@dataclass(frozen=True, slots=True)
+class MoverConfig:
+    """The intervals and limits of rebalancing and repair."""
+
+    anti_entropy_s: float = 10.0
+    """The average interval between periodic exchanges."""
+    retry_s: float = 1.0
+    """The delay before an incomplete exchange is retried."""
+    tick_s: float = 0.25
+    """The interval between checks for pending work."""
+    rescan_retry_s: float = 3.0
+    dead_after_s: float = 60.0
+    """A member that cannot be reached for longer is not waited for."""
+    drop_after_s: float = 5.0
+    """How long a ring must be stable before anything is dropped."""
+    drop_pause_s: float = 0.02
+    """The delay between two drops."""
+    syncs_max: int = 2
+    """The maximum number of peers from which shards are fetched concurrently."""
+    partitions_per_check_max: int = 64
+    reports_kept_max: int = 100
+
+
+@dataclass(slots=True)
+class Site:
+    """The host's dependencies, ring and connectivity, as the mover's components see them."""
+
+    host_id: str
+    data: Movable
+    exchange: Exchange
+    send: Send
+    clock: Clock
+    scheduler: Scheduler
+    rng: random.Random
+    hooks: MoverHooks
+    config: MoverConfig
+    placement: Placement | None = None
+    members: frozenset[str] = frozenset()
+    up: set[str] = field(default_factory=set[str])
+    down_since: dict[str, float] = field(default_factory=dict[str, float])
+    running: bool = True
+
+    def numbers_of_replicas(self) -> frozenset[int]:
+        """Return the replica counts of all local stores, and the default count."""
+        return frozenset(self.data.stores().values()) | {REPLICAS_DEFAULT}
+
+    def is_gone(self, host: str) -> bool:
+        """Return whether a host is unreachable, and either removed or absent for too long."""
+        if host in self.up:
+            return False
+        if self.members and host not in self.members:
+            return True
+        now = self.clock.monotonic()
+        return now - self.down_since.setdefault(host, now) >= self.config.dead_after_s
+
+    def sync(self, peer: str, parts: Parts, done: Callable[[bool, list[Report]], None]) -> None:
+        """Compare all stores with `peer`, and then call `done(complete, reports)`.
+
+        `parts` maps each store's replica count to the partitions to compare.
+        """
+        _PeerSync(self, peer, parts, done).go()
+
+
+class _PeerSync:
+    """Runs exchanges with one peer in sequence, grouping stores that need the same partitions."""
+
+    def __init__(
+        self, site: Site, peer: str, parts: Parts, done: Callable[[bool, list[Report]], None]
+    ) -> None:
+        self._site, self._peer, self._parts, self._done = site, peer, parts, done
+        self._handled: set[str] = set()
+        self._others: dict[str, int] = {}
+        self._reports: list[Report] = []
+
+    def go(self) -> None:
+        groups = self._groups()
+        if groups:
+            self._next(groups)
+        else:
+            self._done(True, self._reports)
+
+    def _groups(self) -> list[tuple[frozenset[int], Sequence[str]]]:
+        """What is still to be compared."""
+        known = self._others | dict(self._site.data.stores())
+        names = known.keys() - self._handled
+        groups: dict[frozenset[int], list[str]] = {}
+        if not self._handled and not self._reports:
+            groups[self._parts(REPLICAS_DEFAULT)] = []  # at least discover the peer's stores
+        for name in sorted(names):
+            parts = self._parts(known[name])
+            groups.setdefault(parts, []).append(name)
+        self._handled.update(names)
+        return [(parts, stores) for parts, stores in groups.items() if parts]
+
+    def _next(self, groups: list[tuple[frozenset[int], Sequence[str]]]) -> None:
+        if not groups:
+            self.go()
+            return
+        (parts, stores), *rest = groups
+
+        def ended(report: Report) -> None:
+            self._site.hooks.on_report(report)
+            self._reports.append(report)
+            self._others.update(report.others)
+            if report.complete and self._site.running:
+                self._next(rest)
+            else:
+                self._done(False, self._reports)
+
+        if not self._site.exchange.start(self._peer, stores, parts, ended):
+            self._done(False, self._reports)
+
+
+def meet(vectors: Iterable[dict[int, int]]) -> dict[int, int]:
+    """Return the pointwise minimum of the vectors."""
+    found: dict[int, int] | None = None
+    for vector in vectors:
+        if found is None:
+            found = dict(vector)
+        else:
+            found = {a: min(s, vector[a]) for a, s in found.items() if a in vector}
+    return found or {}

@@ -1,0 +1,315 @@
+"""Runs rebalancing and repair on one host, and reports when the host is ready.
+
+The mover passes events and ticks to `shard_acquisition.py`, `shard_release.py` and
+`repair_schedule.py`. It follows the ring and never decides ownership.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from quorate.consistency.merkle.exchange import Exchange
+from quorate.consistency.merkle.initiator import Report
+from quorate.consistency.merkle.ports import Send
+from quorate.consistency.merkle.tree import BUCKET_LEVEL, PAGE_BUCKETS
+from quorate.consistency.ring import missing_shards
+from quorate.consistency.ring.context import MoverConfig, MoverHooks, Site
+from quorate.consistency.ring.placement import EPOCH_MAX_RINGS, Placement, Ring
+from quorate.consistency.ring.ports import HostReport, Movable
+from quorate.consistency.ring.repair_schedule import Maintenance
+from quorate.consistency.ring.shard_acquisition import Gaining
+from quorate.consistency.ring.shard_release import Dropping
+from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.codec import Malformed
+
+__all__ = ["Mover", "MoverConfig", "MoverHooks"]
+NAMED_HOSTS_MAX = 3
+
+
+class Mover:
+    """The rebalancing of one host. Its methods do not block, and must be called from one thread."""
+
+    def __init__(
+        self,
+        *,
+        host_id: str,
+        data: Movable,
+        exchange: Exchange,
+        send: Send,
+        clock: Clock,
+        scheduler: Scheduler,
+        rng: random.Random,
+        hooks: MoverHooks | None = None,
+        config: MoverConfig | None = None,
+    ) -> None:
+        self._hooks = hooks or MoverHooks()
+        inner = _Inner(self)
+        self._site = Site(
+            host_id, data, exchange, send, clock, scheduler, rng, inner, config or MoverConfig()
+        )
+        self.gaining = Gaining(self._site)
+        self.dropping = Dropping(self._site)
+        self.maintenance = Maintenance(self._site, self.gaining)
+        self._timer: Timer | None = None
+        self._drained: list[Callable[[], None]] = []
+        self.leaving = False
+
+    # --- lifecycle --------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Start ticking, with the ring that the replica last used."""
+        ring = self._site.data.ring
+        if ring is not None:
+            self.on_ring(ring)
+        self._on_tick()
+
+    def stop(self) -> None:
+        """Start no more work. The caller stops running exchanges through `Exchange.stop`."""
+        self._site.running = False
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _on_tick(self) -> None:
+        if not self._site.running:
+            return
+        tick_s = self._site.config.tick_s
+        self._timer = self._site.scheduler.call_later(tick_s, self._on_tick)
+        self.gaining.work()
+        self.dropping.work()
+        self.maintenance.work()
+        self._look_at_drain()
+
+    # --- events -----------------------------------------------------------------------------------
+
+    def on_ring(self, ring: Ring) -> None:
+        """Adopt a ring, unless the mover or the replica already knows a newer one."""
+        site = self._site
+        if site.data.ring is not None and ring.epoch < site.data.ring.epoch:
+            return
+        if site.placement is not None and ring.epoch <= site.placement.ring.epoch:
+            return
+        site.placement = placement = Placement(ring)
+        self.dropping.on_ring(placement)
+        self.maintenance.on_ring(placement)
+        self.gaining.on_ring(placement)
+
+    def on_members(self, members: Iterable[str]) -> None:
+        """Set the group's voters and learners, which may all make updates."""
+        self._site.members = frozenset(members)
+        self.gaining.on_members()
+
+    def on_peer(self, peer: str, up: bool) -> None:
+        """Handle a link going up or down. The caller must also notify the `Exchange`."""
+        site = self._site
+        if up and peer not in site.up:
+            site.up.add(peer)
+            site.down_since.pop(peer, None)
+            self.gaining.work()
+            self.maintenance.on_peer_up(peer)
+        elif not up:
+            site.up.discard(peer)
+            site.down_since.setdefault(peer, site.clock.monotonic())
+
+    def on_message(self, peer: str, message: dict[str, Any]) -> None:
+        """Handle a `rescanned` message. Raises `UsageError` if it is malformed."""
+        epoch = message.get("epoch")
+        if message.get("k") != "rescanned" or type(epoch) is not int:
+            raise Malformed("invalid key transfer message")
+        if not 0 <= epoch <= EPOCH_MAX_RINGS:
+            raise Malformed("a ring's epoch is an integer from 0 to 2**53")
+        self.gaining.on_rescanned(
+            peer, epoch, missing_shards.from_plain(message.get("orphans", {}))
+        )
+
+    def sync_needed(self, peer: str) -> None:
+        """Schedule repair, because the log of `peer` no longer has updates that this host needs."""
+        self.maintenance.sync_needed(peer)
+
+    # --- queries and commands ---------------------------------------------------------------------
+
+    def ready(self, partition: int, replicas: int) -> bool:
+        """Return whether this host has all of `partition` in stores with that replica count."""
+        return self.gaining.ready(partition, replicas)
+
+    def unheard(self, partition: int, replicas: int) -> frozenset[str]:
+        """Return the members whose updates to a shard may be missing, whatever `applied` says."""
+        return self.gaining.absent.of((replicas, partition))
+
+    def orphaned(self, partition: int, replicas: int) -> bool:
+        """Return whether a shard's data may exist only on members that are unreachable."""
+        return self.gaining.absent.is_orphaned((replicas, partition))
+
+    def depends_on(self, host: str) -> bool:
+        """Return whether `host` is the only member that holds some shard of an existing store."""
+        site = self._site
+        if site.placement is None or len(site.members) < 2:  # the last member cannot be removed
+            return False
+        return any(
+            [h for h in site.placement.former(partition, replicas) if h in site.members] == [host]
+            for replicas in set(site.data.stores().values())
+            for partition in site.placement.held(host, replicas)
+        )
+
+    def rescan_fields(self) -> dict[str, Any]:
+        """Return what a new owner must learn along with this host's `rescanned` message."""
+        orphans = self.gaining.absent.orphans
+        return {"orphans": missing_shards.to_plain(orphans)} if orphans else {}
+
+    def report(self) -> HostReport:
+        """Return the status to send to the coordinator every second and after `hooks.on_ready`."""
+        placement = self._site.placement
+        epoch = 0 if placement is None else placement.ring.epoch
+        return HostReport(epoch, self.gaining.done, self.leaving)
+
+    def drain(self, done: Callable[[], None]) -> None:
+        """Ask to leave the ring, and call `done()` once all data has been handed over.
+
+        That requires the new owners to have every local key, and the ring's hosts to have
+        acknowledged every local update. Once out of the ring, this host rejects updates until
+        `stay` is called. The last host never finishes draining, so the caller needs a timeout.
+        """
+        self.leaving = True
+        self._drained.append(done)
+        self._look_at_drain()
+
+    def what_holds_up(self) -> str:
+        """Explain why `drain` has not finished."""
+        return _why_blocked(self._site, self.dropping, self.maintenance.reports)
+
+    def stay(self) -> None:
+        """Cancel `drain`. Its callbacks are not called."""
+        self.leaving = False
+        self._drained.clear()
+        self._make_updates(True)
+
+    def _make_updates(self, make: bool) -> None:
+        self._site.data.refuse_updates(refuse=not make)
+        self.dropping.makes_updates(make)
+
+    def _look_at_drain(self) -> None:
+        placement = self._site.placement
+        if not self._drained or placement is None:
+            return
+        ring = placement.ring
+        gone = ring.before is None and ring.hosts and self._site.host_id not in ring.hosts
+        if not gone:
+            return
+        if not self.dropping.gives:
+            self._make_updates(False)  # otherwise some update would always be in flight
+        if any(self._site.data.unpushed(host) for host in ring.hosts):
+            return
+        self._site.data.settle()
+        if self.dropping.handed_over():
+            waiting, self._drained = self._drained, []
+            for done in waiting:
+                done()
+
+    def reports(self) -> list[Report]:
+        """The last exchanges begun here, oldest first."""
+        return list(self.maintenance.reports)
+
+    def statistics(self) -> dict[str, object]:
+        return {
+            "gaining": self.gaining.statistics(),
+            "dropping": self.dropping.statistics(),
+            "upkeep": self.maintenance.statistics(),
+            "leaving": self.leaving,
+        }
+
+    def heard_report(self, report: Report) -> None:
+        self.maintenance.reports.append(report)
+        self._hooks.on_report(report)
+
+    def became_ready(self, epoch: int) -> None:
+        self._hooks.on_ready(epoch)
+
+    def met_problem(self, text: str) -> None:
+        self._hooks.on_problem(text)
+
+    def lost_shards(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
+        self._hooks.on_lost(hosts, done)
+
+
+class _Inner(MoverHooks):
+    """Forwards the hooks of the mover's components to the mover."""
+
+    def __init__(self, mover: Mover) -> None:
+        self._mover = mover
+
+    def on_ready(self, epoch: int) -> None:
+        self._mover.became_ready(epoch)
+
+    def on_report(self, report: Report) -> None:
+        self._mover.heard_report(report)
+
+    def on_problem(self, text: str) -> None:
+        self._mover.met_problem(text)
+
+    def on_lost(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
+        self._mover.lost_shards(hosts, done)
+
+
+def _why_blocked(site: Site, dropping: Dropping, reports: Iterable[Report]) -> str:
+    """Return the reason as a clause for an error message."""
+    placement = site.placement
+    if placement is None:
+        return "it does not know the ring of key owners yet"
+    ring = placement.ring
+    others = [host for host in ring.hosts if host != site.host_id]
+    if not others:
+        return "there is no other host that could take them over"
+    site.data.settle()
+    why = {report.peer: report.why for report in reports if report.why}
+    found: list[str] = []
+    for host in others:
+        lacks = _lacks(site, placement, dropping, host)
+        if lacks is not None and len(found) < NAMED_HOSTS_MAX:
+            away = "" if host in site.up else " (out of reach)"
+            because = f" ({why[host]})" if host in why else ""
+            found.append(f"host {host!r}{away} is not known to have {lacks}{because}")
+    if found:
+        return "; ".join(found)
+    unheard = [host for host in others if host not in site.up]
+    if unheard:
+        return f"{', '.join(map(repr, unheard))} cannot be reached from here"
+    return (
+        "the Raft group has not reassigned the keys yet; check that it has a leader and a majority"
+    )
+
+
+def _lacks(site: Site, placement: Placement, dropping: Dropping, host: str) -> str | None:
+    """Describe some data that `host` needs before this host can leave, or return None."""
+    made = site.data.unpushed_key(host)
+    if made is not None:
+        return f"the last update made here of store {made[0]!r}, key {made[1]!r}"
+    stray = _stray(site, placement, dropping, host)
+    if stray is not None:
+        return f"store {stray[0]!r}, key {stray[1]!r}"
+    return (
+        "the updates that this host has not yet written to disk"
+        if site.data.unpushed(host)
+        else None
+    )
+
+
+def _stray(
+    site: Site, placement: Placement, dropping: Dropping, host: str
+) -> tuple[str, str] | None:
+    """Return (store, key) of the first local key that `host` has yet to take over."""
+    for store, replicas in site.data.stores().items():
+        if placement.ring.before is not None:
+            lacking = placement.gained(host, replicas)
+        elif site.host_id not in placement.ring.hosts:
+            lacking = dropping.lacking(host, store)
+        else:
+            continue
+        tree = site.data.tree(store)
+        for partition in sorted(lacking):
+            first = partition * PAGE_BUCKETS
+            digests = tree.level(BUCKET_LEVEL, first, PAGE_BUCKETS)
+            for at, digest in enumerate(digests):
+                if digest:
+                    return store, min(key for key, _ in site.data.bucket(store, first + at))
+    return None

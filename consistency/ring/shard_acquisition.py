@@ -1,0 +1,286 @@
+"""Takes over the shards that a new ring assigns to this host.
+
+A shard is one partition of all stores with the same replica count. Stores with different counts
+have different owners, so readiness is always per shard.
+
+Invariants: a gained shard is ready only after every member has confirmed that it pushes by the new
+ring and has pushed its log again (`rescan`), and this host has then compared the shard with every
+reachable former owner. The order matters, because an update made under the old ring may exist only
+on former owners. A member that is unreachable for `dead_after_s` is not waited for; `Absent`
+records what may be missing because of that.
+"""
+
+from __future__ import annotations
+
+from quorate.consistency.merkle.initiator import Report
+from quorate.consistency.ring.context import Site
+from quorate.consistency.ring.missing_shards import NO_SHARDS, Absent, ByMember
+from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
+
+
+class Gaining:
+    """The shards that this host takes over under the current ring."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._epoch = 0
+        self._pending = NO_SHARDS
+        self._numbers: frozenset[int] = frozenset()
+        """The replica counts whose gained shards are pending or have arrived."""
+        self._ready: dict[int, frozenset[int]] = {}
+        """A cache of the ready partitions by replica count."""
+        self._everyone: frozenset[str] = frozenset()
+        self._members: set[str] = set()
+        """The members that still have to push their log again."""
+        self._inherited: ByMember = {}
+        """The shards that their former owners have reported as orphaned."""
+        self._asked_at: dict[str, float] = {}
+        self._running: set[str] = set()
+        self._helped: set[str] = set()
+        self._compared: set[str] = set()
+        self._retry_at: dict[str, float] = {}
+        self.absent = Absent(site, self._on_absent_changed)
+        self._told = 0
+        self.given_up = self.moves = 0
+
+    # --- queries --------------------------------------------------------------------------------
+
+    def ready(self, partition: int, replicas: int) -> bool:
+        """Return whether this host has all of `partition` in stores with that replica count."""
+        ready = self._ready.get(replicas)
+        if ready is None:
+            ready = self._ready[replicas] = self._ready_partitions(replicas)
+        return partition in ready
+
+    def _ready_partitions(self, replicas: int) -> frozenset[int]:
+        placement, host = self._site.placement, self._site.host_id
+        if placement is None:
+            return frozenset()
+        held = placement.held(host, replicas)
+        if replicas not in self._numbers:
+            return held - placement.gained(host, replicas)
+        return frozenset(p for p in held if (replicas, p) not in self._pending)
+
+    @property
+    def done(self) -> bool:
+        """Whether every shard gained under the current ring is here."""
+        return (
+            self._epoch > 0
+            and self._told == self._epoch
+            and self.absent.is_saved
+            and self._site.numbers_of_replicas() <= self._numbers
+        )
+
+    # --- events ---------------------------------------------------------------------------------
+
+    def on_ring(self, placement: Placement) -> None:
+        """Follow a newer ring."""
+        ring, host = placement.ring, self._site.host_id
+        self._epoch = ring.epoch
+        self._pending, self._numbers, self._inherited = NO_SHARDS, frozenset(), {}
+        self._add_replica_counts(placement)
+        self._everyone = self._all_members(ring)
+        self._members = set(self._everyone)
+        for collection in (self._asked_at, self._retry_at):
+            collection.clear()
+        self._helped.clear()
+        self._compared.clear()
+        self.absent.on_ring(lambda shard: host in placement.former(shard[1], shard[0]))
+        self._stop_waiting_for_former_members()
+        self.moves += bool(self._pending)
+        self.work()
+
+    def _add_replica_counts(self, placement: Placement) -> None:
+        """Plan the shards of replica counts that are new, as happens when a store is defined."""
+        host = self._site.host_id
+        numbers = self._site.numbers_of_replicas() - self._numbers
+        fresh = frozenset((n, p) for n in numbers for p in placement.gained(host, n))
+        self._numbers |= numbers
+        self._pending |= fresh
+        self._ready.clear()
+        if fresh:
+            self._compared.clear()
+            self._helped.clear()
+            self._told = 0
+
+    def on_members(self) -> None:
+        """Follow a membership change, or the current list after a start with an older one."""
+        placement = self._site.placement
+        if placement is None:
+            return
+        everyone = self._all_members(placement.ring)
+        if self._pending:
+            self._members |= everyone - self._everyone
+        self._members &= everyone
+        self._everyone = everyone
+        self._stop_waiting_for_former_members()
+        self.work()
+
+    def _stop_waiting_for_former_members(self) -> None:
+        for host in self.absent.names():
+            if self._site.members and host not in self._everyone:
+                self.absent.on_spoke(host)
+
+    def _on_absent_changed(self) -> None:
+        if self.done:
+            self._site.hooks.on_ready(self._epoch)
+
+    def _all_members(self, ring: Ring) -> frozenset[str]:
+        """Return the other hosts that may make updates or own data."""
+        hosts = self._site.members.union(ring.hosts, ring.before or ())
+        return hosts - {self._site.host_id}
+
+    def on_rescanned(self, peer: str, epoch: int, orphans: ByMember) -> None:
+        """Note that `peer` has pushed its log again under the ring of `epoch`.
+
+        Args:
+            peer: The member that answered.
+            epoch: The ring that the answer is for.
+            orphans: The shards that are orphaned on `peer`. They stay orphaned if they move here.
+        """
+        if epoch != self._epoch:
+            return
+        for member, shards in orphans.items():
+            self._inherited[member] = self._inherited.get(member, NO_SHARDS) | shards
+        self._members.discard(peer)
+        self.absent.on_spoke(peer)
+        self.work()
+
+    def add_orphans(self, orphans: ByMember) -> None:
+        """Record shards of this host whose data may exist only on the given members."""
+        self._record_absent({}, orphans)
+        self._site.hooks.on_ready(self._epoch)
+
+    def _record_absent(self, unheard: ByMember, orphans: ByMember) -> None:
+        self.absent.add(unheard, orphans)
+        for member in self.absent.names():
+            if member not in self._members:  # it has answered already, or has left
+                self.absent.on_spoke(member)
+
+    # --- work -----------------------------------------------------------------------------------
+
+    def work(self) -> None:
+        """Do whatever is possible now. Called at every tick and after every event."""
+        site = self._site
+        if not site.running or site.placement is None or site.placement.ring.epoch != self._epoch:
+            return
+        if not site.numbers_of_replicas() <= self._numbers:
+            self._add_replica_counts(site.placement)
+        if self._pending or self.absent:
+            self._ask_again()
+        self.absent.work(site.placement)
+        if self._pending:
+            self._sync()
+        if self._finished():
+            self._finish()
+
+    def _ask_again(self) -> None:
+        now = self._site.clock.monotonic()
+        for member in sorted(self._members & self._site.up):
+            if now >= self._asked_at.get(member, now):
+                message = {"type": "st", "k": "rescan", "epoch": self._epoch}
+                self._site.send(member, message, False)
+                self._asked_at[member] = now + self._site.config.rescan_retry_s
+
+    def _everyone_spoke(self) -> bool:
+        return all(self._site.is_gone(member) for member in self._members)
+
+    def _sources(self) -> ByMember:
+        """Return the former owners of the pending shards, each with the shards that it had."""
+        placement = self._site.placement
+        found: dict[str, set[Shard]] = {}
+        if placement is not None:
+            for replicas, partition in sorted(self._pending):
+                for peer in placement.former(partition, replicas):
+                    found.setdefault(peer, set()).add((replicas, partition))
+        return {peer: frozenset(shards) for peer, shards in found.items()}
+
+    def _sync(self) -> None:
+        counts = self._everyone_spoke()
+        had = self._compared if counts else self._helped
+        now = self._site.clock.monotonic()
+        waiting = [
+            peer
+            for peer in self._sources()
+            if peer in self._site.up
+            and peer not in had | self._running
+            and now >= self._retry_at.get(peer, 0.0)
+        ]
+        self._site.rng.shuffle(waiting)
+        for peer in waiting[: max(0, self._site.config.syncs_max - len(self._running))]:
+            self._sync_with(peer, counts)
+
+    def _sync_with(self, peer: str, counts: bool) -> None:
+        site, placement, epoch = self._site, self._site.placement, self._epoch
+        if placement is None:
+            return
+        host, pending = site.host_id, self._pending
+
+        def parts(replicas: int) -> frozenset[int]:
+            gained = placement.gained(host, replicas)
+            return frozenset(p for p in gained if peer in placement.former(p, replicas))
+
+        def done(complete: bool, reports: list[Report]) -> None:
+            self._running.discard(peer)
+            # A store that was defined meanwhile may have been compared by another replica count.
+            if epoch == self._epoch and pending == self._pending:
+                if complete:
+                    self._helped.add(peer)
+                if complete and counts:
+                    self._compared.add(peer)
+                if not complete:
+                    self._retry_at[peer] = site.clock.monotonic() + site.config.retry_s
+            self.work()
+
+        self._running.add(peer)
+        site.sync(peer, parts, done)
+
+    def _orphans(self, sources: ByMember) -> frozenset[Shard]:
+        """Return the pending shards that were compared with no former owner."""
+        return self._pending.difference(*(sources[p] for p in sources if p in self._compared))
+
+    def _finished(self) -> bool:
+        if self._told == self._epoch:
+            return False
+        if not self._pending:
+            return True
+        if not self._everyone_spoke():
+            return False
+        sources = self._sources()
+        if any(peer in self._site.up and peer not in self._compared for peer in sources):
+            return False
+        if not self._orphans(sources):
+            return True
+        return all(self._site.is_gone(peer) for peer in sources if peer not in self._compared)
+
+    def _finish(self) -> None:
+        sources = self._sources()
+        lost = self._orphans(sources)
+        if partitions := len({partition for _, partition in lost}):
+            self.given_up += partitions
+            self._site.hooks.on_problem(
+                f"no former owner of {partitions} of {PARTITIONS} partitions is reachable: data "
+                "that only those hosts have is missing until one of them returns"
+            )
+        orphans = {
+            member: sources.get(member, NO_SHARDS) & lost
+            | self._inherited.get(member, NO_SHARDS) & self._pending
+            for member in sorted({*sources, *self._inherited} - {self._site.host_id})
+        }
+        self._record_absent(dict.fromkeys(sorted(self._members), self._pending), orphans)
+        self._pending = NO_SHARDS
+        self._ready.clear()
+        self._told = self._epoch
+        self._site.hooks.on_ready(self._epoch)
+
+    def statistics(self) -> dict[str, object]:
+        return {
+            "epoch": self._epoch,
+            "ready": self.done,
+            "pending_partitions": len({partition for _, partition in self._pending}),
+            "waiting_for_members": sorted(self._members) if self._pending else [],
+            "compared": sorted(self._compared),
+            "given_up_partitions": self.given_up,
+            "unheard": self.absent.names(),
+            "moves": self.moves,
+        }

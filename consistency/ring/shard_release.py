@@ -1,0 +1,230 @@
+"""Drops local data that other hosts own, once every owner has confirmed that it has the data.
+
+A *stray* is a partition of a store that this host holds but does not own under a stable ring. It is
+compared with each owner. It is dropped only if all of them have its data and it has not changed
+since. Strays are dropped one at a time.
+
+A host that is out of the ring hands over in the same way, but drops nothing because it may return.
+While that host makes no updates, every local change comes from an owner, so one confirmation from
+each owner stays valid. Otherwise a host under load would never finish comparing.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass, field
+
+from quorate.consistency.merkle.initiator import Report
+from quorate.consistency.merkle.tree import PARTITION_LEVEL
+from quorate.consistency.ring.context import Site
+from quorate.consistency.ring.placement import PARTITIONS, Placement
+
+Stray = tuple[str, int]
+"""A (store, partition) that this host holds but does not own."""
+
+
+@dataclass(slots=True)
+class _Check:
+    """The owners that have confirmed a stray, and the stray's digest at that time."""
+
+    digest: int
+    by: set[str] = field(default_factory=set[str])
+
+
+class Dropping:
+    """Hands over and drops the strays of one host."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._look_at = 0.0
+        self._checks: dict[Stray, _Check] = {}
+        self._queue: deque[Stray] = deque()
+        self._running = False
+        self._dropping = False
+        self._retry_at: dict[str, float] = {}
+        self._given: dict[Stray, set[str]] | None = None
+        """While this host makes no updates, the owners that have confirmed each stray since
+        then.
+        """
+        self.dropped = 0
+
+    def on_ring(self, placement: Placement) -> None:
+        """Adopt a newer ring, which invalidates all earlier confirmations."""
+        keeps = self._site.host_id not in placement.ring.hosts
+        delay_s = 0.0 if keeps else self._site.config.drop_after_s
+        self._look_at = self._site.clock.monotonic() + delay_s
+        self._checks.clear()
+        self._queue.clear()
+        self._retry_at.clear()
+        if self._given is not None:
+            self._given = {}
+
+    def makes_updates(self, makes: bool) -> None:
+        """Set whether this host makes updates. If it does not, confirmations stay valid."""
+        self._given = None if makes else {}
+
+    @property
+    def gives(self) -> bool:
+        """Whether this host is handing over its keys and has stopped making updates."""
+        return self._given is not None
+
+    def handed_over(self) -> bool:
+        """Return whether every stray has been confirmed by all its owners."""
+        placement = self._placement()
+        return placement is not None and all(
+            self._is_shown(placement, stray) or self._is_given(placement, stray)
+            for stray in self._strays(placement)
+        )
+
+    def lacking(self, host: str, store: str) -> frozenset[int]:
+        """Return the stray partitions of a store that their owner `host` has not confirmed."""
+        placement = self._placement()
+        strays = [] if placement is None else self._strays(placement)
+        return frozenset(
+            stray[1]
+            for stray in strays
+            if placement is not None
+            and stray[0] == store
+            and host in self._owners(placement, stray)
+            and host not in self._has_it(stray)
+        )
+
+    def _has_it(self, stray: Stray) -> set[str]:
+        """Return the hosts that have confirmed a stray."""
+        check = self._checks.get(stray)
+        shown = set[str]() if check is None or check.digest != self._digest(stray) else check.by
+        return shown | (self._given or {}).get(stray, set())
+
+    def work(self) -> None:
+        """Start the comparisons and drops that are due. Called at every tick."""
+        placement = self._placement()
+        now = self._site.clock.monotonic()
+        if placement is None or now < self._look_at or self._owns_all(placement):
+            return
+        self._site.data.settle()
+        strays = self._strays(placement)
+        if not strays:
+            self._look_at = now + self._site.config.drop_after_s
+        self._checks = {s: check for s, check in self._checks.items() if s in strays}
+        if not self._running:
+            self._check_some(placement, strays)
+        if self._site.host_id in placement.ring.hosts and not self._dropping:
+            self._queue.extend(s for s in strays if self._is_shown(placement, s))
+            self._drop_next()
+
+    def _placement(self) -> Placement | None:
+        """Return the placement if the ring is stable and not empty."""
+        placement = self._site.placement
+        if placement is None or placement.ring.before is not None or not placement.ring.hosts:
+            return None
+        return placement
+
+    def _owns_all(self, placement: Placement) -> bool:
+        """Return whether this host owns every partition, as is usual in a small cluster."""
+        host, numbers = self._site.host_id, self._site.numbers_of_replicas()
+        return all(len(placement.owned(host, number)) == PARTITIONS for number in numbers)
+
+    def _strays(self, placement: Placement) -> list[Stray]:
+        data, host = self._site.data, self._site.host_id
+        found: list[Stray] = []
+        for store, replicas in data.stores().items():
+            owned = placement.owned(host, replicas)
+            if len(owned) < PARTITIONS:
+                nodes = data.tree(store).level(PARTITION_LEVEL)
+                found += [(store, p) for p in range(PARTITIONS) if nodes[p] and p not in owned]
+        return found
+
+    def _owners(self, placement: Placement, stray: Stray) -> tuple[str, ...]:
+        store, partition = stray
+        return placement.owners(partition, self._site.data.stores()[store])
+
+    def _digest(self, stray: Stray) -> int:
+        store, partition = stray
+        return self._site.data.tree(store).level(PARTITION_LEVEL, partition, 1)[0]
+
+    def _is_shown(self, placement: Placement, stray: Stray) -> bool:
+        check = self._checks.get(stray)
+        return (
+            check is not None
+            and check.digest == self._digest(stray)
+            and check.by >= set(self._owners(placement, stray))
+        )
+
+    def _is_given(self, placement: Placement, stray: Stray) -> bool:
+        return self._given is not None and self._given.get(stray, set()) >= set(
+            self._owners(placement, stray)
+        )
+
+    # --- comparing --------------------------------------------------------------------------------
+
+    def _check_some(self, placement: Placement, strays: list[Stray]) -> None:
+        """Compare some strays of one store with one owner that has not confirmed them."""
+        now = self._site.clock.monotonic()
+        wanted: dict[tuple[str, str], set[int]] = {}
+        for stray in strays:
+            check = self._checks.get(stray)
+            if check is None or check.digest != self._digest(stray):
+                check = self._checks[stray] = _Check(self._digest(stray))
+            has_it = check.by if self._given is None else self._given.get(stray, set()) | check.by
+            for peer in self._owners(placement, stray):
+                retry_at = self._retry_at.get(peer, 0.0)
+                if peer in self._site.up and peer not in has_it and now >= retry_at:
+                    wanted.setdefault((peer, stray[0]), set()).add(stray[1])
+        if wanted:
+            (peer, store), partitions = min(wanted.items())
+            some = sorted(partitions)[: self._site.config.partitions_per_check_max]
+            self._check(peer, store, some)
+
+    def _check(self, peer: str, store: str, partitions: list[int]) -> None:
+        before = {partition: self._checks[store, partition] for partition in partitions}
+        given = self._given
+
+        def done(report: Report) -> None:
+            self._running = False
+            self._site.hooks.on_report(report)
+            if not report.complete:
+                now = self._site.clock.monotonic()
+                self._retry_at[peer] = now + self._site.config.retry_s
+                return
+            self._site.data.settle()
+            for partition, check in before.items():
+                if given is not None and given is self._given:
+                    given.setdefault((store, partition), set()).add(peer)
+                # A stray that changed during the exchange must be compared again.
+                if check.digest == self._digest((store, partition)):
+                    check.by.add(peer)
+            self.work()
+
+        self._running = self._site.exchange.start(peer, [store], partitions, done)
+
+    # --- dropping -------------------------------------------------------------------------------
+
+    def _drop_next(self) -> None:
+        placement = self._placement()
+        self._dropping = False
+        while self._site.running and placement is not None and self._queue:
+            stray = self._queue.popleft()
+            self._site.data.settle()
+            if self._is_shown(placement, stray) and not self._site.data.in_use(*stray):
+                self._dropping = True
+                self._site.data.forget(*stray, self._dropped)
+                self._continue_with(stray)
+                return
+
+    def _continue_with(self, stray: Stray) -> None:
+        """Queue the rest of a partly dropped stray. The owners have it, since they had all."""
+        rest = self._checks[stray].digest = self._digest(stray)
+        if rest:
+            self._queue.appendleft(stray)
+        else:
+            self.dropped += 1
+
+    def _dropped(self) -> None:
+        self._site.scheduler.call_later(self._site.config.drop_pause_s, self._drop_next)
+
+    def statistics(self) -> dict[str, object]:
+        return {
+            "dropped_partitions": self.dropped,
+            "checking": len(self._checks),
+            "waiting_to_drop": len(self._queue),
+        }

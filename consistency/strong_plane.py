@@ -1,0 +1,340 @@
+"""The strong plane: stamped records in the Raft group, in one namespace per store.
+
+Each write is one atomic, linearizable command. `peek` reads this host's copy, for the levels that
+allow stale reads. Values are opaque bytes here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple, NoReturn
+
+from quorate.core.errors import NotCommitted, Refused
+from quorate.core.group.group import Group
+from quorate.core.group.submitter import Applied
+from quorate.core.machine import commands, ops, results
+from quorate.core.machine.limits import IDS_MAX
+from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.machine.write_batch import EVENT_FIELDS, STORE_PREFIX
+from quorate.core.retry import backoff_s
+
+BACKOFF_FIRST_S = 0.002
+BACKOFF_MAX_S = 0.1
+NEVER_WRITTEN = 0
+ABSENT_KEYS_MAX = 100_000
+"""How many keys without a strong record a host remembers, in all stores together."""
+
+
+def thing_of(store: str, key: str, tries: int = -1) -> str:
+    """Return the scope of an update's request ID. `tries` numbers the attempts of an `update`."""
+    thing = f"store\0{store}\0{key}"
+    return thing if tries < 0 else f"{thing}\0{tries}"
+
+
+def raise_refusal(store: str, key: str, answer: Any) -> NoReturn:
+    """Raise the error for a command's failed result."""
+    results.raise_for(answer, f"store {store!r}, key {key!r}")
+    raise Refused(f"store {store!r}, key {key!r}: refused: {answer!r}")
+
+
+Change = Callable[[bytes | None], bytes | None]
+"""Maps the current value (None if missing) to the new value (None to delete)."""
+
+
+class StrongRecord(NamedTuple):
+    """A key in the strong plane."""
+
+    stamp: int
+    value: bytes | None
+    """None if the key was deleted."""
+    version: int
+    """Grows with each strong write of the key. Compare-and-set checks this number."""
+
+
+ABSENT = StrongRecord(0, None, NEVER_WRITTEN)
+"""The record of a key that was never written strongly, or whose tombstone was collected."""
+
+
+class StrongWrite(NamedTuple):
+    """Where a strong write was applied."""
+
+    term: int
+    index: int  # type: ignore[assignment]  # pyright: ignore[reportIncompatibleMethodOverride]
+    version: int
+    stamp: int
+
+
+class StrongPlane:
+    """The strong records of all stores, as one host sees them.
+
+    `new_stamp(floor)` reads the host's hybrid logical clock. Calls end within `timeout_s` seconds,
+    and raise `Unavailable` if the group cannot complete them.
+    """
+
+    def __init__(self, group: Group, new_stamp: Callable[[int], int]) -> None:
+        self._group = group
+        self._new_stamp = new_stamp
+        self._populated: set[str] = set()
+        self._empty: set[str] = set()
+        """The stores that had no record at the checked log index and revision."""
+        self._absent: dict[str, set[str]] = {}
+        """By store, keys that had no record then."""
+        self._absent_added = 0
+        self._checked_index: int = -1
+        self._checked_revision = -1
+        self._counts = dict.fromkeys(("writes", "conflicts", "reads"), 0)
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    @property
+    def applied_index(self) -> int:
+        """The index up to which this host has applied the group's log."""
+        return self._group.machine.applied_index
+
+    def has_any(self, store: str) -> bool:
+        """Return whether the store has or has had any strong record on this host.
+
+        A negative result is cached until an entry changes the store, and a positive one for ever.
+        """
+        if store in self._populated:
+            return True
+        machine = self._group.machine
+        if machine.revision != self._checked_revision:
+            self.on_applied()
+        if store in self._empty:
+            return False
+        ns = STORE_PREFIX + store
+        if machine.kv_range(ns=ns, limit=1) or machine.tombstones.has_any(ns):
+            self._populated.add(store)
+            return True
+        self._empty.add(store)
+        return False
+
+    def stamp_of(self, store: str, key: str) -> int | None:
+        """Return the stamp of this host's copy of the record, or None if there is no record.
+
+        Every host asks this for every weaker update, so the missing records are remembered.
+        """
+        if not self.has_any(store):
+            return None
+        if self._group.machine.revision != self._checked_revision:
+            self.on_applied()
+        if key in self._absent.get(store, ()):
+            return None
+        record = self.peek(store, key)
+        if record is not ABSENT:
+            return record.stamp
+        if self._absent_added >= ABSENT_KEYS_MAX:
+            self._absent, self._absent_added = {}, 0
+        self._absent.setdefault(store, set()).add(key)
+        self._absent_added += 1
+        return None
+
+    def on_applied(self) -> None:
+        """Forget which records are missing, as far as the last entry may have changed that."""
+        machine = self._group.machine
+        index, events = machine.applied_index, machine.entry_events
+        if index == self._checked_index + 1 and events:  # a snapshot leaves no events
+            for ns in {*events[2::EVENT_FIELDS]}:
+                if ns.startswith(STORE_PREFIX):
+                    store = ns.removeprefix(STORE_PREFIX)
+                    self._empty.discard(store)
+                    if store in self._absent:
+                        self._absent[store].difference_update(events[3::EVENT_FIELDS])
+        elif machine.revision != self._checked_revision:
+            self._empty.clear()
+            self._absent, self._absent_added = {}, 0
+        self._checked_index, self._checked_revision = index, machine.revision
+
+    def peek(self, store: str, key: str) -> StrongRecord:
+        """Return this host's copy of the record, or `ABSENT`."""
+        row = self._group.machine.kv_get_or_tombstone(key, STORE_PREFIX + store)
+        return ABSENT if row is None else StrongRecord(*read_stamped(row.value), row.version)
+
+    def last_version(self, store: str, key: str) -> int:
+        """Return the version that the key's next write follows. It is 0 only for an unused key.
+
+        A key without a record may have had a tombstone that was collected.
+        """
+        if not self.has_any(store):
+            return NEVER_WRITTEN
+        tombstones = self._group.machine.tombstones
+        return self.peek(store, key).version or tombstones.version_floor(STORE_PREFIX + store)
+
+    async def read(self, store: str, key: str, timeout_s: float) -> StrongRecord:
+        """Read the record linearizably."""
+        self._counts["reads"] += 1
+        await self._group.read_point("linearizable", timeout_s)
+        return self.peek(store, key)
+
+    def keys(self, store: str, prefix: str, after: str, limit: int) -> list[str]:
+        """List the existing keys that start with `prefix` and sort after `after`, in order."""
+        found: list[str] = []
+        start = after + "\0" if after else prefix
+        ns = STORE_PREFIX + store
+        while len(found) < limit:
+            page = self._group.machine.kv_range(start=max(start, prefix), ns=ns, limit=256)
+            for row in page:
+                if not row.key.startswith(prefix):
+                    return found
+                if len(found) < limit and read_stamped(row.value)[1] is not None:
+                    found.append(row.key)
+            if len(page) < 256:
+                return found
+            start = page[-1].key + "\0"
+        return found
+
+    # --- writing ----------------------------------------------------------------------------------
+
+    async def put(
+        self,
+        store: str,
+        key: str,
+        value: bytes | None,
+        *,
+        floor: int = 0,
+        version: int = -1,
+        timeout_s: float,
+        request_id: str = "",
+    ) -> StrongWrite:
+        """Write a value, or delete it if None, with a stamp above `floor`.
+
+        If `version` is 0 or more, raises `Refused` unless the key has exactly that version.
+        """
+        write, answer = await self._try(store, key, value, floor, version, timeout_s, request_id)
+        if write is None:
+            raise_refusal(store, key, answer)
+        return write
+
+    async def cas(
+        self,
+        store: str,
+        key: str,
+        value: bytes | None,
+        *,
+        version: int,
+        floor: int,
+        timeout_s: float,
+        request_id: str = "",
+    ) -> StrongWrite:
+        """Write the value if the key has `version`, and raise `Refused` otherwise.
+
+        Version 0 also matches a deleted key, which has a version but no value.
+        """
+        may_be_collected = self._group.machine.command_version >= commands.TOMBSTONES_VERSION
+        if version == NEVER_WRITTEN and may_be_collected:
+            version = ops.NO_VALUE
+        elif version == NEVER_WRITTEN:
+            until = self._group.clock.monotonic() + timeout_s
+            present = await self.read(store, key, timeout_s)
+            timeout_s = max(0.0, until - self._group.clock.monotonic())
+            if present.value is None:
+                version = present.version
+        return await self.put(
+            store,
+            key,
+            value,
+            floor=floor,
+            version=version,
+            timeout_s=timeout_s,
+            request_id=request_id,
+        )
+
+    async def update(
+        self,
+        store: str,
+        key: str,
+        change: Change,
+        *,
+        floor: Callable[[], int] = lambda: 0,
+        timeout_s: float,
+        request_id: str = "",
+    ) -> StrongWrite:
+        """Apply `change` by compare-and-set, retrying on conflict until the deadline.
+
+        The first attempt uses this host's copy; the compare detects if it is stale. The group
+        stores the result of each attempt under the request ID. A repeated request therefore ends
+        with the same write, and does not call `change` for attempts that were already made.
+
+        Raises `NotCommitted` if every attempt conflicts. Exceptions from `change` propagate.
+        """
+        clock = self._group.clock
+        until = clock.monotonic() + timeout_s
+        record, tries = self.peek(store, key), 0
+        if request_id:
+            await self._group.read_point("linearizable", timeout_s)
+        while True:
+            thing = thing_of(store, key, tries)
+            done = bool(request_id) and self._group.once.is_done(thing, request_id)
+            value, version = None, IDS_MAX  # never matches; only fetches the stored result
+            if not done:
+                value, version = change(record.value), record.version
+            left = until - clock.monotonic()
+            write, answer = await self._try(
+                store, key, value, floor(), version, max(left, 0), request_id, tries
+            )
+            if write is not None:
+                return write
+            if results.failure_code(answer) != "compare_failed":
+                results.raise_for(answer, f"store {store!r}, key {key!r}")
+            self._counts["conflicts"] += 1
+            if tries:
+                await self._pause(tries, until - clock.monotonic())
+            tries += 1
+            left = until - clock.monotonic()
+            if left <= 0:
+                raise NotCommitted(
+                    f"store {store!r}, key {key!r}: other writers won all {tries} attempts before "
+                    "the deadline; nothing was changed"
+                )
+            record = await self.read(store, key, left)
+
+    async def _try(
+        self,
+        store: str,
+        key: str,
+        value: bytes | None,
+        floor: int,
+        version: int,
+        timeout_s: float,
+        request_id: str,
+        tries: int = -1,
+    ) -> tuple[StrongWrite | None, Any]:
+        """Propose one command. Return the write (None if it failed) and the raw result."""
+        index, term, answer = await self.propose(
+            store, key, value, floor, version, timeout_s, request_id, tries
+        )
+        if results.is_failed(answer):
+            return None, answer
+        return StrongWrite(term, index, answer[1], answer[2]), answer
+
+    def propose(
+        self,
+        store: str,
+        key: str,
+        value: bytes | None,
+        floor: int,
+        version: int,
+        timeout_s: float,
+        request_id: str = "",
+        tries: int = -1,
+    ) -> Awaitable[Applied]:
+        """Propose one command. Its result is `[revision, version, stamp]` or a failure."""
+        command = commands.put_stamped(
+            key, value, self._new_stamp(floor), STORE_PREFIX + store, version=version
+        )
+        self._counts["writes"] += 1
+        size_bytes = len(key) + len(store) + (0 if value is None else len(value)) + 32
+        if request_id:
+            thing = thing_of(store, key, tries)
+            return self._group.once.propose(thing, command, size_bytes, timeout_s, request_id)
+        return self._group.propose(command, size_bytes, timeout_s)
+
+    async def _pause(self, tries: int, left_s: float) -> None:
+        """Back off with jitter before the next attempt."""
+        wait_s = backoff_s(tries + 1, BACKOFF_FIRST_S, BACKOFF_MAX_S, 1 - self._group.rng.random())
+        await asyncio.sleep(max(0.0, min(left_s, wait_s)))
+
+    def statistics(self) -> dict[str, object]:
+        return {f"{name}_total": count for name, count in self._counts.items()}

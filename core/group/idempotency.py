@@ -1,0 +1,266 @@
+"""Makes commands idempotent with request IDs. An ID applies to one scope (`thing`), such as a key.
+
+The ID is part of the command (`core/machine/request_ids.py`), so all attempts from all hosts are
+the same request. No such command is sent before all members support it (`versions.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from hashlib import blake2b
+from operator import methodcaller
+from random import Random
+from typing import Any, Final, Protocol, TypedDict, TypeVar
+
+from quorate.core import codec
+from quorate.core.clock import Clock, Scheduler
+from quorate.core.errors import (
+    NotCommitted,
+    OutcomeUnknown,
+    SessionExpired,
+    UsageError,
+)
+from quorate.core.group.request_tracker import FORGET_TIMEOUT_S, Forget, RequestTracker
+from quorate.core.group.submitter import Applied, Submitter
+from quorate.core.group.versions import CommandVersions
+from quorate.core.machine import commands, ops, results
+from quorate.core.machine.commands import Command
+from quorate.core.machine.limits import REQUEST_KEY_BYTES
+from quorate.core.machine.machine import Machine
+from quorate.core.retry import Retry, retry_of
+from quorate.core.value_checks import check_text
+
+REQUEST_ID_CHARS_MAX: Final = 256
+ONCE_OVERHEAD_BYTES: Final = 24
+
+NAMESPACE: Final = "quorate.once"
+VALUE: Final = "value"
+"""The key that `first` writes and deletes within one command."""
+
+R = TypeVar("R")
+
+
+class Change(TypedDict, total=False):
+    """The keyword arguments of every call that changes something. See `docs/group.md`."""
+
+    timeout: float | None
+    request_id: str | None
+    retry: Retry | int | None
+
+
+class Proposing(Protocol):
+    """The part of a group transport that this module uses."""
+
+    def seconds(self, timeout: float | None) -> float: ...
+    async def propose(
+        self, command: Command, size_bytes: int, timeout: float | None
+    ) -> Applied: ...
+
+
+class RequestTransport(Proposing, Protocol):
+    """What a member and a client provide for calls under request IDs."""
+
+    clock: Clock
+    scheduler: Scheduler
+    rng: Random
+
+    def new_id(self) -> int: ...
+
+
+class OnceGroup(RequestTransport, Protocol):
+    """The part of `Group` that this module uses."""
+
+    submitter: Submitter
+
+    @property
+    def machine(self) -> Machine: ...
+    async def read_point(self, level: str, timeout: float | None) -> Machine: ...
+
+
+def key_of(thing: str, request_id: str) -> bytes:
+    """Return the state machine's key for a request ID in the scope `thing`.
+
+    All releases must compute the same key.
+    """
+    told = f"{len(thing)}\0{thing}\0{request_id}".encode()
+    return blake2b(told, digest_size=REQUEST_KEY_BYTES).digest()
+
+
+def check_request_id(request_id: object) -> str:
+    """Return the request ID, or raise `UsageError` if it is invalid."""
+    if type(request_id) is not str or not 0 < len(request_id) <= REQUEST_ID_CHARS_MAX:
+        raise UsageError(
+            f"a request id must be a string of 1 to {REQUEST_ID_CHARS_MAX} characters, not "
+            f"{request_id!r:.60}"
+        )
+    return check_text(request_id, "a request id")
+
+
+def _first_value(answer: Any, request_id: str) -> Any:
+    _, _, (_, kept, _) = results.raise_for(answer, f"request {request_id!r}")
+    return codec.decode_value(kept[0])
+
+
+class Named:
+    """Proposes commands under request IDs, on a member or a client.
+
+    `forget` deletes the group's records of released IDs, given their keys.
+    """
+
+    def __init__(self, way: RequestTransport, forget: Forget) -> None:
+        self._way = way
+        self._forget = forget
+        self.tracker = RequestTracker(way.scheduler)
+
+    async def propose(
+        self,
+        thing: str,
+        command: Command,
+        size_bytes: int,
+        timeout: float | None,
+        request_id: str | None,
+        retry: Retry | int | None = None,
+        *,
+        shape: int | None = None,
+    ) -> Applied:
+        """Like `Group.propose`, but all attempts with this ID take effect once.
+
+        If `request_id` is None, an ID is generated. The index, term and result are those of the
+        first application. `shape` (see `commands.once`) defaults to the command's operation. Raises
+        `NotCommitted` while a member's release lacks request IDs.
+        """
+        name = self.name(request_id, 1) or ""
+        op = command[2][0] if command[0] == ops.WITH_UPLOADS else command[0]
+        once = commands.once(key_of(thing, name), op if shape is None else shape, command)
+        attempt = partial(self._attempt, once, size_bytes + ONCE_OVERHEAD_BYTES, name)
+        return await self.again(attempt, timeout=timeout, request_id=name, retry=retry)
+
+    def name(self, request_id: str | None, retry: Retry | int | None) -> str | None:
+        """Return the ID for all attempts of a call, or None if it has no ID and no retries.
+
+        A generated ID is released when the first `again`, `propose` or `tracker.using` with it
+        ends, so all of the call's commands must be inside that one.
+        """
+        if request_id is not None:
+            return check_request_id(request_id)
+        if retry is not None:
+            self.tracker.track(request_id := f"{self._way.new_id():016x}")
+        return request_id
+
+    async def again(
+        self,
+        attempt: Callable[[float], Awaitable[R]],
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> R:
+        """Retry `attempt(seconds left)`, which must be idempotent by itself.
+
+        The request ID is reported in an `OutcomeUnknown`. A generated one is released at the end.
+        """
+        seconds = self._way.seconds(timeout)
+        name = self.name(request_id, retry)
+        if name is None:
+            return await attempt(seconds)
+        again = retry_of(retry) or Retry(1)
+
+        async def tracked(left_s: float) -> R:
+            with self.tracker.using(name):  # an unknown outcome counts even if a retry succeeds
+                return await attempt(left_s)
+
+        with self.tracker.using(name):
+            return await again.request(
+                tracked, request_id=name, timeout_s=seconds, chance=self._way.rng.random
+            )
+
+    async def first(self, thing: str, request_id: str, value: Any, timeout: float | None) -> Any:
+        """Record `value` under the request ID, and return the value that its first call
+        recorded.
+        """
+        data = codec.encode_value(value)
+        ways = (
+            commands.put(VALUE, data, ns=NAMESPACE),
+            commands.get(VALUE, NAMESPACE),
+            commands.delete(VALUE, NAMESPACE),
+        )
+        _, _, answer = await self.propose(
+            thing, commands.txn((), ways), len(data) + len(thing), timeout, request_id
+        )
+        return _first_value(answer, request_id)
+
+    async def _attempt(
+        self, once: Command, size_bytes: int, request_id: str, left_s: float
+    ) -> Applied:
+        left_s = await self.prepare(max(0.0, left_s))
+        try:
+            _, _, answer = await self._way.propose(once, size_bytes, left_s)
+            _, index, term, first = results.raise_for(answer, f"request {request_id!r}")
+        except SessionExpired as error:
+            raise OutcomeUnknown(str(error), request_id=request_id) from error
+        self.tracker.add_record(request_id, self._forget, once[1])
+        return index, term, first
+
+    async def prepare(self, timeout: float | None) -> float:
+        """Call `begin` before a command that needs it, and return the seconds left."""
+        seconds = self._way.seconds(timeout)
+        until = self._way.clock.monotonic() + seconds
+        await self.begin(seconds)
+        return max(0.0, until - self._way.clock.monotonic())
+
+    async def begin(self, left_s: float) -> None:
+        """Prepare the group for request IDs. On a client this does nothing, because its host does
+        it.
+        """
+
+
+class Once(Named):
+    """Proposes commands under request IDs on a member, and enables them in the group."""
+
+    def __init__(self, group: OnceGroup, versions: CommandVersions) -> None:
+        super().__init__(group, self.forget)
+        self._group = group
+        self._versions = versions
+        self._may = False
+
+    def forget(self, keys: list[bytes]) -> None:
+        """Start to delete the records of requests, if the group has the command for that."""
+        if keys and self._versions.may_use(commands.FORGET_VERSION):
+            command, size_bytes = commands.forget_requests(keys), len(keys) * ONCE_OVERHEAD_BYTES
+            sent: Any = self._group.submitter.submit_nowait(command, size_bytes, FORGET_TIMEOUT_S)
+            # Ignore a failure, because the records then expire with their generation.
+            sent.waiter.add_done_callback(methodcaller("exception"))
+
+    def is_done(self, thing: str, request_id: str) -> bool:
+        """Return whether this host has applied the request."""
+        return self._group.machine.knows_request(key_of(thing, request_id))
+
+    def known_first(self, thing: str, request_id: str) -> Any | None:
+        """Return what `first` stored, from this host's copy of the state; None if it is unknown."""
+        answer = self._group.machine.request_answer(key_of(thing, request_id))
+        return None if answer is None else _first_value(answer, request_id)
+
+    async def begin(self, left_s: float) -> None:
+        """Record in the log that all members support request IDs, unless that is already
+        recorded.
+        """
+        if self._may:
+            return
+        if self._versions.why_not(commands.REQUESTS_VERSION):
+            await self._group.read_point("linearizable", left_s)
+        if self._group.machine.request_generation:
+            self.become_able()
+            return
+        if remedy := self._versions.why_not(commands.REQUESTS_VERSION):
+            raise NotCommitted(
+                "count(), request_id= and retry= need a release that supports them on every "
+                f"member: {remedy}, or call without them. Nothing was changed"
+            )
+        self.become_able()
+        await self._group.propose(commands.turn_requests(0), ONCE_OVERHEAD_BYTES, left_s)
+
+    def become_able(self) -> None:
+        """Allow request IDs in batches from now on. All members must support them."""
+        self._versions.use(commands.REQUESTS_VERSION)
+        self._may = True

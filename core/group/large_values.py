@@ -1,0 +1,384 @@
+"""Uploads and loads values of more than 1 MiB, on a member or a client.
+
+A value travels as ordinary commands of one chunk each. A process has only a few chunks in flight,
+so heartbeats and other writes pass between them. `core/machine/large_values.py` stores the chunks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from hashlib import sha256
+from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
+
+from quorate.core import codec
+from quorate.core.clock import Clock
+from quorate.core.errors import (
+    LimitExceeded,
+    NotCommitted,
+    OutcomeUnknown,
+    SessionExpired,
+    Stopped,
+    Unavailable,
+    Unreadable,
+    UsageError,
+)
+from quorate.core.group.idempotency import Named, Proposing
+from quorate.core.group.versions import CommandVersions
+from quorate.core.lasting import LastingErrors
+from quorate.core.machine import commands, limits, ops, results
+from quorate.core.machine.commands import LARGE_VERSION, Command
+from quorate.core.machine.large_values import chunk_keys, is_reference, reference_to, size_of
+from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import KvRecord
+from quorate.core.old_releases import Unsupported
+from quorate.core.retry import Retry
+
+INLINE_BYTES_MAX = limits.VALUE_BYTES_MAX
+"""A larger value is stored in chunks."""
+CHUNK_BYTES = 256 * 1024
+CHUNKS_IN_FLIGHT: Final = 4
+CHUNK_OVERHEAD_BYTES: Final = 32
+READ_BYTES_MAX = 128 * 1024 * 1024
+"""The size of the values in a page of records, or in a `get_many`."""
+AGAIN_S: Final = 0.05
+WATCH_AGAIN_S: Final = 0.5
+TOO_LATE: Final = "a large value was not uploaded before the deadline. Nothing was changed"
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+Left = Callable[[], float]
+"""Returns the seconds that the next request may take."""
+
+
+class Collected(Unreadable):
+    """A large value was overwritten or deleted, and its chunks have been deleted since."""
+
+
+class Way(Proposing, Protocol):
+    """The part of a group transport that this module uses."""
+
+    clock: Clock
+    lasting: LastingErrors
+
+    @property
+    def once(self) -> Named: ...
+    def new_id(self) -> int: ...
+    async def read(
+        self, level: str, timeout: float | None, look: Callable[[Machine, *Ts], T], *args: *Ts
+    ) -> T: ...
+
+
+class Member(Way, Protocol):
+    """The part of `Group` that this module uses."""
+
+    @property
+    def versions(self) -> CommandVersions: ...
+    async def read_point(self, level: str, timeout: float | None) -> Machine: ...
+
+
+def is_large(encoded: object) -> bool:
+    """Return whether an encoded value must be stored in chunks."""
+    return isinstance(encoded, bytes) and len(encoded) > INLINE_BYTES_MAX
+
+
+def has_large(command: Sequence[Any]) -> bool:
+    """Return whether a put, a compare-and-set or a transaction has a large value or operand."""
+    if command[0] == ops.TXN:
+        compares, operations = command[1], (*command[2], *command[3])
+        return any(is_large(one[4]) for one in compares) or any(map(has_large, operations))
+    if command[0] == ops.COMPARE_AND_SET:
+        return is_large(command[3]) or is_large(command[7])
+    return command[0] == ops.PUT and is_large(command[3])
+
+
+def fitting(rows: Sequence[KvRecord], bytes_max: int | None = None) -> Sequence[KvRecord]:
+    """Return the first rows whose values fit in a page, and at least one."""
+    size_bytes = 0
+    for at, row in enumerate(rows):
+        size_bytes += size_of(row.value)
+        if at and size_bytes > (bytes_max or READ_BYTES_MAX):
+            return rows[:at]
+    return rows
+
+
+def all_fitting(rows: Sequence[KvRecord]) -> Sequence[KvRecord]:
+    """Return the rows. Raises `LimitExceeded` if their values do not fit in one read."""
+    if len(fitting(rows)) < len(rows):
+        raise LimitExceeded(
+            f"the values of these {len(rows)} keys exceed {READ_BYTES_MAX} bytes: "
+            "read fewer keys at a time"
+        )
+    return rows
+
+
+def unreadable(why: str, reference: bytes) -> bytes:
+    """Return bytes that decode to an `Unreadable`, in place of a value that was not loaded."""
+    return codec.recode(Unreadable(why, reference))
+
+
+def _as_rows(row: KvRecord | None) -> Sequence[KvRecord]:
+    return () if row is None else (row,)
+
+
+def _check_size(encoded: bytes) -> None:
+    if len(encoded) > limits.LARGE_VALUE_BYTES_MAX:
+        raise LimitExceeded(
+            f"the value has {len(encoded)} bytes, {limits.LARGE_VALUE_BYTES_MAX} at most: make it "
+            "smaller"
+        )
+
+
+def _chunks(encoded: bytes) -> Iterator[bytes]:
+    return (encoded[at : at + CHUNK_BYTES] for at in range(0, len(encoded), CHUNK_BYTES))
+
+
+class Large:
+    """The large values of one process.
+
+    A `timeout` covers a whole call. With None, each chunk has the default timeout instead, because
+    that default is meant for a single command.
+    """
+
+    def __init__(self, way: Way) -> None:
+        self._way = way
+        self._in_flight = asyncio.Semaphore(CHUNKS_IN_FLIGHT)
+
+    def countdown(self, timeout: float | None) -> Left:
+        """Start the `timeout` of a call."""
+        way, seconds = self._way, self._way.seconds(timeout)
+        if timeout is None:
+            return lambda: seconds
+        until = way.clock.monotonic() + seconds
+        return lambda: max(0.0, until - way.clock.monotonic())
+
+    # --- writing ----------------------------------------------------------------------------------
+
+    async def begin(self, left_s: float) -> None:
+        """Check that the group can store large values. On a client, its host does that."""
+
+    async def store(self, encoded: bytes, timeout: float | None = None) -> bytes:
+        """Return a small value as it is, and the result of `upload` for a large one."""
+        return await self.upload(encoded, timeout) if is_large(encoded) else encoded
+
+    async def upload(
+        self, encoded: bytes, timeout: float | None = None, retry: Retry | int | None = None
+    ) -> bytes:
+        """Upload a value, and return the reference to write with `commands.with_uploads`.
+
+        Raises:
+            LimitExceeded: The value has more than 32 MiB.
+            NotCommitted: The upload failed, or a member's release lacks large values.
+        """
+        _check_size(encoded)
+        way, left = self._way, self.countdown(timeout)
+        upload = way.new_id().to_bytes(8) + way.new_id().to_bytes(8)
+        count, digest = -(-len(encoded) // CHUNK_BYTES), sha256()
+        unsent = enumerate(_chunks(encoded))
+
+        async def send_all() -> None:
+            while True:
+                async with self._slot(left()):
+                    if (following := next(unsent, None)) is None:
+                        return
+                    digest.update(following[1])
+                    send = partial(self._send, commands.put_chunk(upload, count, *following))
+                    await way.once.again(send, timeout=left(), retry=retry)
+
+        senders = [asyncio.ensure_future(send_all()) for _ in range(CHUNKS_IN_FLIGHT)]
+        try:
+            await asyncio.gather(*senders)
+        finally:
+            for sender in senders:
+                sender.cancel()
+        return reference_to(upload, count, len(encoded), digest.digest())
+
+    @asynccontextmanager
+    async def _slot(self, seconds: float) -> AsyncGenerator[None]:
+        try:
+            async with asyncio.timeout(seconds):
+                await self._in_flight.acquire()
+        except TimeoutError:
+            raise NotCommitted(TOO_LATE) from None
+        try:
+            yield
+        finally:
+            self._in_flight.release()
+
+    async def _send(self, command: Command, seconds: float) -> None:
+        """Send one chunk. It can be repeated, and no reader sees it, so no outcome is unknown."""
+        left = self.countdown(seconds)
+        await self.begin(seconds)
+        while True:
+            try:
+                size_bytes = len(command[-1]) + CHUNK_OVERHEAD_BYTES
+                _, _, answer = await self._way.propose(command, size_bytes, left())
+                results.raise_for(answer, "the upload of a large value")
+                return
+            except (OutcomeUnknown, SessionExpired) as error:
+                if left() <= AGAIN_S:
+                    raise NotCommitted(TOO_LATE) from error
+            except Unsupported as error:
+                raise LimitExceeded(
+                    "a value of more than 1 MiB cannot be written through a host of an earlier "
+                    "release: upgrade the hosts"
+                ) from error
+            await asyncio.sleep(AGAIN_S)
+
+    async def prepare(
+        self, command: Command, timeout: float | None, retry: Retry | int | None
+    ) -> tuple[Command, list[bytes], float]:
+        """Replace the large values and operands of a command that `has_large` by references.
+
+        Returns the new command, the references of its uploads, and the seconds left for it.
+        """
+        left, references = self.countdown(timeout), list[bytes]()
+
+        async def check(encoded: bytes) -> bytes:
+            _check_size(encoded)
+            return b""
+
+        async def upload(encoded: bytes) -> bytes:
+            references.append(await self.upload(encoded, timeout and left(), retry))
+            return references[-1]
+
+        command = await _with_short_operands(command)
+        commands.validate(await _with_values(command, check))  # before anything is uploaded
+        return await _with_values(command, upload), references, left()
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    async def load(self, data: bytes, timeout: float | None = None) -> bytes:
+        """Return the value that `data` refers to, or `data` itself if it is not a reference.
+
+        Raises:
+            Collected: The value is no longer stored. Read its owner again.
+            Unavailable: The cluster did not answer in time.
+        """
+        if not is_reference(data):
+            return data
+        read, left, chunks = self._way.read, self.countdown(timeout), list[bytes]()
+        for key in chunk_keys(data):
+            chunk = await read("local", left(), Machine.large_chunk, key)
+            if chunk is None:  # this host may be behind the one that gave the reference
+                chunk = await read("linearizable", left(), Machine.large_chunk, key)
+            if chunk is None:
+                raise Collected(
+                    "this large value was overwritten or deleted, and is no longer stored: read "
+                    "the key again",
+                    data,
+                )
+            chunks.append(chunk)
+            await asyncio.sleep(0)
+        return b"".join(chunks)
+
+    async def show(self, data: bytes, timeout: float | None = None) -> bytes:
+        """Like `load`, but a value that is gone becomes an encoded `Unreadable`."""
+        try:
+            return await self.load(data, timeout)
+        except Collected as error:
+            return unreadable(str(error), data)
+
+    async def show_when_available(self, data: bytes) -> bytes:
+        """Like `show`, for a watch, which waits for as long as the cluster is unavailable."""
+        with self._way.lasting.retries("loading a large value for a watch") as failed:
+            while True:
+                try:
+                    return await self.show(data)
+                except Stopped:
+                    raise
+                except Unavailable as error:
+                    failed(error)
+                await asyncio.sleep(WATCH_AGAIN_S)
+
+    async def current(
+        self,
+        found: T,
+        rows_of: Callable[[T], Sequence[KvRecord]],
+        timeout: float | None,
+        look: Callable[[Machine, *Ts], T],
+        *args: *Ts,
+    ) -> tuple[T, Sequence[KvRecord]]:
+        """Load the large values in `found`, the result of `look`. Read again if one is gone.
+
+        Returns the last result, and its rows with their values. If the same rows are read twice,
+        their chunks are damaged, and they keep their references, which cannot be decoded.
+        """
+        left, rows = self.countdown(timeout), rows_of(found)
+        while any(is_reference(row.value) for row in rows):
+            try:
+                return found, [
+                    row._replace(value=await self.load(row.value, timeout and left()))
+                    for row in rows
+                ]
+            except Collected:
+                found = await self._way.read("linearizable", left(), look, *args)
+            before, rows = rows, rows_of(found)
+            if rows == before:
+                break
+        return found, rows
+
+    async def current_row(self, row: KvRecord, ns: str, timeout: float | None) -> KvRecord | None:
+        """Like `current`, for one key. Returns None if the key has been deleted."""
+        _, rows = await self.current(row, _as_rows, timeout, Machine.kv_get, row.key, ns)
+        return rows[0] if rows else None
+
+
+class LargeOnMember(Large):
+    """The large values of a host."""
+
+    def __init__(self, group: Member) -> None:
+        super().__init__(group)
+        self._group = group
+
+    async def begin(self, left_s: float) -> None:
+        """Wait until the log says that every member supports large values.
+
+        Raises:
+            NotCommitted: A member has not reported that it supports them.
+        """
+        versions, left = self._group.versions, self.countdown(left_s)
+        while not versions.may_use(LARGE_VERSION):
+            await self._group.read_point("linearizable", left())
+            if versions.may_use(LARGE_VERSION):
+                return
+            if (remedy := versions.why_not(LARGE_VERSION)) or left() <= 2 * AGAIN_S:
+                why = remedy or "the upgrade is about to finish"
+                raise NotCommitted(
+                    "a value of more than 1 MiB needs a release that supports it on every member: "
+                    f"{why}, and repeat the call. Nothing was changed"
+                )
+            await asyncio.sleep(AGAIN_S)
+
+
+async def _operand(operator: str, encoded: bytes) -> bytes:
+    """Return a reference without an upload, which equals the references to the same value."""
+    if operator not in ("=", "!="):
+        raise UsageError("a value of more than 1 MiB can only be compared with == or !=")
+    _check_size(encoded)
+    digest = sha256()
+    for chunk in _chunks(encoded):
+        digest.update(chunk)
+        await asyncio.sleep(0)
+    return reference_to(b"", 0, len(encoded), digest.digest())
+
+
+async def _with_short_operands(command: Command) -> Command:
+    async def short(one: Command) -> Command:
+        return (*one[:-1], await _operand(*one[-2:])) if is_large(one[-1]) else one
+
+    if command[0] == ops.TXN:
+        return commands.txn([await short(one) for one in command[1]], *command[2:])
+    return await short(command) if command[0] == ops.COMPARE_AND_SET else command
+
+
+async def _with_values(command: Command, new: Callable[[bytes], Awaitable[bytes]]) -> Command:
+    """Return the command with `new(encoded)` in place of each large value."""
+    if command[0] == ops.TXN:
+        then = [await _with_values(one, new) for one in command[2]]
+        return commands.txn(command[1], then, [await _with_values(one, new) for one in command[3]])
+    if command[0] in (ops.PUT, ops.COMPARE_AND_SET) and is_large(command[3]):
+        return (*command[:3], await new(command[3]), *command[4:])
+    return command

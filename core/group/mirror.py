@@ -1,0 +1,193 @@
+"""`kv.follow(prefix)`: an in-memory copy of a key range that keeps itself up to date.
+
+The copy lists the keys and then watches from that revision. A key never reverts to an older value,
+and readers in any thread see each revision atomically. Updates stop when the last reference to the
+copy is dropped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import weakref
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
+from contextlib import suppress
+from copy import copy
+from typing import Any, Final
+
+from quorate.core import codec
+from quorate.core.errors import (
+    Compacted,
+    LimitExceeded,
+    QuorateError,
+    Stopped,
+    Unavailable,
+)
+from quorate.core.group.kv_results import Record
+from quorate.core.group.large_values import Collected
+from quorate.core.group.transport import GroupTransport
+from quorate.core.group.watch import Watch
+from quorate.core.machine.large_values import is_reference
+from quorate.core.machine.records import Event
+from quorate.core.pagination import Page
+
+PAGE_KEYS: Final = 1000
+AGAIN_S: Final = 0.5
+ReadPage = Callable[[str, int], Awaitable[Page[Record]]]
+"""(after, limit)"""
+
+
+class _Keeper:
+    def __init__(self, way: GroupTransport, read: ReadPage) -> None:
+        self._way = way
+        self._loaded_in = way.group_changes
+        self._read = read
+        self.lock = threading.Lock()
+        self.values: dict[str, Any] = {}
+        self.cursor = 0
+        self.ended: QuorateError | None = None
+        self._page_ends: list[str] = []
+        self._page_cursors: list[int] = []
+        """The cursor of each page. A page already includes the changes before its cursor."""
+
+    async def load(self) -> None:
+        pages: list[Page[Record]] = []
+        after, limit, group_changes = "", PAGE_KEYS, self._way.group_changes
+        while after is not None:
+            try:
+                pages.append(await self._read(after, limit))
+                after = pages[-1].after
+            except LimitExceeded:  # too large for one response to a client
+                if limit == 1:
+                    raise
+                limit //= 10
+        self._page_ends = [page.after for page in pages if page.after is not None]
+        self._page_cursors = [page.cursor for page in pages]
+        self.values = {row.key: row.value for page in pages for row in page}
+        self.cursor, self._loaded_in = pages[0].cursor, group_changes
+
+    async def keep(self, prefix: str, watch: Callable[[int], Watch]) -> None:
+        lasting, what = self._way.lasting, f"the reload of kv.follow({prefix!r:.60})"
+        try:
+            while True:
+                with suppress(Compacted, Collected, Unavailable):
+                    changes = watch(self.cursor)
+                    while self._loaded_in == self._way.group_changes:
+                        await self._load_and_apply(await changes.take_page())
+                        self.cursor = changes.cursor
+                try:
+                    await self.load()
+                    lasting.succeeded(what)
+                except Stopped:
+                    raise
+                except Unavailable as error:
+                    lasting.ended(what, error)
+                    await asyncio.sleep(AGAIN_S)
+        except QuorateError as error:
+            self.ended = error
+        finally:
+            lasting.succeeded(what)
+
+    async def _load_and_apply(self, events: list[Event]) -> None:
+        """Apply a page of events. Of each key, only the last value is loaded."""
+        if any(event.value and is_reference(event.value) for event in events):
+            load, last = self._way.large.load, {event.key: event for event in events}
+            events = [
+                one._replace(value=one.value and await load(one.value)) for one in last.values()
+            ]
+        self._apply(events)
+
+    def _apply(self, events: list[Event]) -> None:
+        with self.lock:
+            for event in events:
+                if event.revision < self._page_cursors[bisect_left(self._page_ends, event.key)]:
+                    continue
+                if event.value is None:
+                    self.values.pop(event.key, None)
+                else:
+                    self.values[event.key] = codec.show_value(event.value, "key", event.key)
+
+
+class Followed(Mapping[str, Any]):
+    """A read-only mapping of full keys to values that keeps itself up to date.
+
+    Get one from `KV.follow`, and read it from any thread without `await`. It keeps its last
+    contents while the cluster is unreachable. Reading raises `Stopped` once the mapping, its host
+    or its client is closed.
+    """
+
+    def __init__(self, keeper: _Keeper, stop: Callable[[], None]) -> None:
+        self._keeper = keeper
+        self._stop = weakref.finalize(self, stop)
+
+    @property
+    def cursor(self) -> int:
+        """Pass this to `watch(after=...)` to receive the changes that the mapping does not have
+        yet.
+        """
+        return self._keeper.cursor
+
+    def _values(self) -> dict[str, Any]:
+        if self._keeper.ended is not None:
+            raise copy(self._keeper.ended)
+        return self._keeper.values
+
+    def copy(self) -> dict[str, Any]:
+        """Take a snapshot of the mapping.
+
+        Returns:
+            A new dict of all keys and values at one moment.
+        """
+        with self._keeper.lock:
+            return dict(self._values())
+
+    def __getitem__(self, key: str) -> Any:
+        with self._keeper.lock:
+            return self._values()[key]
+
+    def __len__(self) -> int:
+        with self._keeper.lock:
+            return len(self._values())
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.copy())
+
+    def items(self) -> ItemsView[str, Any]:
+        """Take a snapshot of the keys and values.
+
+        Returns:
+            The (key, value) pairs at one moment.
+        """
+        return self.copy().items()
+
+    def values(self) -> ValuesView[Any]:
+        """Take a snapshot of the values.
+
+        Returns:
+            The values at one moment.
+        """
+        return self.copy().values()
+
+    def close(self) -> None:
+        """Stop updating the mapping. Later reads raise `Stopped`."""
+        self._keeper.ended = Stopped("this copy was closed: call kv.follow() for another")
+        self._stop()
+
+
+async def follow(
+    way: GroupTransport, prefix: str, read: ReadPage, watch: Callable[[int], Watch]
+) -> Followed:
+    """Load the keys with a prefix, and keep them up to date with `watch(cursor)`."""
+    keeper = _Keeper(way, read)
+    await keeper.load()
+    task = way.own_loop.create_task(keeper.keep(prefix, watch), "kv.follow")
+
+    def stop() -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            if way.own_loop.is_free():
+                task.cancel()
+            else:
+                task.get_loop().call_soon_threadsafe(task.cancel)
+
+    return Followed(keeper, stop)

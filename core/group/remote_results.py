@@ -1,0 +1,130 @@
+"""Lets a host with a full disk keep writing, by getting its commands' results from the leader.
+
+Such a host cannot append to its log, so it cannot learn results by applying entries. A command
+keeps its session and sequence number here, so it is applied once even if another copy takes the
+normal path. A leader of the first release lacks this request and gets the command normally.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from quorate.core.clock import Clock
+from quorate.core.errors import Overloaded, QuorateError, Unavailable, UsageError
+from quorate.core.group.deadlines import Deadlines
+from quorate.core.group.rpc import Reply, Requests
+from quorate.core.machine.commands import decode_batch
+
+APPLY = "apply"
+APPLY_TIMEOUT_S = 5.0
+"""Longer than the time after which a session resends an unanswered command."""
+
+Results = list[tuple[int, int, Any]]
+Submit = Callable[[bytes, Callable[[Any], None]], None]
+"""Submits a batch on the normal path: (batch, on_refused)."""
+
+
+class Elsewhere:
+    """Both sides of the `apply` request.
+
+    `submit` is this host's normal path, and `on_answers` receives the results from another host.
+    """
+
+    def __init__(
+        self,
+        requests: Requests,
+        submit: Submit,
+        on_answers: Callable[[int, int, Results], None],
+        *,
+        clock: Clock,
+        deadlines: Deadlines,
+    ) -> None:
+        self._requests = requests
+        self._clock = clock
+        self._deadlines = deadlines
+        self._submit = submit
+        self._on_answers = on_answers
+        self.waiting: dict[_Awaited, None] = {}
+        """The results that other hosts are waiting for. It is almost always empty."""
+        requests.handle(APPLY, self._on_apply)
+
+    # --- the requesting side ----------------------------------------------------------------------
+
+    def send(self, leader: str, batch: bytes, on_refused: Callable[[Any], None]) -> None:
+        """Like `submit`, but get the results from `leader`."""
+
+        def answered(waiter: asyncio.Future[Any]) -> None:
+            if waiter.cancelled():
+                return
+            error = waiter.exception()
+            if error is None:
+                self._on_answer(waiter.result(), on_refused)
+            elif isinstance(error, UsageError):
+                self._submit(batch, on_refused)
+            elif isinstance(error, QuorateError) and error.outcome == "not_applied":
+                on_refused("QUEUE_FULL" if isinstance(error, Overloaded) else "NO_LEADER")
+
+        try:
+            waiter = self._requests.ask_nowait(leader, APPLY, [batch], APPLY_TIMEOUT_S)
+        except Unavailable:
+            on_refused("NO_LEADER")
+            return
+        waiter.add_done_callback(answered)
+
+    def _on_answer(self, answer: Any, on_refused: Callable[[Any], None]) -> None:
+        """Handle a response, which is `[refusal]` or `[index, term, results]`."""
+        if len(answer) == 1:
+            on_refused(answer[0])
+        else:
+            index, term, results = answer
+            self._on_answers(index, term, [tuple(result) for result in results])
+
+    # --- the responding side ----------------------------------------------------------------------
+
+    def _on_apply(self, peer: str, args: list[Any], reply: Reply) -> None:
+        batch = decode_batch(args[0])
+        if batch is None:
+            raise UsageError("a malformed batch of commands")
+        session, _, commands = batch
+        awaited = _Awaited(session, {command[0] for command in commands}, reply, self.waiting)
+        self.waiting[awaited] = None
+        self._deadlines.add(self._clock.monotonic() + APPLY_TIMEOUT_S, awaited)
+        self._submit(args[0], awaited.refuse)
+
+    def on_applied(self, index: int, term: int, applied: Results) -> None:
+        """Collect the awaited results from an entry that this host has applied."""
+        for awaited in list(self.waiting):
+            awaited.take(index, term, applied)
+
+
+class _Awaited:
+    """The results of one batch that another host is waiting for."""
+
+    def __init__(
+        self, session: int, numbers: set[int], reply: Reply, among: dict[_Awaited, None]
+    ) -> None:
+        self._session = session
+        self._numbers = numbers
+        self._reply = reply
+        self._among = among
+        self._results: Results = []
+
+    def take(self, index: int, term: int, applied: Results) -> None:
+        for session, number, result in applied:
+            if session == self._session and number in self._numbers:
+                self._numbers.discard(number)
+                self._results.append((session, number, result))
+        if not self._numbers:
+            self._end([index, term, self._results])
+
+    def refuse(self, refusal: Any) -> None:
+        self._end([refusal if isinstance(refusal, str) else refusal.name])
+
+    def on_deadline(self, now: float) -> None:
+        self._among.pop(self, None)
+
+    def _end(self, answer: list[Any]) -> None:
+        self._among.pop(self, None)
+        self._reply(answer)

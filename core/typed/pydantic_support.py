@@ -1,0 +1,137 @@
+"""Calls into Pydantic, which is optional and imported only when a program uses its types."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator
+from functools import lru_cache
+from typing import Any, Final
+
+from quorate.core.value_checks import is_model  # tidy-ok: it classifies values for the codec too
+
+_DUMP_OPTIONS: Final[tuple[dict[str, Any], ...]] = tuple(
+    {"mode": mode, "by_alias": by_alias, "exclude_unset": unset, "round_trip": True}
+    for unset in (False, True)
+    for mode in ("python", "json")
+    for by_alias in (False, True)
+)
+"""JSON mode covers paths, addresses and the like. `exclude_unset` covers defaults that validation
+would change."""
+_COMPUTED: Final = object()
+
+
+@lru_cache(maxsize=1024)
+def _adapter(kind: Any) -> Any:
+    from pydantic import TypeAdapter
+
+    return TypeAdapter[Any](kind)
+
+
+@lru_cache(maxsize=1024)
+def _by_name(kind: Any) -> dict[str, bool]:
+    """The options that accept field names as well as aliases. Pydantic has them since 2.11."""
+    validate = kind.model_validate if is_model(kind) else _adapter(kind).validate_python
+    known = "by_name" in inspect.signature(validate).parameters
+    return {"by_name": True, "by_alias": True} if known else {}
+
+
+def serialisers(value: Any) -> Iterator[Callable[[], object]]:
+    """Yield the ways in which Pydantic can serialise a value, the preferred one first."""
+    kind = value.__class__
+    if not is_model(kind):
+        yield lambda: _adapter(kind).dump_python(value, mode="json", warnings=False)
+        return
+    yield value.model_dump  # the form of earlier releases, which their hosts and programs expect
+    yield lambda: _dump_without_changed_defaults(value)
+    for options in _DUMP_OPTIONS:
+        yield lambda options=options: value.model_dump(warnings=False, **options)
+
+
+def _dump_without_changed_defaults(model: Any) -> object:
+    """Omit only the defaults that validation would change, such as a member of an enum under
+    `use_enum_values`. Readers without the class still get all other fields."""
+    back = validate(model.__class__, model.model_dump(warnings=False))
+    return model.model_dump(exclude=_changed_defaults(model, back), warnings=False)
+
+
+def _changed_defaults(given: Any, back: Any) -> dict[Any, Any]:
+    """Return the paths of the defaults that validation changes, as Pydantic's `exclude=` takes
+    them.
+    """
+    kind: Any = given.__class__
+    if is_model(kind):
+        ours, theirs, explicit = given.__dict__, back.__dict__, given.model_fields_set
+    elif kind in (list, tuple):
+        explicit = range(len(given))
+        ours, theirs = {at: given[at] for at in explicit}, back
+    elif kind is dict:
+        ours, theirs, explicit = given, back, given
+    else:
+        return {}
+    return {
+        key: _changed_defaults(item, theirs[key]) if key in explicit else True
+        for key, item in ours.items()
+        if item != theirs[key]
+    }
+
+
+def validate(kind: Any, plain: object, *, lax: bool = False) -> Any:
+    """Validate a plain value as `kind`. `lax` overrides strict mode. Raises what Pydantic does."""
+    options: dict[str, bool] = {**_by_name(kind), "strict": False} if lax else _by_name(kind)
+    if is_model(kind):
+        return kind.model_validate(_as_input(kind, plain), **options)
+    return _adapter(kind).validate_python(plain, **options)
+
+
+def _as_input(kind: Any, plain: Any) -> Any:
+    """Undo what `model_dump()` does for output only: computed fields and serialisation aliases."""
+    renamed = _output_keys(kind)
+    if not renamed or plain.__class__ is not dict:
+        return plain
+    pairs = ((renamed.get(key, key), value) for key, value in plain.items())
+    return {key: value for key, value in pairs if key is not _COMPUTED}
+
+
+@lru_cache(maxsize=1024)
+def _output_keys(kind: Any) -> dict[str, object]:
+    keys: dict[str, object] = {}
+    if kind.model_config.get("extra") in ("allow", "forbid"):
+        keys |= dict.fromkeys(kind.model_computed_fields, _COMPUTED)
+    if kind.model_config.get("serialize_by_alias"):
+        keys |= {one.serialization_alias: name for name, one in kind.model_fields.items()}
+    accepted = input_keys(kind)
+    return {key: name for key, name in keys.items() if key and key not in accepted}
+
+
+def input_keys(kind: Any) -> set[object]:
+    """Return the keys that a model takes its fields from: their names and their aliases."""
+    keys = set[object](kind.model_fields)
+    for one in kind.model_fields.values():
+        for alias in getattr(one.validation_alias, "choices", [one.validation_alias]):
+            keys.add(getattr(alias, "path", [alias])[0])
+    return keys - {None}
+
+
+def without_defaults(kind: Any, plain: Any) -> Any:
+    """Omit the fields that are None by default, because `name: str = None` fails validation."""
+    if not is_model(kind) or plain.__class__ is not dict:
+        return plain
+    omitted = {name for name, one in kind.model_fields.items() if one.default is None}
+    return {key: value for key, value in plain.items() if value is not None or key not in omitted}
+
+
+def origin(kind: type[Any]) -> type[Any]:
+    """Return `Box` for the model `Box[int]`, and any other class unchanged."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
+def is_unparametrised(kind: type[Any]) -> bool:
+    """Whether `kind` is a generic model whose type variables are still open."""
+    return bool(getattr(kind, "__pydantic_generic_metadata__", {}).get("parameters"))
+
+
+def state_of(model: Any) -> dict[str, object]:
+    """Return everything that Pydantic compares: fields, extra fields and private attributes."""
+    held: dict[str, object] = model.__dict__
+    fields = {name: held[name] for name in model.__class__.model_fields if name in held}
+    return {**(model.__pydantic_extra__ or {}), **(model.__pydantic_private__ or {}), **fields}

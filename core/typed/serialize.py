@@ -1,0 +1,166 @@
+"""Turns declared values into plain ones, and Pydantic's values back again.
+
+The plain form has no type tags, so that every release and every language can read it. A Pydantic
+value is therefore accepted only in a form from which Pydantic rebuilds an equal value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import fields, is_dataclass
+from datetime import time, timedelta
+from enum import Enum
+from typing import Any, Final
+
+import msgspec
+
+from quorate.core.typed import pydantic_support
+from quorate.core.typed.compare import ATOMS, Tolerance, difference
+from quorate.core.value_checks import check_value, is_pydantic  # tidy-ok: what the codec accepts
+
+Inspect = Callable[[Any, Any], None]
+"""Is called with each outermost dataclass and its plain form."""
+
+_BASES: Final[dict[type[Any], Callable[[Any], object]]] = {
+    str: str.__str__,
+    int: int.__int__,
+    float: float.__float__,
+    bytes: bytes,
+    bytearray: bytes,
+}
+
+
+def flatten(value: Any, inspect: Inspect | None = None, *, in_object: bool = False) -> Any:
+    """Return the plain form of a value.
+
+    Sets, and dicts inside objects, are sorted, so that equal objects are encoded as equal bytes.
+
+    Raises:
+        TypeError: A part has no plain form.
+        ValueError: A part would not come back equal.
+    """
+    kind = _class_of(value)
+    if kind in ATOMS:
+        return value
+    if isinstance(value, Enum):
+        return flatten(value.value, inspect, in_object=in_object)
+    if is_dataclass(kind):
+        names = [one.name for one in fields(kind) if hasattr(value, one.name)]
+        plain = {name: flatten(getattr(value, name), in_object=True) for name in names}
+        if inspect is not None:
+            inspect(value, plain)
+        return plain
+    if issubclass(kind, dict):
+        return _flatten_dict(value, inspect, in_object=in_object)
+    if issubclass(kind, list | tuple):
+        return [flatten(item, inspect, in_object=in_object) for item in value]
+    if issubclass(kind, set | frozenset):
+        return _flatten_set(value, inspect)
+    return _flatten_other(value)
+
+
+def _class_of(value: object) -> type[Any]:
+    return type(value)
+
+
+def _flatten_other(value: object) -> object:
+    kind = type(value)
+    if kind is time or kind is timedelta:
+        return msgspec.to_builtins(value)
+    if is_pydantic(kind):
+        return _flatten_pydantic(value)
+    for base, underneath in _BASES.items():
+        if isinstance(value, base):
+            return underneath(value)
+    raise TypeError(f"a {kind.__qualname__} has no plain form")
+
+
+def _flatten_dict(value: Any, inspect: Inspect | None, *, in_object: bool) -> dict[Any, Any]:
+    keys: Iterable[Any] = value
+    if in_object:
+        with suppress(TypeError):  # keys of mixed types keep their order
+            keys = sorted(value)
+    plain = {
+        key if type(key) is str else _hashable(flatten(key)): flatten(
+            value[key], inspect, in_object=in_object
+        )
+        for key in keys
+    }
+    if len(plain) != len(value):
+        raise ValueError("two keys of a dict have the same plain form")
+    return plain
+
+
+def _hashable(key: Any) -> object:
+    if _class_of(key) is dict:
+        raise TypeError("a dataclass or a model cannot be the key of a dict")
+    return tuple(map(_hashable, key)) if _class_of(key) is list else key
+
+
+def _flatten_set(value: Any, inspect: Inspect | None) -> list[Any]:
+    try:
+        items = sorted(value)
+    except TypeError:
+        return sorted((flatten(item, inspect, in_object=True) for item in value), key=repr)
+    return [flatten(item, inspect, in_object=True) for item in items]
+
+
+def _flatten_pydantic(value: object) -> object:
+    kind, reasons = type(value), list[str]()
+    is_open = pydantic_support.is_unparametrised(kind)  # the reader supplies its type arguments
+    allowed = Tolerance(flattened_fields=is_open, built=False)
+    for serialise in pydantic_support.serialisers(value):
+        try:
+            plain = flatten(serialise(), in_object=True)
+            check_value(plain)
+            found = difference(value, read_pydantic(kind, plain), allowed)
+        except Exception as error:  # validators and serialisers are the program's own code
+            found = str(error)
+        if found is None:
+            return plain  # pyright: ignore[reportPossiblyUnboundVariable]
+        reasons.append(found)
+    if hasattr(value, "get_secret_value"):
+        raise ValueError(
+            f"a {kind.__name__} is never stored or sent implicitly: pass its get_secret_value(), "
+            "or give its field a serialiser that does"
+        )
+    raise ValueError(
+        f"this {kind.__name__} does not survive Pydantic's serialisation and validation: "
+        f"{reasons[0]:.400}. Change the model, or pass the result of model_dump()"
+    )
+
+
+def read_pydantic(kind: Any, plain: object) -> Any:
+    """Validate a plain value as one of Pydantic's types. Raises what Pydantic raises."""
+    try:
+        return pydantic_support.validate(kind, plain)
+    except ValueError:
+        # A model may refuse its own plain form: strict mode takes no list for a tuple, and defaults
+        # need not be valid. Accept a value if it is exactly what the result is serialised to.
+        with suppress(ValueError):
+            value = pydantic_support.validate(
+                kind, pydantic_support.without_defaults(kind, plain), lax=True
+            )
+            if any(_gives(serialise, plain) for serialise in pydantic_support.serialisers(value)):
+                return value
+        raise
+
+
+def _gives(serialise: Callable[[], object], plain: object) -> bool:
+    try:
+        return is_same(flatten(serialise(), in_object=True), plain)
+    except Exception:  # serialisers are the program's own code
+        return False
+
+
+def is_same(ours: Any, theirs: Any) -> bool:
+    """Whether two plain values are equal and of the same types throughout."""
+    kind = _class_of(ours)
+    if kind is not _class_of(theirs):
+        return kind is bytearray and ours == theirs
+    if kind is dict:
+        return ours.keys() == theirs.keys() and all(is_same(ours[k], theirs[k]) for k in ours)
+    if kind is list:
+        return len(ours) == len(theirs) and all(map(is_same, ours, theirs))
+    return ours == theirs or (ours != ours and theirs != theirs)

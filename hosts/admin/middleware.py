@@ -1,0 +1,249 @@
+"""The middleware for every request: authentication, authorization, deadlines and error responses.
+
+Invariants: If tokens are configured, every operation that is not `open` needs a token with a
+sufficient role. Cross-origin browser requests are refused. Every request except a stream ends by
+its deadline. An exception becomes a problem with an `outcome`, which is `unknown` for an unexpected
+error in a write. Writes and refusals are logged through `Trace`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import ipaddress
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any
+from urllib.parse import unquote
+
+from aiohttp import web
+
+from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
+from quorate.hosts.admin import idempotency
+from quorate.hosts.admin.audit import TRACE
+from quorate.hosts.admin.connections import ClientConnections
+from quorate.hosts.admin.listener import visit_of
+from quorate.hosts.admin.parsing import CODINGS, HOST, coding, timeout_s, wants_events
+from quorate.hosts.admin.problems import plain, problem
+from quorate.hosts.admin.responses import refuse
+from quorate.hosts.admin.trace_context import traced
+from quorate.hosts.api.cluster import admin_address_of
+from quorate.hosts.api.operation import Operation
+from quorate.hosts.host import Host
+from quorate.hosts.settings.roles import Role, demand
+
+log = logging.getLogger("quorate.admin")
+
+CLIENT_CONNECTIONS: web.AppKey[ClientConnections] = web.AppKey("guests")
+ROLE: web.RequestKey[Role] = web.RequestKey("role")
+"""The caller's role; absent if unauthenticated. Without configured tokens it is `admin`."""
+SAFE = frozenset({"GET", "HEAD", "OPTIONS"})
+GRACE_S = 0.5
+"""The middleware's deadline is this much later than the host's, which gives a better error."""
+
+Next = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+
+def is_loopback(host: str) -> bool:
+    """Whether an address or host name is this machine's loopback."""
+    try:
+        return ipaddress.ip_address(host.strip("[]")).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def without_port(host: str) -> str:
+    """`127.0.0.1:7501` -> `127.0.0.1`. Never raises, because the input is untrusted."""
+    name, colon, port = host.rpartition(":")
+    return name if colon and port.isdigit() and not host.endswith("]") else host
+
+
+def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> Any:
+    """Return the middleware. `operations` is keyed by route name."""
+
+    @web.middleware
+    async def gate(request: web.Request, handler: Next) -> web.StreamResponse:
+        client_connections, visit = request.app[CLIENT_CONNECTIONS], visit_of(request)
+        if visit is None:  # The client has already disconnected.
+            return await let_in(request, handler)
+        client_connections.begin(visit)
+        try:
+            response = await let_in(request, handler)
+            if client_connections.is_closing:
+                response.force_close()
+            return response
+        finally:
+            client_connections.end(visit, known=ROLE in request)
+
+    async def let_in(request: web.Request, handler: Next) -> web.StreamResponse:
+        operation = operations.get(request.match_info.route.name or "")
+        refused = _stranger(request, tokens, operation)
+        if refused is None and operation is not None and not operation.open:
+            refused = _forbidden(request, operation)
+        if refused is not None:
+            return refused
+        unclear = _unclear(request)
+        if unclear is not None:
+            return refuse(plain(400, "BadRequest", unclear))
+        if operation is not None and (refused := _not_heeded(request, operation)) is not None:
+            return refused
+        return await traced(request, lambda: attend(request, handler, operation))
+
+    async def attend(
+        request: web.Request, handler: Next, operation: Operation | None
+    ) -> web.StreamResponse:
+        if operation is None or not operation.is_audited:
+            return await answer(request, handler, operation)
+        end: object = "no answer was given"
+        try:
+            response = await answer(request, handler, operation)
+            end = response.status
+            return response
+        finally:
+            who = "with the token" if tokens else "without a token"
+            if len(tokens) > 1:
+                who += f" of {request[ROLE]}"
+            request.app[TRACE].order(request, operation.name, who, end)
+
+    async def answer(
+        request: web.Request, handler: Next, operation: Operation | None
+    ) -> web.StreamResponse:
+        try:
+            if operation is None:
+                return await handler(request)
+            if operation.stream or (operation.events and wants_events(request)):
+                return await idempotency.checked(request, operation, handler)
+            with _counted(request, operation):
+                async with asyncio.timeout(timeout_s(request) + GRACE_S):
+                    return await idempotency.checked(request, operation, handler)
+        except web.HTTPException as error:
+            return _http_problem(error)
+        except QuorateError as error:
+            return refuse(problem(error, _leader_hint(request.app[HOST], error)))
+        except TimeoutError:
+            return refuse(problem(_late(request)))
+        except Exception:
+            log.exception("%s %s failed", request.method, request.path)
+            outcome = "not_applied" if request.method in SAFE else "unknown"
+            detail = "an unexpected error on this host; see its log"
+            return refuse({**plain(500, "InternalError", detail), "outcome": outcome})
+
+    return gate
+
+
+def _counted(request: web.Request, operation: Operation) -> AbstractContextManager[None]:
+    """Return the context of a request, which may refuse a write with `Overloaded`."""
+    if request.method in SAFE:
+        return nullcontext()
+    path = request.match_info
+    target = path.get("name") or path.get("store") or request.query.get("namespace")
+    return request.app[CLIENT_CONNECTIONS].writing(operation.name, target)
+
+
+def _stranger(
+    request: web.Request, tokens: Mapping[Role, str], operation: Operation | None
+) -> web.Response | None:
+    """Check the origin and authenticate the caller. Return a refusal, or None on success."""
+    trace = request.app[TRACE]
+    origin = request.headers.get("Origin")
+    if origin is not None and origin.partition("://")[2] != request.host:
+        trace.refused(request, f"a page of {origin!r:.100}")
+        return refuse(
+            plain(403, "ForeignOrigin", f"cross-origin requests from {origin} are refused")
+        )
+    if not tokens:
+        if not is_loopback(without_port(request.host)):
+            trace.refused(request, f"the foreign host name {request.host!r:.100}")
+            return refuse(
+                plain(403, "ForeignHost", "without a token only loopback names are served")
+            )
+        request[ROLE] = "admin"
+        return None
+    scheme, _, given = request.headers.get("Authorization", "").partition(" ")
+    for role, token in tokens.items():
+        if scheme.lower() == "bearer" and same(given.strip(" "), token):
+            request[ROLE] = role
+            return None
+    if operation is not None and operation.open:
+        return None
+    trace.refused(request, "a wrong token" if given else "no token")
+    text = "this host requires the header Authorization: Bearer with its token"
+    return refuse(plain(401, "Unauthorized", text), {"WWW-Authenticate": "Bearer"})
+
+
+def _forbidden(request: web.Request, operation: Operation) -> web.Response | None:
+    """Return a refusal if the caller's role is insufficient (RFC 6750, 3.1), or else None."""
+    try:
+        demand(operation.needs, request[ROLE], f"{request.method} {request.path:.100}")
+    except Forbidden as error:
+        request.app[TRACE].refused(request, f"the token of {request[ROLE]}")
+        challenge = f'Bearer error="insufficient_scope", scope="{operation.needs}"'
+        return refuse(problem(error), {"WWW-Authenticate": challenge})
+    return None
+
+
+def same(given: str, token: str) -> bool:
+    """Compare two strings in constant time. `given` may contain undecodable bytes."""
+    return hmac.compare_digest(given.encode("utf-8", "surrogateescape"), token.encode())
+
+
+def _unclear(request: web.Request) -> str | None:
+    """Return why the URL is ambiguous, or None if it is not."""
+    if "#" in request.raw_path:
+        return "the URL contains a '#': write it as %23"
+    try:
+        unquote(request.raw_path, errors="strict").encode()
+    except UnicodeError:
+        return "the URL is not UTF-8 after percent-decoding"
+    return None
+
+
+def _not_heeded(request: web.Request, operation: Operation) -> web.Response | None:
+    """Return a refusal if an unsupported header would change the request's meaning."""
+    headers = request.headers
+    if coding(request) not in CODINGS:
+        told = plain(
+            415, "UnsupportedMediaType", "the Content-Encoding must be identity, gzip or deflate"
+        )
+        return refuse(told, {"Accept-Encoding": "gzip, deflate"})
+    if request.method == "PUT" and "Content-Range" in headers:
+        return refuse(
+            plain(400, "BadRequest", "partial writes are not supported: omit Content-Range")
+        )
+    if request.method in SAFE:
+        demands = headers.get("If-Match", "*") != "*"
+    else:
+        demands = "If-Match" in headers or headers.get("If-None-Match") == "*"
+    if demands and not operation.conditional:
+        text = "only keys of /v1/kv have entity tags; for a key of a store, use ?version="
+        return refuse(plain(412, "PreconditionFailed", text))
+    return None
+
+
+def _late(request: web.Request) -> QuorateError:
+    if request.method in SAFE:
+        return Timeout(f"{request.method} {request.path}: no answer by the deadline")
+    return OutcomeUnknown(f"{request.method} {request.path}: no answer by the deadline")
+
+
+def _http_problem(error: web.HTTPException) -> web.Response:
+    if error.status < 400:
+        raise error
+    allow = error.headers.get("Allow")
+    more = {"Allow": allow} if allow else None
+    name = "".join(word.capitalize() for word in error.reason.split())
+    detail = f"methods of this resource: {allow}" if allow else f"{error.status}: {error.reason}"
+    return refuse(plain(error.status, name, detail), more)
+
+
+def _leader_hint(host: Host, error: QuorateError) -> dict[str, Any] | None:
+    """Return the leader known to this host, with its admin address if that is known too."""
+    if not isinstance(error, Unavailable):
+        return None
+    leader = error.leader or host.status().get("leader")
+    if leader is None:
+        return None
+    hint: dict[str, Any] = {"host": leader}
+    admin = admin_address_of(host, leader)
+    return {**hint, "admin": admin} if admin else hint

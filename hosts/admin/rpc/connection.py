@@ -1,0 +1,263 @@
+"""Tracks the open calls and outgoing frames of one client, independently of the socket.
+
+Invariants: Calls start in the order of their arrival, and each ends with exactly one final frame.
+All state for a client is bounded, and is released when its connection closes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from typing import Any, Final
+
+from quorate.core import codec, tracing
+from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.codec import Malformed
+from quorate.core.errors import (
+    Forbidden,
+    OutcomeUnknown,
+    Overloaded,
+    QuorateError,
+    RemovedFromCluster,
+)
+from quorate.core.old_releases import NO_CALL, OLD_RELEASE, Unsupported
+from quorate.core.version import VERSION
+from quorate.hosts.admin.rpc.call import Call, checked
+from quorate.hosts.admin.rpc.dispatch import dispatch_table
+from quorate.hosts.admin.rpc.group import pulse_answer
+from quorate.hosts.client import frames
+from quorate.hosts.client.backlog import ReplyBacklog
+from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.health.client_registry import ConnectedClient
+from quorate.hosts.host import Host
+from quorate.hosts.membership.client_redirect import admin_address
+from quorate.hosts.settings.roles import Role, demand
+
+log = logging.getLogger("quorate.admin")
+
+CALLS: Final = dispatch_table()
+SPARE_RATIO: Final = 1.1
+"""Headroom for pulses and keepalives, which a client does not count towards its limits."""
+UNSENT_BYTES_MAX: Final = 64 << 20
+"""Above this, only short frames are sent. At twice this size, the client is disconnected."""
+SHORT_BYTES: Final = 1024
+FRAME_BYTES: Final = 128
+"""The overhead that is counted for each queued frame."""
+LEAVE_S: Final = 2.0
+"""How long a redirected client with no open write gets to disconnect."""
+POLL_S: Final = 0.01
+NOTICE: Final = frames.Request(frames.CALL, 0, name="a notice")
+"""A placeholder request for frames that do not answer a call."""
+PLAIN_PULSE: Final = pack((0,), "a pulse")
+"""The body of a pulse that waits for no revision, and therefore needs no task."""
+
+
+class CallHandler:
+    """Serves one client. `on_order(name, result)` is called after each write or forbidden call."""
+
+    def __init__(self, host: Host, role: Role, on_order: Callable[[str, str], None]) -> None:
+        self._host = host
+        self._role: Role = role
+        self._on_order = on_order
+        self.client = ConnectedClient(host.group.clock.monotonic, role)
+        self.is_old = False
+        """Whether the client would hang up on a frame over `OLD_BODY_BYTES_MAX`."""
+        self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
+        self._unsent: asyncio.Queue[tuple[bool, int, bytes]] = asyncio.PriorityQueue()
+        """(whether the frame waits its turn, its number, the frame)"""
+        self._frame_numbers = count()
+        self._backlog = ReplyBacklog(host.runtime.agents.parts.outbox.links)
+        self._now = host.group.clock.monotonic
+        self._sending_since, self._sending_bytes = self._now(), 0
+        self._open_bytes = self._unsent_bytes = 0
+        self._changing: set[asyncio.Task[Any]] = set()
+        self._route: list[Any] | None = None
+        self._addresses: list[bytes] | None = None
+
+    def on_frame(self, data: object) -> None:
+        """Handle a frame. Raises `Malformed` or `Overloaded` if the connection must be closed."""
+        request, self.client.heard_at = frames.read_request(data), self._now()
+        found = self._open.get(request.id)
+        if self._unsent_bytes > 2 * UNSENT_BYTES_MAX:
+            raise Overloaded("the client does not read its responses")
+        if request.kind == frames.CALL:
+            if found is not None:
+                raise Malformed(f"call {request.id} is open already")
+            self._begin(request)
+        elif found is not None and request.kind == frames.READ:
+            found[0].on_read(request.amount)
+        elif found is not None:
+            found[1].cancel()
+
+    async def next_frame(self) -> bytes:
+        """Wait for the next frame to send. Call it as soon as the previous frame was sent."""
+        self._backlog.on_sent(
+            self._sending_since, self._now(), self._sending_bytes, is_last=self._unsent.empty()
+        )
+        *_, data = await self._unsent.get()
+        self._sending_since, self._sending_bytes = self._now(), len(data) + FRAME_BYTES
+        self._unsent_bytes -= self._sending_bytes
+        return data
+
+    def announce(self) -> None:
+        """Tell the client this host's release and calls, unless its release would hang up."""
+        if self.client.release not in ("", OLD_RELEASE):
+            self._send(frames.ABOUT, NOTICE, {"release": VERSION, "calls": sorted(CALLS)})
+
+    def enable_notices(self, route: list[Any]) -> None:
+        """Note that the client supports `HOSTS` and `LEAVING`. For `route`, see
+        `frames.route_of`.
+        """
+        self._route = route
+
+    async def send_away(self, grace_s: float) -> None:
+        """Tell the client to use another host, and return when the connection may be closed.
+
+        A client that supports this disconnects once it has its responses. An older client keeps
+        sending calls, so only the calls that are open now are awaited.
+        """
+        if self._route is not None:
+            self._tell_addresses(other_addresses(self._host))
+            self._send(frames.LEAVING, NOTICE, float(grace_s))
+            await asyncio.sleep(LEAVE_S)
+        if self._changing:
+            await asyncio.wait(self._changing)
+        while not self._unsent.empty():  # noqa: ASYNC110 - rare, and cheaper than an event per frame
+            await asyncio.sleep(POLL_S)
+
+    def send_heartbeat(self, data: bytes, addresses: list[bytes]) -> None:
+        """Send an encoded heartbeat, unless the client is busy and sends pulses anyway."""
+        if not self._open and not self._unsent_bytes:
+            self._tell_addresses(addresses)
+            self._queue(data)
+
+    def _tell_addresses(self, found: list[bytes]) -> None:
+        """Send the admin addresses of the other members, if they have changed."""
+        if found != self._addresses:
+            self._addresses = found
+            self._send(frames.HOSTS, NOTICE, (self._route, list(map(codec.decode_value, found))))
+
+    def _begin(self, request: frames.Request) -> None:
+        if request.name == "pulse" and self._route is not None:
+            self._tell_addresses(other_addresses(self._host))
+        if request.name == "pulse" and request.body == PLAIN_PULSE:
+            with suppress(QuorateError):  # the general path reports the error
+                self._host.check()
+                self._send(frames.ANSWER, request, pulse_answer(self._host, 0))
+                return
+        if (
+            len(self._open) >= frames.CALLS_MAX * SPARE_RATIO
+            or self._open_bytes + len(request.body) > frames.CALLS_BYTES_MAX * SPARE_RATIO
+        ):
+            self._send(
+                frames.ERROR,
+                request,
+                Overloaded(
+                    "too many calls of this client are open", retry_after=FULL_RETRY_AFTER_S
+                ),
+            )
+            return
+        if refusal := self._backlog.admit(request, self._unsent_bytes, self._now()):
+            self._send(frames.ERROR, request, refusal, is_urgent=True)
+            return
+        send_piece = partial(self._send, frames.PIECE, request)
+        call = Call(self._host, self._role, request, send_piece, self.client)
+        self.client.calls_total += 1
+        task = asyncio.create_task(self._serve(call, request), name=f"client: {request.name}")
+        self._open[request.id] = call, task
+        self._open_bytes += len(request.body)
+        if _changes(request):
+            self._changing.add(task)
+        task.add_done_callback(partial(self._on_end, request))
+
+    async def _serve(self, call: Call, request: frames.Request) -> Any:
+        host, name = self._host, request.name
+        if name not in CALLS:
+            raise Unsupported(f"host {host.id!r} {NO_CALL} {name!r}: is its release older?")
+        host.check()
+        function, changes, role = CALLS[name]
+        demand(role or ("operate" if changes else "read"), self._role, f"a change ({name})")
+        if changes and host.group.is_removed():  # Fail fast, so that the client fails over.
+            raise RemovedFromCluster(
+                f"{name}: host {host.id!r} is no longer a member of the cluster"
+            )
+        try:
+            with tracing.resumed(codec.loads(request.carried) if request.carried else None, ""):
+                return await function(call, *checked(function, unpack(request.body), name))
+        except QuorateError:
+            raise
+        except Exception as error:
+            log.exception("the client call %s failed", name)
+            text = f"{name}: an unexpected error on host {host.id!r}; see its log"
+            raise (OutcomeUnknown if changes else QuorateError)(text) from error
+
+    def _on_end(self, request: frames.Request, task: asyncio.Task[Any]) -> None:
+        call, _ = self._open.pop(request.id)
+        self._changing.discard(task)
+        self._open_bytes -= len(request.body)
+        if task.cancelled():
+            kind, value, end = frames.DROPPED, None, "no answer was given"
+        elif (error := task.exception()) is not None:
+            kind, value, end = frames.ERROR, error, type(error).__name__
+        else:
+            kind, value, end = frames.ANSWER, task.result(), "answered"
+        try:
+            self._send(kind, request, value)
+        except QuorateError as unsent:
+            self._send(frames.ERROR, request, unsent, always=True)
+        if _changes(request) or isinstance(value, Forbidden):
+            self._on_order(" ".join((request.name, *call.target)), end)
+
+    def _send(
+        self,
+        kind: int,
+        request: frames.Request,
+        value: object,
+        *,
+        always: bool = False,
+        is_urgent: bool = False,
+    ) -> int:
+        """Queue a frame and return its body size, or raise the error to send instead."""
+        try:
+            body = pack(value, f"the answer to {request.name}", is_for_old_client=self.is_old)
+            if self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always:
+                raise Overloaded(
+                    f"{self._unsent_bytes} bytes of responses are waiting for this client",
+                    retry_after=FULL_RETRY_AFTER_S,
+                )
+        except QuorateError as error:
+            if _changes(request):
+                raise OutcomeUnknown(f"the answer was not sent: {error}") from error
+            raise
+        machine = self._host.machine
+        reply = frames.Reply(kind, request.id, machine.revision, machine.applied_index, body)
+        if kind == frames.ANSWER and len(body) > SHORT_BYTES:
+            self._backlog.on_large_reply(request.name, len(body))
+        self._queue(frames.write(reply), is_urgent=is_urgent)
+        return len(body)
+
+    def _queue(self, data: bytes, *, is_urgent: bool = False) -> None:
+        self._unsent_bytes += len(data) + FRAME_BYTES
+        self._unsent.put_nowait((not is_urgent, next(self._frame_numbers), data))
+
+    async def close(self) -> None:
+        """Cancel the open calls of a client that has disconnected."""
+        tasks = [task for _, task in self._open.values()]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def other_addresses(host: Host) -> list[bytes]:
+    """Return the encoded admin addresses of the other members."""
+    runtime = host.runtime
+    others = (one.id for one in runtime.configuration.members if one.id != host.id)
+    return [address for one in others if (address := admin_address(runtime, one))]
+
+
+def _changes(request: frames.Request) -> bool:
+    return request.name in CALLS and CALLS[request.name].changes

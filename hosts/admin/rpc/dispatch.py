@@ -1,0 +1,39 @@
+"""Builds the dispatch table of the client protocol from the operations of `hosts/api`."""
+
+from __future__ import annotations
+
+from pkgutil import resolve_name
+from typing import Any
+
+from quorate.hosts.admin import audit
+from quorate.hosts.admin.rpc.call import Call, Served
+from quorate.hosts.api import call as api
+from quorate.hosts.api import table
+from quorate.hosts.api.operation import Operation
+
+
+def dispatch_table() -> dict[str, Served]:
+    """Return every call that a client may make, by its name on the wire."""
+    found: dict[str, Served] = {}
+    for name, one in table.client_calls().items():
+        found[name] = Served(resolve_name(f"{__package__}.{one.handler}"), one.writes, one.role)
+    for name, operation in table.operations().items():
+        if operation.handler is not None:
+            found[table.WIRE_PREFIX + name] = _by_name(operation)
+    return found
+
+
+def _by_name(operation: Operation) -> Served:
+    identifying = dict.fromkeys(
+        name
+        for one in operation.fields
+        if operation.writes and (one.where == "path" or one.name in audit.TOLD)
+        for name in (one.name, one.attribute)
+    )
+
+    async def serve(call: Call, request_id: str | None, fields: dict[str, Any]) -> Any:
+        call.target = audit.target_of(fields, identifying)
+        context = api.Call(call.host, call.role, call.left_s, request_id)
+        return await context.perform(operation.name, fields)
+
+    return Served(serve, operation.writes, operation.needs)

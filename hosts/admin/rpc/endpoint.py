@@ -1,0 +1,141 @@
+"""/v1/client: the WebSocket endpoint for `quorate.connect`.
+
+It passes through the same middleware as every operation, and counts towards the connection limit
+for watches. A client that stays silent or sends a malformed frame is disconnected, and its state is
+released.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final, cast
+from urllib.parse import unquote
+
+from aiohttp import WSMsgType, web
+
+from quorate.core.errors import Forbidden, Overloaded, QuorateError, Stopped, UsageError
+from quorate.core.wire.address import join
+from quorate.core.wire.dial import prepare
+from quorate.hosts.admin import events
+from quorate.hosts.admin.audit import TRACE
+from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS
+from quorate.hosts.admin.rpc.connection import CallHandler
+from quorate.hosts.admin.rpc.heartbeats import Heartbeats
+from quorate.hosts.api.call import Call
+from quorate.hosts.api.fields import Empty
+from quorate.hosts.client import frames
+from quorate.hosts.health.client_registry import ConnectedClient
+
+SILENT_S: Final = 60.0
+FRAMES_AT_ONCE: Final = 64
+"""Yield to the event loop after this many frames."""
+NAME_CHARS_MAX: Final = 300
+
+Redirect = Callable[[float], None]
+CLIENTS: web.AppKey[dict[asyncio.Task[Any], Redirect]] = web.AppKey("clients")
+"""Maps each client's task to a function that redirects the client, given a grace period."""
+HEARTBEATS: Final = web.AppKey("heartbeats", Heartbeats)
+
+
+async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamResponse:
+    ws = web.WebSocketResponse(
+        protocols=(frames.LARGE_PROTOCOL, frames.PROTOCOL),
+        max_msg_size=frames.FRAME_BYTES_MAX,
+        receive_timeout=SILENT_S,
+        compress=False,
+    )
+    if ws.can_prepare(request).protocol is None:
+        raise UsageError(
+            "this endpoint is for quorate.connect(): it needs a WebSocket with the "
+            f"subprotocol {frames.PROTOCOL}"
+        )
+    streams, trace = request.app[events.OPEN], request.app[TRACE]
+    if request.app[CLIENT_CONNECTIONS].is_closing:
+        raise Stopped("this host is stopping: connect to another")
+    if len(streams) >= request.app[CLIENT_CONNECTIONS].watches_max:
+        raise Overloaded(f"{len(streams)} clients and watches are already connected to this host")
+
+    def on_order(name: str, end: str) -> None:
+        if end == Forbidden.__name__:
+            trace.refused(request, f"a client's {name} with the token of {call.role}")
+        else:
+            trace.order(request, name.partition(" ")[0], f"a client's {name}", end)
+
+    call.host.check()
+    request_handler = CallHandler(call.host, call.role, on_order)
+    task = cast("asyncio.Task[Any]", asyncio.current_task())
+    saying = asyncio.create_task(_say(ws, request_handler), name="client writer")
+    helpers = [saying]
+
+    def redirect(grace_s: float) -> None:
+        if len(helpers) == 1:
+            helpers.append(asyncio.create_task(_send_away(request, request_handler, grace_s)))
+
+    if frames.NOTICES_HEADER in request.headers and (transport := request.transport):
+        info = transport.get_extra_info
+        request_handler.enable_notices(frames.route_of(info("peername"), info("sockname")))
+    task.set_name(events.OF_A_CLIENT)
+    streams.add(task)
+    request.app[CLIENTS][task] = redirect
+    is_open = False
+    try:
+        with suppress(OSError):  # Includes the receive timeout.
+            await ws.prepare(request)
+            is_open = True
+            if request.transport is not None:  # replies then wait where they can be measured
+                prepare(request.transport.get_extra_info("socket"))
+            _identify(request_handler.client, request)
+            request_handler.announce()
+            request_handler.is_old = ws.ws_protocol != frames.LARGE_PROTOCOL
+            call.host.survey.presence.on_connected(request_handler.client)
+            if all(
+                one in request.headers for one in (frames.NOTICES_HEADER, frames.HEARTBEATS_HEADER)
+            ):
+                request.app[HEARTBEATS].add(request_handler)
+            await _hear(ws, request_handler)
+    except QuorateError as error:
+        trace.refused(request, str(error))
+    finally:
+        streams.discard(task)
+        call.host.survey.presence.on_disconnected(request_handler.client)
+        del request.app[CLIENTS][task]
+        request.app[HEARTBEATS].discard(request_handler)
+        for helper in helpers:
+            helper.cancel()
+        if request.transport is not None:
+            request.transport.abort()  # close() would wait for a client that does not read.
+        await request_handler.close()
+    # If the client left before the handshake, aiohttp cannot close the unopened WebSocket.
+    return ws if is_open else web.Response(status=400)
+
+
+def _identify(client: ConnectedClient, request: web.Request) -> None:
+    told = request.headers.get(frames.CLIENT_HEADER, "")[:NAME_CHARS_MAX]
+    client.release, _, name = told.encode(errors="replace").decode().partition(" ")
+    client.name = unquote(name)
+    peer = request.transport and request.transport.get_extra_info("peername")
+    client.address = join(*peer[:2]) if peer else ""
+
+
+async def _send_away(request: web.Request, request_handler: CallHandler, grace_s: float) -> None:
+    await request_handler.send_away(grace_s)
+    if request.transport is not None:
+        request.transport.close()  # Sends the buffered data first.
+
+
+async def _hear(ws: web.WebSocketResponse, request_handler: CallHandler) -> None:
+    while True:
+        for _ in range(FRAMES_AT_ONCE):
+            message = await ws.receive()
+            if message.type not in (WSMsgType.BINARY, WSMsgType.TEXT):
+                return
+            request_handler.on_frame(message.data)
+        await asyncio.sleep(0)
+
+
+async def _say(ws: web.WebSocketResponse, request_handler: CallHandler) -> None:
+    with suppress(OSError):
+        while True:
+            await ws.send_bytes(await request_handler.next_frame())

@@ -1,0 +1,197 @@
+"""Serves a client's Raft group calls; the server side of `hosts/client/transport.py`.
+
+Only the commands and reads that the public API uses are allowed. Reserved namespaces are refused,
+because hosts trust the rows that quorate keeps there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from quorate.core import codec
+from quorate.core.errors import NoLeader, Unavailable, UsageError
+from quorate.core.group.kv import RANGE_KEYS_MAX
+from quorate.core.group.namespaces import is_reserved
+from quorate.core.group.ttl import require_start_ms
+from quorate.core.group.wait_queue import Kind, Place
+from quorate.core.machine import commands, ops
+from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import Event
+from quorate.core.machine.watches import Space
+from quorate.core.old_releases import NO_READ, Unsupported
+from quorate.hosts.admin.rpc.call import Call, checked
+from quorate.hosts.agents.ownership import owner_leases
+from quorate.hosts.host import Host
+from quorate.hosts.membership.client_redirect import admin_address
+
+OF_KEYS: Final = (ops.PUT, ops.DELETE, ops.DELETE_PREFIX, ops.COMPARE_AND_SET, ops.GET, ops.RANGE)
+OTHERS: Final = (
+    *(ops.LEASE_GRANT, ops.LEASE_REVOKE, ops.LOCK_ACQUIRE, ops.LOCK_RELEASE),
+    *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM),
+    *(ops.NAME_REGISTER, ops.NAME_UNREGISTER, ops.NAME_UPDATE_META),
+    *(ops.PUT_CHUNK, ops.JOB_FINISH),
+)
+READS: Final[dict[str, tuple[Callable[..., Any], int | None]]] = {
+    "kv_get": (Machine.kv_get, 1),
+    "kv_page": (Machine.kv_page, 2),
+    "kv_page_reverse": (Machine.kv_page_reverse, 2),
+    "kv_many": (Machine.kv_many, 1),
+    "large_chunk": (Machine.large_chunk, None),
+    "name": (Machine.name, None),
+    "names_page": (Machine.names_page, None),
+    "names_count": (Machine.names_count, None),
+    "lock": (Machine.lock, None),
+    "election": (Machine.election, None),
+    "knows_request": (Machine.knows_request, None),
+}
+"""The allowed reads, each with the position of its namespace argument."""
+CURSOR_S: Final = 2.0
+"""An idle watch gets its cursor this often, since the next member may lack older history."""
+EVENTS_BYTES: Final = 1 << 20
+"""A batch of watch events ends with the revision at which it reaches this size."""
+
+
+def _check_namespace(name: str | None) -> None:
+    if name is None or is_reserved(name):
+        raise UsageError(f"the namespace {name!r:.60} is quorate's own: a client cannot use it")
+
+
+def _check_allowed(command: Sequence[Any]) -> None:
+    """Raise `UsageError` if a client may not propose this command, which is already validated."""
+    op = command[0]
+    if op in (ops.ONCE, ops.WITH_UPLOADS):
+        _check_allowed(command[-1])
+    elif op == ops.TXN:
+        for compare in command[1]:
+            _check_namespace(compare[0])
+        for inner in (*command[2], *command[3]):
+            _check_allowed(inner)
+    elif op in OF_KEYS:
+        if not _names_an_owner(command):
+            _check_namespace(command[1])
+    elif op not in OTHERS:
+        raise UsageError(f"command {op} is for hosts only")
+
+
+def _names_an_owner(command: Sequence[Any]) -> bool:
+    """Whether the command writes the row that names the task or session holding a lease."""
+    if command[0] != ops.PUT or command[1] != owner_leases.NAMESPACE:
+        return False
+    _, _, key, value, lease = command
+    return key == f"{owner_leases.PREFIX}{lease}" and type(codec.decode_value(value)) is str
+
+
+async def propose(call: Call, command: tuple[Any, ...]) -> Any:
+    if not command or type(command[0]) is not int:
+        raise UsageError("a command must begin with its operation number")
+    commands.validate(command)
+    _check_allowed(command)
+    group = call.host.group
+    if commands.is_new(command):
+        await group.once.begin(call.left_s)
+    if commands.has_uploads(command):
+        await group.large.begin(call.left_s)
+    if commands.has_ttl(command):
+        command = commands.start_ttls(command, await require_start_ms(group, call.left_s))
+    return await group.propose(command, call.size_bytes, call.left_s)
+
+
+async def forget(call: Call, records: list[Any]) -> None:
+    """Release the keys of a client's own commands, and the IDs under which this host acted."""
+    call.host.group.once.tracker.release(one for one in records if type(one) is str)
+    call.host.group.once.forget([one for one in records if type(one) is bytes])
+
+
+async def read_time(call: Call) -> int | None:
+    return await call.host.group.read_time_ms(call.left_s)
+
+
+async def read(call: Call, level: str, name: str, given: Any) -> Any:
+    if name not in READS:
+        raise Unsupported(f"{NO_READ} {name!r:.60}")
+    look, namespace_at = READS[name]
+    args = checked(look, given, name)
+    if namespace_at is not None:
+        _check_namespace(args[namespace_at])
+    if any(type(limit) is int and not 0 < limit <= RANGE_KEYS_MAX for limit in args):
+        raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}")
+    return look(await call.host.group.read_point(level, call.left_s), *args)
+
+
+async def ready(call: Call) -> None:
+    await call.host.group.read_point("linearizable", call.left_s)
+
+
+async def leader(call: Call) -> str:
+    """Return the leader's admin address, or "" if this host leads or does not know it."""
+    group = call.host.group
+    address = group.leader and not group.leads and admin_address(call.host.runtime, group.leader)
+    return codec.decode_value(address) if address else ""
+
+
+async def health(call: Call) -> Any:
+    return await call.host.survey.health(call.left_s)
+
+
+async def pulse(call: Call, revision: int) -> tuple[str, str, bool]:
+    """Return (host, cluster, whether it can serve), after catching up to the client's revision."""
+    host, group = call.host, call.host.group
+    if group.machine.revision < revision and group.quorum_reachable:
+        with suppress(Unavailable):
+            await ready(call)
+    return pulse_answer(host, revision)
+
+
+def pulse_answer(host: Host, revision: int) -> tuple[str, str, bool]:
+    serves = can_serve(host) and host.machine.revision >= revision
+    return host.id, host.runtime.settings.cluster, serves
+
+
+def can_serve(host: Host) -> bool:
+    """Return whether the host knows a leader, reaches a majority, keeps up and stays a member."""
+    group = host.group
+    serves = group.quorum_reachable and group.leader is not None and not group.is_removed()
+    return serves and not group.stalled and not host.members.departure.is_leaving
+
+
+async def watch(call: Call, space: Space, prefix: str, namespace: str | None, first: int) -> None:
+    if space == "kv":
+        _check_namespace(namespace)
+    changes = call.host.group.watch(space, prefix, namespace, first)
+    while True:
+        page: list[Event] = []
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CURSOR_S):
+                page = await changes.take_page()
+        start = size_bytes = 0
+        for at, event in enumerate(page):
+            if size_bytes >= EVENTS_BYTES and event.revision != page[at - 1].revision:
+                await call.put((page[start:at], event.revision))
+                start, size_bytes = at, 0
+            size_bytes += len(event.key) + len(event.value or b"")
+        if changes.cursor > first:
+            first = changes.cursor
+            await call.put((page[start:], first))
+
+
+async def renew(call: Call, leases: list[int]) -> Any:
+    group = call.host.group
+    if group.leader is None:
+        raise NoLeader(f"host {call.host.id!r} knows no leader")
+    return await group.renew(group.leader, leases, call.left_s)
+
+
+async def granted(call: Call, kind: Kind, name: str, lease: int, owner: bytes) -> int | None:
+    place = Place(kind, name, lease, owner)
+    if call.host.machine.claim_token(*place) is None:  # It may have used another member.
+        await ready(call)
+    return await call.host.group.wait_granted(place, None)
+
+
+async def elected(call: Call, name: str, seen: tuple[int, bytes] | None, revision: int) -> Any:
+    if call.host.machine.revision < revision:  # Never report an earlier leader.
+        await ready(call)
+    return await call.host.group.wait_elected(name, seen)

@@ -1,0 +1,148 @@
+"""Serves a client's queue calls; the server side of `hosts/client/queues.py`."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import nullcontext
+from typing import Any, Final
+
+from quorate.core.machine.job_checks import check_rules
+from quorate.core.machine.job_commands import FIRST, JOBS_MAX, Take
+from quorate.core.machine.job_rows import Verb
+from quorate.core.old_releases import OLD_RELEASE
+from quorate.core.pagination import Budget
+from quorate.hosts.admin.rpc.call import Call
+from quorate.hosts.model.validation import check_size
+from quorate.hosts.queues import checks
+from quorate.hosts.queues.consumers import CONSUMERS_MAX, Consumer, Kind
+from quorate.hosts.queues.jobs import PAGE_BYTES, Jobs, checked_report
+from quorate.hosts.queues.reports import How, Shown, Turn
+
+SILENT_WORKER_S: Final = 1.5
+"""A client with an open call sends a pulse twice a second."""
+SentTake = tuple[int, int, int, int, int, int, int, int, str, int, dict[str, Any] | None]
+
+
+def _jobs(call: Call) -> Jobs:
+    return call.host.runtime.agents.parts.jobs
+
+
+def _checked_job(id_: str, data: bytes) -> tuple[str, bytes]:
+    return checks.job_id(id_), check_size(data, "a job")
+
+
+async def set_rules(call: Call, queue: str, given: dict[str, Any]) -> None:
+    await _jobs(call).set_rules(call.left_s, queue, given)
+
+
+async def put(call: Call, queue: str, id_: str, data: bytes, how: tuple[str, float, Any]) -> Any:
+    return await _jobs(call).put(
+        call.left_s, checks.name(queue), *_checked_job(id_, data), How(*how)
+    )
+
+
+async def put_many(
+    call: Call,
+    queue: str,
+    jobs: list[tuple[str, bytes]],
+    how: tuple[str, float, Any, str | None, float | None, dict[str, Any] | None],
+) -> Any:
+    if how[-1] is not None:  # invalid options would fail the other puts of the command
+        check_rules(how[-1])
+        checks.rules(how[-1])
+    jobs = [_checked_job(*job) for job in jobs]
+    if len(jobs) == 1:  # it can share a command with the jobs of other calls
+        job = await _jobs(call).put(call.left_s, checks.name(queue), *jobs[0], How(*how))
+        count, known = 1, [job] if job else []
+    else:
+        count, known = await _jobs(call).put_many(call.left_s, checks.name(queue), jobs, How(*how))
+    if not known or call.client.release in ("", OLD_RELEASE):  # earlier ones expect only the count
+        return count
+    return count, _fitting(known)
+
+
+def _fitting(jobs: list[Shown]) -> list[Shown]:
+    """Return jobs for one answer. Those that do not fit it have only an ID and a token."""
+    budget = Budget(JOBS_MAX, PAGE_BYTES)
+    return [job if budget.take(job) else {"id": job["id"], "token": job["token"]} for job in jobs]
+
+
+async def take(call: Call, queue: str, stage: int, ttl_s: float) -> Any:
+    """Serve clients of earlier releases. Others use `turn` and `exchange`."""
+    with call.client.observed.taking(checks.name(queue), checks.stage(stage)):
+        return await _jobs(call).old_workers.take(queue, stage, ttl_s)
+
+
+async def announce(
+    call: Call, process: int, consumers: list[tuple[str, int, Kind, int, float]]
+) -> None:
+    """Replace what the host knows about the client's consumers."""
+    checked = [
+        Consumer(checks.name(queue), checks.stage(stage), kind, slots, idle_s)
+        for queue, stage, kind, slots, idle_s in consumers[:CONSUMERS_MAX]
+    ]
+    call.client.announce(process, checked)
+
+
+async def turn(call: Call, queue: str, stage: int, waiter: int) -> Turn:
+    """Wait for a worker's turn. If its client falls silent, withdraw its standing take."""
+    queue, stage, client = checks.name(queue), checks.stage(stage), call.client
+    group, turn = call.host.group, _jobs(call).turn(queue, stage, waiter)
+    try:
+        with nullcontext() if client.release else client.observed.taking(queue, stage):
+            while not (await asyncio.wait([turn], timeout=SILENT_WORKER_S / 2))[0]:
+                listed = group.machine.jobs.waiters(queue, stage).get(waiter)
+                is_silent = group.clock.monotonic() - client.heard_at > SILENT_WORKER_S
+                if is_silent and listed and listed.host:
+                    return FIRST  # if it wakes, it asks again
+        return turn.result()
+    finally:
+        turn.cancel()
+
+
+async def exchange(
+    call: Call, queue: str, reports: list[tuple[str, int, Verb, Any]], take: SentTake | None
+) -> Any:
+    """Return the jobs taken."""
+    checked = [checked_report(*one) for one in reports]
+    asked = None if take is None else Take(*take)
+    if asked is not None and asked.declared is not None:
+        check_rules(asked.declared)
+        checks.rules(asked.declared)
+    jobs = await _jobs(call).exchange(call.left_s, checks.name(queue), checked, asked)
+    # A client that polls may disconnect before it has announced that.
+    if asked and asked.count and not asked.id and not (asked.waiter and call.client.release):
+        call.client.observed.asked(queue, asked.stage, wait=bool(asked.waiter))
+    return _fitting(jobs)
+
+
+async def settle(call: Call, queue: str, id_: str, token: int, how: tuple[Verb, Any]) -> None:
+    await _jobs(call).settle(call.left_s, queue, id_, token, how)
+
+
+async def retry(call: Call, queue: str, id_: str, request_id: str) -> None:
+    await _jobs(call).retry(call.left_s, queue, id_, request_id)
+
+
+async def cancel(call: Call, queue: str, id_: str) -> None:
+    await _jobs(call).cancel(call.left_s, queue, id_)
+
+
+async def purge(call: Call, queue: str, status: str, after: Any, delete: bool) -> Any:
+    return await _jobs(call).purge(call.left_s, queue, status, after, delete)
+
+
+async def get(call: Call, queue: str, id_: str) -> Any:
+    return await _jobs(call).get(call.left_s, queue, id_)
+
+
+async def ended(call: Call, queue: str, id_: str) -> Any:
+    return await _jobs(call).ended(checks.name(queue), checks.job_id(id_))
+
+
+async def page(call: Call, queue: str, status: str, after: str, limit: int) -> Any:
+    return await _jobs(call).page(call.left_s, queue, status, after, limit)
+
+
+async def describe(call: Call, queue: str) -> Any:
+    return await _jobs(call).describe(call.left_s, queue)

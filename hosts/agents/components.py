@@ -1,0 +1,279 @@
+"""Builds the agent components of a host, in layer order.
+
+Each component receives only its own dependencies. A dependency on a later component is passed as a
+callback.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from quorate.core.group.agent_commands import Bindings
+from quorate.hosts.agents.activation.activations import Activations
+from quorate.hosts.agents.api.agent import Agent, AgentServices
+from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.agents.api.remote import Asking
+from quorate.hosts.agents.api.supervisor import Keeper
+from quorate.hosts.agents.directory.directory import Directory
+from quorate.hosts.agents.directory.host_lease import HostLease
+from quorate.hosts.agents.directory.hosts import AgentHosts
+from quorate.hosts.agents.health.backups import Backups
+from quorate.hosts.agents.health.latency_targets import Goals
+from quorate.hosts.agents.health.monitor import Supervisor
+from quorate.hosts.agents.health.restarts import Restarts
+from quorate.hosts.agents.messaging.anonymous import Anonymous
+from quorate.hosts.agents.messaging.calls import Calls
+from quorate.hosts.agents.messaging.dead_letters import DeadLetters
+from quorate.hosts.agents.messaging.deadlocks import Circles
+from quorate.hosts.agents.messaging.inbox import Incoming
+from quorate.hosts.agents.messaging.outbox import Outbox
+from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.messaging.streams import Streams
+from quorate.hosts.agents.messaging.terms import Terms
+from quorate.hosts.agents.migration.drain import Drain
+from quorate.hosts.agents.migration.source import MigrationSource
+from quorate.hosts.agents.migration.target import MigrationTarget
+from quorate.hosts.agents.ownership.ownership import Ownership
+from quorate.hosts.agents.partition.minority import Minority
+from quorate.hosts.agents.placement.placement import Placement, nothing_measured
+from quorate.hosts.agents.reminders.durable_messages import DurableMessages
+from quorate.hosts.agents.reminders.host import ThisHost
+from quorate.hosts.agents.reminders.reminders import Reminders
+from quorate.hosts.agents.reminders.timers import Timers
+from quorate.hosts.agents.runs import proxy_interceptor
+from quorate.hosts.agents.runs.admitting import Admissions
+from quorate.hosts.agents.runs.collecting import RunCollector
+from quorate.hosts.agents.runs.index import RunIndex
+from quorate.hosts.agents.runs.local_runs import RunsHere
+from quorate.hosts.agents.runs.orphans import OrphanedRuns
+from quorate.hosts.agents.runs.runs import Runs
+from quorate.hosts.agents.runs.schedules import Schedules
+from quorate.hosts.agents.state.states import AgentStates
+from quorate.hosts.model.classes import Base, Classes
+from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.queues.jobs import Jobs
+from quorate.hosts.queues.maintenance import Maintenance
+from quorate.hosts.queues.outbox import JobOutbox
+from quorate.hosts.topics.topics import Topics
+
+
+class Parts:
+    """The agent components of one host.
+
+    `look_at_hosts()` reloads the host rows and notifies their listeners. `statistics()` returns the
+    counters of all components.
+    """
+
+    def __init__(
+        self,
+        world: AgentWorld,
+        *,
+        look_at_hosts: Callable[[], None],
+        statistics: Callable[[], dict[str, Any]],
+    ) -> None:
+        self.classes = Classes(Base(Agent, AgentProxy))
+        self.classes.register(Keeper)  # before any listener, so that it does not trigger a join
+        self.bindings = Bindings(world.group)
+        self.hosts = AgentHosts(world.group, world.is_up)
+        self.directory = Directory(world.group, self.hosts, world.loop)
+        self.lease = HostLease(world, self.classes)
+        self.states = AgentStates(world, self.bindings)
+        self.dead_letters = DeadLetters(world.settings.dead_letters_max, world.group.clock.wall)
+        self.topics: Topics = Topics(world, self._bring_up)
+        self._add_activations(world)
+        self._add_messaging(world)
+        self._add_life(world)
+        self._add_places(world, look_at_hosts)
+        self.agents = Agents(
+            world,
+            classes=self.classes,
+            bindings=self.bindings,
+            hosts=self.hosts,
+            directory=self.directory,
+            lease=self.lease,
+            calls=self.calls,
+            dead_letters=lambda: [*self.dead_letters.all(), *self.told.dead_letters()],
+            anonymous=self.anonymous,
+            ownership=self.ownership,
+            placement=self.placement,
+            migration=self.migration,
+            remote=Asking(
+                world,
+                hosts=self.hosts,
+                directory=self.directory,
+                lease=self.lease,
+                activations=self.activations,
+                supervisor=self.supervisor,
+                goals=self.goals,
+                is_moving=self.migration.is_moving,
+                drain=self.drain,
+                look_at_hosts=look_at_hosts,
+            ),
+            topics=self.topics,
+            reports=self._reports,
+            statistics=statistics,
+            jobs=self.jobs,
+        )
+        self.activations.services = AgentServices(
+            self.agents,
+            self.reminders,
+            self.timers,
+            self.ownership,
+            self.runs_here,
+            self.runs,
+            self.topics,
+            self.job_outbox,
+            self.calls.method_of,
+            self.calls.common_name,
+        )
+
+    def _add_activations(self, world: AgentWorld) -> None:
+        self.activations = Activations(
+            world,
+            self.classes,
+            self.bindings,
+            self.directory,
+            self.lease,
+            self.states,
+            on_dead=self.dead_letters.add,
+            send_back=lambda name, message: self.inbox.send_back(name, message),
+            repair_of=lambda activation: self.restarts.repair_of(activation),
+            on_started=lambda activation: self.restarts.on_brought_up(activation),
+            on_broke=lambda activation, error: self.restarts.on_broke(activation, error),
+            on_corrupt=lambda activation, error: self.supervisor.on_error(activation, error),
+            on_rebound=lambda activation, record: self.migration.on_rebound(activation, record),
+            on_asked=lambda activation, message: self.terms.agree(activation, message),
+            stand_in=lambda record: self.minority.activation_for(record),
+        )
+
+    def _add_messaging(self, world: AgentWorld) -> None:
+        self.outbox = Outbox(world, self.hosts.speaks)
+        self.calls = Calls(
+            world,
+            self.directory,
+            self.lease,
+            self.activations,
+            self.outbox,
+            self.classes,
+            dead_letters=self.dead_letters,
+            stand_in=lambda record: self.minority.stand_in(record),
+            interceptor=proxy_interceptor,
+        )
+        self.inbox: Incoming = Incoming(
+            world,
+            self.directory,
+            self.lease,
+            self.activations,
+            self.outbox,
+            self.calls,
+            on_dead=self.dead_letters.add,
+            is_moving=lambda name: self.migration.is_moving(name),
+            on_cancel=lambda parts: self.terms.on_cancel(parts),
+            on_read=lambda peer, id_, upto: self.streams.on_read(peer, id_, upto),
+        )
+        self.streams = Streams(world, self.outbox, self.hosts.speaks)
+        self.terms = Terms(
+            world,
+            self.activations,
+            self.streams,
+            self.outbox,
+            self.calls,
+            self.inbox.forwards,
+            self.hosts.speaks,
+        )
+        self.deadlocks = Circles(world, self.directory, self.activations)
+        self.anonymous = Anonymous(self.classes, self.activations, self.calls)
+
+    def _add_life(self, world: AgentWorld) -> None:
+        """Build timers, reminders, runs, queues, ownership and supervision."""
+        this_host = ThisHost(
+            lease=lambda: self.lease.lease,
+            valid=self.lease.valid,
+            placed_here=self.lease.covers,
+            bring_up=lambda name: self.activations.activation_for(name, 0),
+        )
+        self.timers = Timers(world)
+        self.reminders = Reminders(world, this_host)
+        self.told = DurableMessages(world, this_host)
+        self.runs_here = RunsHere(world, this_host, self.bindings, self.calls.method_of)
+        self.schedules = Schedules(world)
+        self.run_index = RunIndex(world.group)
+        self.runs = Runs(world, self.runs_here, self.schedules, self.directory, self.run_index)
+        self.calls.runs = self.runs
+        self.jobs = Jobs(world.group, world.is_up)
+        self.jobs_maintenance = Maintenance(world, self.jobs)
+        self.job_outbox = JobOutbox(world, self.jobs)
+        self.admissions = Admissions(world)
+        self.run_collector = RunCollector(world)
+        self.orphaned_runs = OrphanedRuns(world)
+        self.ownership = Ownership(world, self.bindings, this_host)
+        self.restarts = Restarts(
+            world,
+            self.bindings,
+            this_host,
+            let_go=self.activations.lose,
+            vouch=self.calls.on_left,
+        )
+        self.backups = Backups(world)
+        self.goals = Goals(world, self.classes, self.topics.events.emit)
+        self.supervisor = Supervisor(world, self.activations.here, self.restarts, self.backups)
+        self.activations.gates.append(self.restarts.check)
+        self.activations.needed_by += [self.timers.has, self.runs_here.has]
+        self.activations.when_gone += [
+            *(self.timers.on_gone, self.supervisor.on_gone, self.runs_here.on_gone)
+        ]
+
+    def _add_places(self, world: AgentWorld, look_at_hosts: Callable[[], None]) -> None:
+        """Build placement, migration and partition handling."""
+        self.placement = Placement(
+            world,
+            self.bindings,
+            self.hosts,
+            self.classes,
+            move=lambda name, to: self.migration.move(name, to, ends_streams=False),
+            probe=world.probe or nothing_measured,
+        )
+        self.migration = MigrationSource(
+            world,
+            self.bindings,
+            directory=self.directory,
+            hosts=self.hosts,
+            lease=self.lease,
+            classes=self.classes,
+            activations=self.activations,
+            inbox=self.inbox,
+            look_at_hosts=look_at_hosts,
+            vouch=self.calls.on_left,
+            carry=self.streams.carry,
+        )
+        self.activations.gates.append(self.migration.check)
+        self.migration_target = MigrationTarget(
+            world,
+            lease=self.lease,
+            classes=self.classes,
+            activations=self.activations,
+            cover=self.states.shared.cover,
+        )
+        self.drain = Drain(
+            world,
+            lease=self.lease,
+            candidates=self.placement.candidates,
+            move=self.migration.move,
+            here=self.activations.here,
+        )
+        self.minority = Minority(
+            world,
+            directory=self.directory,
+            hosts=self.hosts,
+            lease=self.lease,
+            classes=self.classes,
+            activations=self.activations,
+        )
+
+    async def _bring_up(self, kind: str, name: str) -> None:
+        await self.agents.start(kind, name, on_conflict="use_existing")
+
+    def _reports(self) -> list[Any]:
+        """Collect the reports of failovers, partitions and restores."""
+        return [*self.states.reports(), *self.minority.kept, *self.backups.reports]

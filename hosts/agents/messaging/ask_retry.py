@@ -1,0 +1,209 @@
+"""Retries asks under one request ID until they are answered.
+
+Invariants: all attempts carry the same ID, so the agent handles the call once. The caller sees one
+call with one outcome, by its deadline. The first attempt is sent immediately, in order with other
+messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from random import Random
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from quorate.core.errors import OutcomeUnknown, Overloaded
+from quorate.core.retry import Retry
+from quorate.hosts.agents.messaging.options import KEPT_HERE
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.messaging.proxy_types import Args, Interceptor, Named
+    from quorate.hosts.model.message import Sender
+
+KEPT_AFTER_S: Final = 60.0
+"""The agent remembers a generated request ID for this long after the call's deadline."""
+
+
+ALWAYS: Final = Retry(1_000_000, delay=0.05, delay_max=1)
+"""The policy of an ask with `delivery=` but no `retry=`: retry until the deadline."""
+
+
+def is_repeated(options: dict[str, Any]) -> bool:
+    """Return whether an ask with these options is retried."""
+    return "retry" in options or options.get("delivery", "at_most_once") != "at_most_once"
+
+
+class Requested(Protocol):
+    """The caller's handle for an ask that was sent."""
+
+    target: str
+    method: str
+    future: asyncio.Future[Any] | None
+
+    @property
+    def degraded(self) -> bool:
+        """Whether the reply came from an agent whose host could not reach a majority."""
+        ...
+
+    @property
+    def stops(self) -> bool:
+        """Whether cancelling the call stops its turn."""
+        ...
+
+    def cancel(self) -> bool:
+        """Cancel the call, and return whether it was pending. With `stops`, see `future`."""
+        ...
+
+    async def give_up(self) -> None:
+        """Handle the cancellation of the task that was waiting for the call."""
+        ...
+
+
+class Ask(Protocol):
+    """Sends one attempt of an ask."""
+
+    def __call__(
+        self,
+        target: str,
+        method: str,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        options: dict[str, Any] | None,
+        sender: Sender | None = None,
+        /,
+    ) -> Requested: ...
+
+
+class Repeated:
+    """One call, across all its attempts."""
+
+    __slots__ = ("future", "id", "method", "sent", "target", "task")
+
+    def __init__(self, target: str, method: str, id_: str, future: asyncio.Future[Any]) -> None:
+        self.target = target
+        self.method = method
+        self.id = id_
+        self.future: asyncio.Future[Any] | None = future
+        self.sent: Requested | None = None
+        """The latest attempt."""
+        self.task: asyncio.Task[None] | None = None
+
+    @property
+    def degraded(self) -> bool:
+        """See `Requested`."""
+        return self.sent is not None and self.sent.degraded
+
+    @property
+    def stops(self) -> bool:
+        """See `Requested`."""
+        return self.sent is not None and self.sent.stops
+
+    def cancel(self) -> bool:
+        """See `Requested`."""
+        assert self.future is not None
+        if self.sent is not None:
+            if self.sent.stops:
+                return self.sent.cancel()  # its outcome ends the whole call
+            self.sent.cancel()
+        self._try_no_more()
+        return self.future.cancel()
+
+    async def give_up(self) -> None:
+        """See `Requested`."""
+        self._try_no_more()
+        if self.sent is not None:
+            await self.sent.give_up()
+
+    def _try_no_more(self) -> None:
+        if self.task is not None:
+            self.task.cancel()
+
+    def end(self, error: BaseException | None, value: Any = None) -> None:
+        """Report the outcome to the caller. Later calls do nothing."""
+        future = self.future
+        if future is None or future.done():
+            return
+        if error is None:
+            future.set_result(value)
+        else:
+            future.set_exception(error)
+
+
+class Repeats:
+    """The retried calls of one host or client. `ask` sends one attempt."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        rng: Random,
+        timeout_s: float,
+        ask: Ask,
+        interceptor: Interceptor,
+    ) -> None:
+        self._loop = loop
+        self._rng = rng
+        self._timeout_s = timeout_s
+        self._ask, self._interceptor = ask, interceptor
+        self._calls: set[Repeated] = set()
+
+    def ask(self, target: str, method: str, args: Args, kwargs: Named, options: Named) -> Repeated:
+        """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""
+        timeout_s: float = options.get("timeout") or self._timeout_s
+        sent = self.named(self._interceptor.ask_options(target, method, args, kwargs, options))
+        call = Repeated(target, method, sent.get("request_id", ""), self._loop.create_future())
+        with suppress(Overloaded):  # the next attempt may find room
+            call.sent = self._ask(target, method, args, kwargs, sent)
+        first = call.sent
+
+        def attempt(left_s: float) -> Awaitable[Any]:
+            nonlocal first
+            present, first = first, None
+            if present is None:
+                present = self._ask(target, method, args, kwargs, {**sent, "timeout": left_s})
+                call.sent = present
+            assert present.future is not None
+            return present.future
+
+        work = self._repeat(call, options.get("retry") or ALWAYS, attempt, timeout_s)
+        call.task = self._loop.create_task(work, name=f"{method} of {target}")
+        self._calls.add(call)
+        return call
+
+    def named(self, options: dict[str, Any]) -> dict[str, Any]:
+        """Return the options to send with each attempt, adding a request ID if one is needed."""
+        sent = {name: value for name, value in options.items() if name not in KEPT_HERE}
+        if "request_id" not in sent and options.get("delivery") != "at_least_once":
+            sent["request_id"] = f"{self._rng.getrandbits(120):030x}"
+            sent["kept_s"] = (options.get("timeout") or self._timeout_s) + KEPT_AFTER_S
+        return sent
+
+    async def _repeat(
+        self,
+        call: Repeated,
+        retry: Retry,
+        attempt: Callable[[float], Awaitable[Any]],
+        timeout_s: float,
+    ) -> None:
+        try:
+            value = await retry.request(
+                attempt, request_id=call.id, timeout_s=timeout_s, chance=self._rng.random
+            )
+        except Exception as error:
+            call.end(error)
+        else:
+            call.end(None, value)
+        finally:
+            self._calls.discard(call)
+
+    def stop(self) -> None:
+        """Stop retrying, and fail the pending calls. Safe to call twice."""
+        for call in list(self._calls):
+            if call.task is not None:
+                call.task.cancel()
+            text = f"agent {call.target!r}, {call.method}: the host stopped before it was answered"
+            call.end(OutcomeUnknown(text, request_id=call.id))
+
+    async def wait_stopped(self) -> None:
+        tasks = [call.task for call in self._calls if call.task is not None]
+        await asyncio.gather(*tasks, return_exceptions=True)

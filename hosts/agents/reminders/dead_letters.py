@@ -1,0 +1,56 @@
+"""Stores a reminder or an `on_down` notice that ran out of attempts as a dead letter.
+
+The dead letter is a stored message (`model/durable_message.py`) whose method is the hook. The turn
+that settles the reminder or the notice writes it, so the work is never both pending and dead.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any
+
+from quorate.core.machine.write_batch import TOLD
+from quorate.hosts.agents.reminders.due_queue import Delivery
+from quorate.hosts.model.durable_message import DEAD, DurableMessage, dead_key, read_told
+from quorate.hosts.model.turn import Turn
+
+if TYPE_CHECKING:
+    from quorate.hosts.model.context import AgentWorld
+
+
+def keep_dead_hook(
+    world: AgentWorld,
+    turn: Turn,
+    delivery: Delivery,
+    told: DurableMessage,
+    *,
+    repeats: bool = False,
+) -> None:
+    """Add the dead letter to the commit of `turn`, and log it.
+
+    Args:
+        world: The host.
+        turn: The turn that settles the work.
+        delivery: The work.
+        told: The call of the hook, with the reason.
+        repeats: Replace the dead letter of an earlier firing, so that one periodic reminder cannot
+            push all other dead letters out of the list.
+    """
+    holder: Any = turn.activation
+    digest = blake2b(f"{holder.life}*{delivery.key}*{repeats}".encode(), digest_size=10).hexdigest()
+    line = f"{holder.name}*{told.method}.{digest}*"
+    key = f"{line}{delivery.due_ms:016x}"
+    for row in world.group.machine.kv_rows(line, TOLD) if repeats else ():
+        earlier = read_told(row.value)
+        if earlier is not None and earlier.why:
+            key, told, delivery.is_logged = row.key, told._replace(at_ms=earlier.at_ms), True
+            break
+    buffer = holder.state.begin(turn)
+    buffer.add_row(DEAD, dead_key(told, key), b"")
+    buffer.add_row(TOLD, key, told.encode())
+    if not delivery.is_logged:
+        delivery.is_logged = True
+        world.on_problem(
+            f"agent {holder.name!r}: {told.method} for {delivery.key!r} failed {delivery.failures} "
+            f"times and is now a dead letter: {told.why}"
+        )

@@ -1,0 +1,399 @@
+"""One run while this host works on it: execute the body, then end, suspend or continue the run.
+
+The body starts from its beginning on every host that gets the agent, and receives the recorded
+results from the journal. When the agent leaves, everything is cancelled and nothing is written.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextvars import Context, copy_context
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.core.errors import (
+    AgentNotFound,
+    Cancelled,
+    Fenced,
+    QuorateError,
+    Stopped,
+    TooManyCrashes,
+)
+from quorate.core.shielding import shield
+from quorate.hosts.agents.reminders.retries import said
+from quorate.hosts.agents.runs.child_links import open_children
+from quorate.hosts.agents.runs.compensation import steps_to_undo, undo_steps
+from quorate.hosts.agents.runs.continue_as_new import start_next_generation
+from quorate.hosts.agents.runs.executor import JournalChanged, LiveExecutor
+from quorate.hosts.agents.runs.output import EventChannel
+from quorate.hosts.agents.runs.replay.body import Body
+from quorate.hosts.agents.runs.replay.history import labels
+from quorate.hosts.agents.runs.replay.interface import Outcome
+from quorate.hosts.agents.runs.replay.tasks import Blocked
+from quorate.hosts.agents.runs.retry_plan import unhandled_failures
+from quorate.hosts.agents.runs.rows import CONTINUE, ENDING, OVER, RUNS, WARNING, RunRow
+from quorate.hosts.agents.runs.step_runner import StepWork, with_traceback
+from quorate.hosts.agents.runs.timeline import Active
+from quorate.hosts.agents.runs.watch import suspension_text
+from quorate.hosts.model.envelope import error_parts
+from quorate.hosts.model.failures import as_agent_error
+from quorate.hosts.model.log_context import belong_to, working
+from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.validation import VALUE_BYTES_MAX
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.activation.crashes import Guard
+    from quorate.hosts.agents.runs.journal import Journal
+
+CLEAN_UP_S: Final = 60.0
+"""How long the body of a cancelled run may take to end."""
+NEW_RUN_MS: Final = 30_000
+"""A younger run without rows whose method cannot be called is a caller's mistake, not a deploy."""
+STOP_WITHIN_S: Final = 5.0
+REASON_CHARS_MAX: Final = 1000
+REPLAY_LOOK_S: Final = 0.05
+CHEAP_REPLAY_ROWS: Final = 50
+"""A run that has replayed more rows stays in memory for longer."""
+
+
+class Running:
+    """One execution of a run.
+
+    Args:
+        activation: Its agent.
+        journal: Its rows.
+        on_over: Called with this object when the execution has ended, unless it was told to leave.
+        known_patches: The names that this host has seen the method pass to `patched`.
+        suspect: Whether the run was in progress when its agent was taken over.
+    """
+
+    def __init__(
+        self,
+        activation: Activation,
+        journal: Journal,
+        on_over: Callable[[Running], None],
+        known_patches: set[str],
+        *,
+        suspect: bool = False,
+    ) -> None:
+        self.activation = activation
+        self.journal = journal
+        self.id = journal.id
+        self.has_continued = False
+        """The next execution begins at once: after `continue_as_new`, or for a late message."""
+        self.ended_as = ""
+        """The status with which this execution has ended the run, if it has."""
+        self._world = activation.host.world
+        self._now = self._world.group.clock.monotonic
+        self._on_over, self._known_patches = on_over, known_patches
+        self._left = False
+        self._replayed_rows = len(journal.steps)
+        self._work = StepWork(activation, journal)
+        self._work.suspect = suspect
+        self._guard = activation.host.crashes.guard(
+            activation, f"run {self.id}", f"the body of run {self.id!r}", suspect=suspect
+        )
+        self._replay_timer: asyncio.TimerHandle | None = None
+        self._body: Body | None = None
+        self._events: EventChannel | None = None
+        self._executor: LiveExecutor | None = None
+        self._deadline: asyncio.TimerHandle | None = None
+        self._unfinished = ""
+        outside = current_turn.set(None)
+        try:
+            self._task = self._world.loop.create_task(self._live(), name=f"run {self.id}")
+        finally:
+            current_turn.reset(outside)
+
+    async def _live(self) -> None:
+        belong_to(self.activation)
+        try:
+            await asyncio.sleep(0)  # an eager task must not end before its owner knows it
+            await self._to_its_end()
+        except (Fenced, Stopped, JournalChanged):
+            pass  # another execution continues the run
+        except asyncio.CancelledError:
+            self._stop()
+            raise
+        except Exception as error:
+            self._world.on_problem(f"run {self.id!r} cannot continue on this host: {said(error)}")
+        self._stop()
+        if not self._left:
+            self._on_over(self)
+
+    async def _to_its_end(self) -> None:
+        journal = self.journal
+        if journal.is_of_earlier_life():
+            died = f"agent {journal.run.agent!r} died while run {self.id!r} was open"
+            await self._work.children.cancel_all()
+            await self._end("failed", error=error_parts(AgentNotFound(died)))
+            return
+        if CONTINUE in journal.steps:
+            await self._continue()
+            return
+        if self._guard is not None and not await self._may_execute(self._guard):
+            return
+        body, outcome = await self._execute()
+        run = journal.run
+        if run.error is not None:  # an earlier execution began to undo it
+            await self._fail(body, run)
+        elif run.cancelled:
+            await self._fail(body, self._failed(body, outcome, self._cancellation(outcome)))
+        elif outcome.mismatch and not (outcome.error is not None and self._is_new(run)):
+            await self._suspend(outcome.mismatch[:REASON_CHARS_MAX])
+        elif outcome.arguments is None and await self._takes_late_message(body):
+            self.has_continued = True
+        elif outcome.error is not None:
+            await self._fail(body, self._failed(body, outcome, self._why(outcome.error)))
+        elif outcome.arguments is not None:
+            await journal.keep_step(CONTINUE, journal.plain_row(outcome.arguments))
+            await self._continue()
+        elif outcome.answer is not None and len(outcome.answer) > VALUE_BYTES_MAX:
+            await journal.keep_large(outcome.answer, self._writes_of_large_answer)
+            self._note_end(journal.run)
+        elif outcome.answer is not None:
+            await self._end("done", answer=outcome.answer)
+
+    async def _takes_late_message(self, body: Body) -> bool:
+        """Take back the timeout that ends the run, if its message was accepted in the meantime."""
+        if body.sequencer.final_timeout is None:
+            return False
+        journal, (name, messages) = self.journal, body.sequencer.final_timeout
+        await journal.keep_step(ENDING, journal.plain_row())
+        if messages.isdisjoint(self._unreceived_names()):
+            return False
+        row = journal.steps[name]
+        await journal.keep_step(name, row._replace(until_ms=row.at_ms, value=b"", error=None))
+        return True
+
+    def _unreceived_names(self) -> list[str]:
+        return [] if self._executor is None else self._executor.unreceived_names()
+
+    async def _may_execute(self, guard: Guard) -> bool:
+        """Record that the body starts, or fail the run if the body has crashed too many hosts."""
+        await guard.admit()
+        try:
+            await guard.start()
+        except TooManyCrashes as error:
+            run = self.journal.run
+            if run.error is None:
+                run = run._replace(error=error_parts(error), causes=[], suspended="")
+            await self._fail(None, run)
+            guard.finish()
+            return False
+        return True
+
+    def _watch_replay(self, body: Body) -> None:
+        """Clear the body of suspicion once it starts a step, or only waits for timers and messages.
+
+        A result is committed before the body gets it, so a later crash is repeated by the replay.
+        """
+        if self._replay_timer is not None:
+            self._replay_timer.cancel()
+        if self._guard is None:
+            return
+        sequencer = body.sequencer
+        is_quiet = sequencer.is_idle(Blocked.UNKNOWN) or sequencer.outcome.done()
+        has_settled = self._work.has_started or is_quiet
+        if has_settled and self.activation.holds:  # otherwise it may have frozen the host
+            self._guard.finish()
+            self._guard = None
+        else:
+            loop = self._world.loop
+            self._replay_timer = loop.call_later(REPLAY_LOOK_S, self._watch_replay, body)
+
+    async def _execute(self) -> tuple[Body, Outcome]:
+        """Execute the body, and return when none of its rows is still being committed."""
+        activation, journal, run = self.activation, self.journal, self.journal.run
+        executor = self._executor = LiveExecutor(activation, journal, self._work)
+        # A run that is being undone is replayed only to learn its undo functions.
+        live = executor if run.error is None else None
+        body = self._body = Body(
+            activation.cls,
+            self.id,
+            run,
+            journal.steps,
+            self._now,
+            live,
+            journal.load,
+            self._known_patches,
+        )
+        executor.sequencer = body.sequencer
+        if live is not None:
+            body.calls.children = self._work.children
+            if run.retries and not run.cancelled:
+                await self._work.children.resume_started()
+            body.events = partial(self._open_events, copy_context())
+        around = working(activation, f"{run.method} run", run.carried, self.id)
+        ended = body.start(activation.agent, around)
+        self.on_notification()
+        self._watch_replay(body)
+        outcome = await shield(ended)
+        if not activation.holds and isinstance(outcome.error, Fenced | Stopped):
+            raise outcome.error
+        self._watch_replay(body)
+        await executor.finish(undoes=outcome.answer is None or journal.run.cancelled)
+        if not outcome.mismatch and (warning := body.sequencer.marks.get(WARNING)):
+            await executor.write_mark(WARNING, warning)  # no new work has followed it
+        await self._work.pieces.wait_kept()
+        await self._work.children.wait_kept()
+        if self._events is not None:
+            await self._events.wait_kept()
+        return body, outcome
+
+    def _open_events(self, context: Context) -> EventChannel:
+        if self._events is None:
+            self._events = EventChannel(self._world.group.machine, self.journal, context)
+        return self._events
+
+    def _is_new(self, run: RunRow) -> bool:
+        is_young = self.journal.now_ms() - run.at_ms < NEW_RUN_MS
+        return is_young and not (self.journal.steps or run.generation or run.suspended)
+
+    # --- endings ----------------------------------------------------------------------------------
+
+    def _why(self, error: BaseException) -> QuorateError:
+        if isinstance(error, asyncio.CancelledError):
+            return Cancelled(f"run {self.id!r} cancelled itself")
+        return as_agent_error(error)
+
+    def _cancellation(self, outcome: Outcome) -> Cancelled:
+        text, error = f"run {self.id!r} was cancelled", outcome.error
+        if outcome.mismatch:
+            text += f"; its own clean-up did not run, because {outcome.mismatch[:REASON_CHARS_MAX]}"
+        elif self._unfinished:
+            text += self._unfinished
+        elif error is not None and not isinstance(error, asyncio.CancelledError):
+            text += f"; it ended with {said(error)}"
+        return Cancelled(text)
+
+    def _failed(self, body: Body, outcome: Outcome, error: QuorateError) -> RunRow:
+        run, position = self.journal.run, body.history.position
+        if outcome.mismatch:  # the body did not get to see what it had handled before
+            position = max((row.number for row in self.journal.steps.values()), default=0)
+        handled = position if run.cancelled else body.history.last_asked
+        causes = unhandled_failures(self.journal.steps, outcome.causes, position, handled=handled)
+        return run._replace(error=with_traceback(error), causes=causes, suspended="")
+
+    async def _fail(self, body: Body | None, run: RunRow) -> None:
+        journal, failure = self.journal, run.error
+        assert failure is not None
+        undos = {} if body is None else body.undos
+        if steps_to_undo(journal, undos) or open_children(self._world.group.machine, self.id):
+            if journal.run.error is None:
+                await journal.keep(RUNS, self.id, run.encode())
+            await self._work.children.cancel_all()
+        failure = await undo_steps(self.activation, journal, self._work, undos, failure)
+        cancelled = run.cancelled and failure[0] == Cancelled.__name__
+        await self._end("cancelled" if cancelled else "failed", error=failure, causes=run.causes)
+
+    async def _end(self, status: str, **fields: Any) -> None:
+        now_ms = self.journal.now_ms()
+        row = self.journal.run._replace(status=status, changed_ms=now_ms, suspended="", **fields)
+        await self.journal.keep(RUNS, self.id, row.encode())
+        self._note_end(row)
+
+    def _writes_of_large_answer(self, reference: bytes) -> list[list[Any]]:
+        now_ms, run = self.journal.now_ms(), self.journal.run
+        row = run._replace(status="done", changed_ms=now_ms, suspended="", answer=reference)
+        return [[RUNS, self.id, row.encode(), 0]]
+
+    def _note_end(self, row: RunRow) -> None:
+        self.ended_as = status = row.status
+        method = self.activation.cls.methods.get(row.method)
+        if method is not None:
+            method.timing.add(max(0, row.changed_ms - row.at_ms) / 1000, status == "done")
+        if status == "done" and (names := self._unreceived_names()):
+            self._world.on_problem(
+                f"run {self.id!r} is done, but has not received its messages {names[:5]}"
+            )
+
+    async def _continue(self) -> None:
+        await start_next_generation(self._world.group.machine, self.journal)
+        self.has_continued = True
+
+    async def _suspend(self, reason: str) -> None:
+        """Record the reason if it is new, or if somebody waits for it to be confirmed."""
+        journal, run = self.journal, self.journal.run
+        if run.status in OVER or (reason == run.suspended and not journal.was_woken()):
+            return
+        changed_ms = run.changed_ms if run.suspended else journal.now_ms()
+        marked = run._replace(suspended=reason, was_suspended=True, changed_ms=changed_ms)
+        if await journal.replace_run(marked) and reason != run.suspended:
+            self._world.on_problem(suspension_text(self.id, marked))
+
+    # --- from outside -----------------------------------------------------------------------------
+
+    def on_notification(self, messages: Iterable[str] | None = ()) -> None:
+        """The run was cancelled, or sent messages: their keys, or None if those are unknown."""
+        body, executor = self._body, self._executor
+        if body is None or executor is None:
+            return
+        executor.on_messages(messages)  # also after the body's end, for `_takes_late_message`
+        if body.sequencer.outcome.done():
+            return
+        if self._deadline is None and self.journal.run.cancelled:
+            self._deadline = self._world.loop.call_later(CLEAN_UP_S, self._cut_off, body)
+            body.sequencer.cancel()
+
+    def _cut_off(self, body: Body) -> None:
+        steps = labels(body.sequencer.unfinished())
+        self._unfinished = f"; its clean-up did not end within {CLEAN_UP_S:g} s"
+        self._unfinished += f" (unfinished: {steps})" if steps else ""
+        body.sequencer.end(Outcome())
+
+    def active(self) -> Active | None:
+        """Return the work in progress, or None before the body has started."""
+        if (undo := self._work.undoing) is not None:
+            return Active({undo.name: undo.attempt_ms}, {}, self.journal.now_ms())
+        return None if self._executor is None else self._executor.active()
+
+    def waits_until_ms(self) -> int | None:
+        """Return when the run continues, if it only waits and all its waits are recorded."""
+        if self._body is None or self._executor is None:
+            return None
+        until_ms = self._executor.waits_until_ms()
+        is_idle = until_ms is not None and self._body.sequencer.is_idle(Blocked.INSIDE)
+        return until_ms if is_idle else None
+
+    def rests_until(self, idle_s: float) -> int | None:
+        """Like `waits_until_ms`, but only if the run has been idle for long enough.
+
+        That is `idle_s`, and proportionally longer after the replay of a long journal. Otherwise a
+        run that wakes regularly would replay all its earlier results for each new one.
+        """
+        idle_s *= max(1.0, self._replayed_rows / CHEAP_REPLAY_ROWS)
+        if self._body is None or self._now() - self._body.sequencer.moved_at < idle_s:
+            return None
+        return self.waits_until_ms()
+
+    def _stop(self) -> None:
+        if self._executor is not None:
+            self._executor.stop()
+        if self._body is not None:
+            self._body.sequencer.end(Outcome())
+        if self._deadline is not None:
+            self._deadline.cancel()
+        if self._replay_timer is not None:
+            self._replay_timer.cancel()
+        if self._guard is not None:
+            self._guard.pause()
+        self._work.pieces.stop()
+        self._work.children.stop()
+        if self._events is not None:
+            self._events.stop()
+
+    def leave(self) -> None:
+        """Stop without writing anything. Another host, or a later execution, continues the run."""
+        self._left = True
+        self._task.cancel()
+        self._stop()
+
+    async def wait_ended(self) -> None:
+        """Wait until its tasks have ended, but not for code that ignores its cancellation."""
+        tasks = [self._task, *(self._executor.tasks() if self._executor else ())]
+        if self._body is not None and self._body.sequencer.task is not None:
+            tasks.append(self._body.sequencer.task)
+        await asyncio.wait(tasks, timeout=STOP_WITHIN_S)

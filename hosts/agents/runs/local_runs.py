@@ -1,0 +1,412 @@
+"""The runs of this host's agents: started when due, and dropped from memory while they wait.
+
+The group lists each open run with the time at which it goes on. A run that leaves memory writes
+that time only if its row has not changed, so it cannot sleep through a message.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.core import codec
+from quorate.core.clock import Timer
+from quorate.core.errors import Cancelled, NotCommitted, QuorateError, Refused, UsageError
+from quorate.core.group.cluster_time import REPORT_DELAY_MS
+from quorate.core.machine import commands, results
+from quorate.core.machine.watches import changed_keys
+from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.core.tracing import capture
+from quorate.hosts.agents.reminders.delivery import Deliveries
+from quorate.hosts.agents.runs import keys
+from quorate.hosts.agents.runs.child_links import LINKS_VERSION
+from quorate.hosts.agents.runs.collecting import closing
+from quorate.hosts.agents.runs.execution import Running
+from quorate.hosts.agents.runs.journal import Journal
+from quorate.hosts.agents.runs.rows import (
+    MAIL,
+    OVER,
+    RUNS,
+    RunRow,
+    agent_and_id,
+    open_key,
+    opening,
+    read_run,
+    stamped,
+    waking,
+)
+from quorate.hosts.agents.runs.timeline import ACTIVE
+from quorate.hosts.model.envelope import encode_call, error_parts
+from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.validation import VALUE_BYTES_MAX, check_id
+
+if TYPE_CHECKING:
+    from quorate.core.group.agent_commands import Bindings
+    from quorate.core.machine.records import AgentRecord
+    from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.directory.directory import Change
+    from quorate.hosts.agents.reminders.due_queue import Delivery, Key
+    from quorate.hosts.agents.reminders.host import ThisHost
+    from quorate.hosts.model.classes import Method
+    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.hooks import AgentHooks
+
+IN_MEMORY_S: Final = 30.0
+"""A run that only waits is unloaded after this long."""
+UNLOADS_AT_ONCE: Final = 50
+"""How many runs are considered for unloading before other work of the host gets its turn."""
+CALL_S: Final = 5.0
+LATER_MS: Final = 3_600_000
+AGAIN_S: Final = 1.0
+SUSPENDED_MAX_S: Final = 60.0
+"""The longest backoff between two attempts to replay a suspended run."""
+
+
+class RunsHere(Deliveries):
+    """Starts and tracks the runs of one host's agents."""
+
+    what = "run"
+
+    def __init__(
+        self,
+        world: AgentWorld,
+        this_host: ThisHost,
+        bindings: Bindings,
+        method_of: Callable[[str, str], Method | None],
+    ) -> None:
+        super().__init__(world, this_host)
+        self._method_of = method_of
+        self._bindings = bindings
+        self._live: dict[str, Running] = {}
+        self._of: dict[Activation, dict[str, Running]] = {}
+        self._patches: dict[tuple[type, str], set[str]] = {}
+        """The names that each durable method has passed to `patched` on this host."""
+        self._resting: Timer | None = None
+        self._ties = count()
+        self._backoffs: dict[str, tuple[float, Timer]] = {}
+        """Runs that could not continue -> (the last backoff, the timer of the next attempt)."""
+        self.ended: dict[str, int] = dict.fromkeys(OVER, 0)
+        """How many runs have ended on this host, by status."""
+        self._group.requests.handle(ACTIVE, self._on_asked)
+
+    def _on_asked(self, peer: str, args: list[Any], reply: Callable[[object], None]) -> None:
+        running = self._live.get(str(args[0])) if args else None
+        active = None if running is None else running.active()
+        reply(None if active is None else list(active))
+
+    # --- starting ---------------------------------------------------------------------------------
+
+    async def begin(
+        self,
+        name: str,
+        method: str,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        id_: str = "",
+        delay_s: float = 0.0,
+        timeout: float | None = None,
+        key: str = "",
+        key_limit_runs: int = 0,
+        parent: tuple[list[str], list[commands.Command], commands.Command] | None = None,
+    ) -> str:
+        """Start a run of an agent's method, wherever the agent is, and return the run's ID.
+
+        Repeating an ID refers to the same run. Raises `UsageError`, `Unavailable`, or `Refused` if
+        the ID belongs to a different run. For a child, `parent` is `RunRow.parent`, the comparisons
+        that guard its start, and the write of its link.
+        """
+        group = self._group
+        id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
+        body = encode_call(args, kwargs, method)
+        if is_large := len(body) > VALUE_BYTES_MAX:
+            began = group.clock.monotonic()
+            body = await group.large.upload(body, timeout)
+            timeout = timeout and max(0.0, began + timeout - group.clock.monotonic())
+        now_ms = self.now_ms()
+        is_old = group.machine.command_version < LINKS_VERSION
+        run = RunRow(name, method, body, now_ms, now_ms, carried=capture(), predates_links=is_old)
+        new = [commands.compare(id_, "exists", "=", False, ns=RUNS)]
+        at_ms, link = self.due_ms(delay_s), list[commands.Command]()
+        if parent is not None:
+            run, new, link = run._replace(parent=parent[0]), new + parent[1], [parent[2]]
+        joining: list[commands.Command] = []
+        if key:
+            run = run._replace(
+                key=key, key_limit_runs=key_limit_runs or self._declared_limit(name, method)
+            )
+            new.append(keys.same_place(id_, None))
+        if key and not delay_s:
+            at_ms, joining = keys.QUEUED_MS, keys.joining(group.machine, id_, run, next(self._ties))
+        writes = [*opening(id_, run, at_ms), *joining, *link]
+        command = commands.txn(new, writes, [commands.get(id_, ns=RUNS)])
+        if is_large:
+            command = commands.with_uploads([body], command)
+        size_bytes = len(body) + 2 * len(writes) * len(id_ + name + key)
+        _, _, answer = await group.propose(command, size_bytes, timeout)
+        _, is_new, found = results.raise_for(answer, f"start run {id_!r}")
+        if not is_new and found[0] is None and parent is None:
+            raise NotCommitted(f"an expired run with the ID {id_!r} is still being removed: retry")
+        if not is_new and found[0] is not None:
+            self.check_same(id_, read_run(found[0][0]), name, method)
+        return id_
+
+    def due_ms(self, delay_s: float) -> int:
+        """Return the time at which a run with this delay begins."""
+        # This host's time may lag that of the agent's host. 0 is due regardless of clocks.
+        return self.now_ms() + int(delay_s * 1000) + REPORT_DELAY_MS if delay_s else 0
+
+    def check_same(self, id_: str, present: RunRow, name: str, method: str) -> None:
+        """Raise `Refused` unless the run with this ID is one of this agent and method."""
+        known = self._method_of(name, method)
+        if present.agent != name or present.method not in (known.names if known else (method,)):
+            raise Refused(
+                f"the run ID {id_!r} already belongs to {present.agent!r}, {present.method}: "
+                "use another ID"
+            )
+
+    def _declared_limit(self, name: str, method: str) -> int:
+        known = self._method_of(name, method)
+        if known is None or not known.key_limit:
+            why = "this host does not know the class" if known is None else "none is declared"
+            raise UsageError(
+                f"key= needs a limit for {method!r} of agent {name!r}, and {why}: pass key_limit=, "
+                "or declare it with @quorate.durable(key_limit=...)"
+            )
+        return known.key_limit
+
+    # --- events -----------------------------------------------------------------------------------
+
+    def on_applied(self, changes: Iterable[Change], woken: Sequence[str]) -> None:
+        """Handle the binding changes and the woken runs of an applied log entry."""
+        placed_here = self._this_host.placed_here
+        if changes:
+            self._drop_strangers(changes)
+            came = [
+                name
+                for name, record, why in changes
+                if why != "updated" and record is not None and placed_here(record)
+            ]
+            if came and self._group.machine.kv_range(ns=OPEN_RUNS, limit=1):
+                self._load_again(came)
+        messages: dict[str, list[str]] = {}
+        if woken and self._live:  # the transaction that stores a message also wakes its run
+            for key in changed_keys(self._group.machine.entry_events, MAIL):
+                messages.setdefault(key.partition("*")[0], []).append(key)
+        for key in woken:
+            name, id_ = agent_and_id(key)
+            running = self._live.get(id_)
+            if running is not None:
+                running.on_notification(dict.fromkeys(messages.pop(id_, ())))
+                continue
+            self._look_up(name, id_)
+
+    def on_snapshot_installed(self) -> None:
+        super().on_snapshot_installed()
+        for running in self._live.values():
+            running.on_notification(None)
+
+    def _drop(self, running: Running) -> bool:
+        """Remove a run from memory, and return whether it was there."""
+        if self._live.get(running.id) is not running:
+            return False
+        if running.ended_as:
+            self.ended[running.ended_as] += 1
+        del self._live[running.id], self._of[running.activation][running.id]
+        if not self._of[running.activation]:
+            del self._of[running.activation]
+        return True
+
+    def on_gone(self, activation: Activation) -> None:
+        """Stop the runs of an agent that left this host or was unloaded."""
+        mine = list(self._of.get(activation, {}).values())
+        for running in mine:
+            self._drop(running)
+            running.leave()
+        if mine and not self._stopped:
+            self.schedule.drop(activation.name)
+            self._load_again([activation.name])
+
+    def has(self, activation: Activation) -> bool:
+        """Return whether the agent has runs in memory, which prevent its passivation."""
+        return activation in self._of
+
+    # --- stored runs ------------------------------------------------------------------------------
+
+    def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
+        rows = self._group.machine.kv_rows(f"{record.name}*", OPEN_RUNS)
+        return {agent_and_id(row.key)[1]: codec.loads(row.value) for row in rows}
+
+    def _due(self, name: str, key: Key) -> int | None:
+        record = self._group.machine.kv_get(open_key(name, str(key)), OPEN_RUNS)
+        return None if record is None else codec.loads(record.value)
+
+    # --- running ----------------------------------------------------------------------------------
+
+    async def _run(self, delivery: Delivery, agent: AgentHooks) -> None:
+        """Start executing the run. The execution continues outside this turn."""
+        id_, turn = str(delivery.key), current_turn.get()
+        if turn is None:
+            raise UsageError("a run must begin in a turn")
+        activation: Any = turn.activation
+        journal = Journal(self._bindings, activation, id_)
+        run = journal.run
+        if run.status in OVER:
+            await self._close(delivery.name, id_)
+        elif run.key and id_ not in self._live and self._needs_slot(journal, run):
+            await self._hold_back(id_, run)
+        elif id_ not in self._live:
+            patches = self._patches.setdefault((activation.cls.cls, run.method), set())
+            self._live[id_] = Running(
+                activation, journal, self._on_over, patches, suspect=delivery.suspect
+            )
+            self._of.setdefault(activation, {})[id_] = self._live[id_]
+            self._plan_rest()
+
+    def _needs_slot(self, journal: Journal, run: RunRow) -> bool:
+        """Whether a run with a key must not execute yet. Undoing its steps needs no slot."""
+        only_undoes = run.error is not None or (run.cancelled and bool(journal.steps))
+        return not only_undoes and not keys.has_slot(self._group.machine, journal.id)
+
+    async def _hold_back(self, id_: str, run: RunRow) -> None:
+        """Queue a run that is due but has no slot, or end it if it was cancelled.
+
+        If the run changes meanwhile, nothing is written, and it is delivered again.
+        """
+        machine, place = self._group.machine, keys.place_of(self._group.machine, id_)
+        record = machine.kv_get(id_, RUNS)
+        assert record is not None
+        if run.cancelled:
+            why = error_parts(Cancelled(f"run {id_!r} was cancelled"))
+            ended = run._replace(status="cancelled", error=why, changed_ms=self.now_ms())
+            writes = [commands.put(id_, stamped(ended.encode()), ns=RUNS), waking(id_, run)]
+        else:
+            writes = [] if place else keys.joining(machine, id_, run, next(self._ties))
+            writes.append(waking(id_, run, keys.QUEUED_MS))
+        same = commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)
+        command = commands.txn([same, keys.same_place(id_, place)], writes)
+        await self._group.propose(command, 2000 + len(record.value), CALL_S)
+
+    def _guard_of(self, delivery: Delivery, activation: Activation) -> None:
+        """The turn runs no user code; the body and the steps have their own guards."""
+
+    def _put_off(self, delivery: Delivery) -> None:
+        if str(delivery.key) in self._live:  # until it ends or is unloaded
+            self.schedule.again(delivery, self.now_ms() + LATER_MS)
+        else:
+            super()._put_off(delivery)
+
+    def _on_over(self, running: Running) -> None:
+        """Handle a run that has ended, or that could not continue here."""
+        self._drop(running)
+        name = running.activation.name
+        self.schedule.remove(name, running.id)
+        if self._stopped:
+            return
+        run, id_ = running.journal.run, running.id
+        pause_s, timer = self._backoffs.pop(id_, (0.0, None))
+        if timer is not None:
+            timer.cancel()
+        if running.has_continued or running.journal.is_deleted:
+            self._look_up(name, id_)
+        elif run.status in OVER:
+            self._counts["done"] += 1
+            self._spawn(self._close(name, id_), f"close run {id_}")
+        else:
+            waits = run.suspended and not run.cancelled and not running.journal.was_woken()
+            pause_s = min(SUSPENDED_MAX_S, max(AGAIN_S, 2 * pause_s)) if waits else AGAIN_S
+            timer = self._group.scheduler.call_later(pause_s, lambda: self._try_again(name, id_))
+            self._backoffs[id_] = pause_s, timer
+
+    def _try_again(self, name: str, id_: str) -> None:
+        if not self._stopped and id_ not in self._live:
+            self._look_up(name, id_)
+        if name not in self.schedule or id_ in self._live:
+            self._backoffs.pop(id_, None)
+
+    def _look_up(self, name: str, id_: str) -> None:
+        """Schedule an unloaded run for the time that the Raft group stores."""
+        self.schedule.remove(name, id_)
+        record, due_ms = self._group.machine.agent(name), self._due(name, id_)
+        if record is not None and due_ms is not None and self._this_host.placed_here(record):
+            self.schedule.add(name, id_, due_ms)
+            self._look_soon()
+
+    async def _close(self, name: str, id_: str) -> None:
+        """Remove an ended run from the open runs. If that fails, the leader does it later."""
+        key = open_key(name, id_)
+        record = self._group.machine.kv_get(key, OPEN_RUNS)
+        run = self._group.machine.kv_get(id_, RUNS)
+        row = None if run is None else read_run(run.value)
+        if record is not None and (row is None or row.status in OVER):
+            with suppress(QuorateError):
+                await self._group.propose(closing(self._group.machine, record, row), 2000, CALL_S)
+
+    # --- unloading --------------------------------------------------------------------------------
+
+    def _plan_rest(self) -> None:
+        if self._resting is None and self._live and not self._stopped:
+            self._resting = self._group.scheduler.call_later(IN_MEMORY_S / 2, self._look_for_rest)
+
+    def _look_for_rest(self) -> None:
+        self._spawn(self._unload_idle(list(self._live.values())), "unload idle runs")
+
+    async def _unload_idle(self, runs: list[Running]) -> None:
+        try:
+            for at in range(0, len(runs), UNLOADS_AT_ONCE):
+                for running in runs[at : at + UNLOADS_AT_ONCE]:
+                    until_ms = running.rests_until(IN_MEMORY_S)
+                    if until_ms is not None and until_ms > self.now_ms() + IN_MEMORY_S * 1000:
+                        self._spawn(self._rest(running, until_ms), f"unload run {running.id}")
+                await asyncio.sleep(0)
+        finally:
+            self._resting = None
+            self._plan_rest()
+
+    async def _rest(self, running: Running, until_ms: int) -> None:
+        """Store when the run continues and unload it, unless it was woken meanwhile."""
+        key = open_key(running.activation.name, running.id)
+        record = self._group.machine.kv_get(key, OPEN_RUNS)
+        if record is None or running.rests_until(IN_MEMORY_S) != until_ms:
+            return
+        command = commands.txn(
+            [commands.compare(key, "mod", "=", record.mod_revision, ns=OPEN_RUNS)],
+            [commands.put(key, codec.dumps(until_ms), ns=OPEN_RUNS)],
+        )
+        with suppress(QuorateError):
+            _, _, answer = await self._group.propose(command, len(key), CALL_S)
+            if answer[1] and running.waits_until_ms() == until_ms and self._drop(running):
+                running.leave()
+                self._look_up(running.activation.name, running.id)  # it may have been woken
+                return
+        # It stays in memory, but the row may say that it sleeps: the next host would believe that.
+        with self._group.lasting.retries("the unloading of a waiting run") as failed:
+            while self._live.get(running.id) is running:
+                try:
+                    command = waking(running.id, running.journal.run)
+                    await self._group.propose(command, len(key), CALL_S)
+                    return
+                except QuorateError as error:
+                    failed(error)
+                    await asyncio.sleep(AGAIN_S)
+
+    # --- shutdown ---------------------------------------------------------------------------------
+
+    def stop(self) -> None:
+        """Stop all executions on this host. Safe to call twice."""
+        super().stop()
+        if self._resting is not None:
+            self._resting.cancel()
+        for _, timer in self._backoffs.values():
+            timer.cancel()
+        for running in self._live.values():
+            running.leave()
+
+    async def wait_stopped(self) -> None:
+        await asyncio.gather(*(running.wait_ended() for running in self._live.values()))
+        await super().wait_stopped()
+
+    def statistics(self) -> dict[str, Any]:
+        return {**super().statistics(), "in_memory": len(self._live)}

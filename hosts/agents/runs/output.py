@@ -1,0 +1,228 @@
+"""Stores the items that a run's steps emit (`quorate.emit`) in the Raft group.
+
+Invariants: readers see only committed items, so a cursor is valid on every host, even after the
+writer dies. A retried step does not repeat items: as long as it emits the same items, they stay.
+Once it emits a different one, all its earlier items are retracted first. A step's items are
+committed before its result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Iterator
+from contextvars import Context
+from typing import TYPE_CHECKING, Final
+
+from quorate.core import codec
+from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.shielding import shield
+from quorate.hosts.agents.runs.rows import (
+    OWN,
+    PIECES,
+    Piece,
+    events_key,
+    pieces_key,
+    read_events,
+    read_pieces,
+)
+from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
+
+if TYPE_CHECKING:
+    from quorate.core.machine.machine import Machine
+    from quorate.hosts.agents.runs.journal import Journal
+
+GATHER_S: Final = 0.04
+"""After a write, items are batched for this long."""
+ROW_BYTES: Final = 32 * 1024
+"""With this many bytes pending, a step waits until they are committed."""
+PIECE_OVERHEAD_BYTES: Final = 8
+RUN_BYTES_MAX: Final = 16 * 1024 * 1024
+
+
+def _size_bytes(piece: Piece) -> int:
+    return PIECE_OVERHEAD_BYTES + (0 if isinstance(piece, int) else len(piece))
+
+
+def speaker_prefix(generation: int) -> str:
+    """Return what precedes the names of this generation's steps, which repeat in each."""
+    return f"{OWN}{generation}/" if generation else ""
+
+
+class Pieces:
+    """The emitted items of one run on this host."""
+
+    def __init__(self, machine: Machine, journal: Journal) -> None:
+        self._journal = journal
+        self.prefix = speaker_prefix(journal.run.generation)
+        self._standing: list[tuple[str, bytes]] = []
+        """(step, item) for every item that has not been retracted."""
+        self._speakers: set[str] = set()
+        self._is_stopped = False
+        self._kept = self._size_bytes = self._waiting_bytes = 0
+        self._waiting: deque[tuple[str, Piece]] = deque()
+        self._writer: asyncio.Task[None] | None = None
+        self._write: asyncio.Task[None] | None = None
+        for last, step, pieces in self._stored(machine):
+            self._kept = last
+            for piece in pieces:
+                self._note(step, piece)
+
+    def _stored(self, machine: Machine) -> Iterator[tuple[int, str, list[Piece]]]:
+        return map(read_pieces, machine.kv_rows(f"{self._journal.id}*", PIECES))
+
+    def _row(self, last: int, step: str, pieces: list[Piece]) -> tuple[str, bytes]:
+        return pieces_key(self._journal.id, last), codec.dumps([step, pieces])
+
+    def of(self, step: str) -> list[bytes]:
+        """Return the step's items that have not been retracted."""
+        if step not in self._speakers:
+            return []
+        return [piece for name, piece in self._standing if name == step]
+
+    def _note(self, step: str, piece: Piece) -> None:
+        self._size_bytes += _size_bytes(piece)
+        self._speakers.add(step)
+        if isinstance(piece, int):
+            del self._standing[-piece:]
+        else:
+            self._standing.append((step, piece))
+
+    def _queue(self, step: str, piece: Piece) -> None:
+        self._note(step, piece)
+        self._waiting.append((step, piece))
+        self._waiting_bytes += _size_bytes(piece)
+        if self._writer is None or self._writer.done():
+            self._writer = asyncio.ensure_future(self._write_on())
+            self._writer.add_done_callback(_heard)
+
+    async def add(self, step: str, piece: bytes) -> None:
+        """Queue an item. Raises `LimitExceeded`, `Fenced`."""
+        if self._size_bytes + _size_bytes(piece) > RUN_BYTES_MAX:
+            raise LimitExceeded(
+                f"run {self._journal.id!r} has reached the limit of {RUN_BYTES_MAX} emitted "
+                "bytes: keep large output in a store, or use a streaming method"
+            )
+        self._queue(step, piece)
+        if self._waiting_bytes >= ROW_BYTES:
+            await self.wait_kept()
+
+    def replace(self, step: str, pieces: list[bytes]) -> None:
+        """Replace a step's items. Later items of other steps are retracted too, and emitted
+        again.
+        """
+        first = next(at for at, (name, _) in enumerate(self._standing) if name == step)
+        behind = self._standing[first:]
+        self._queue(step, len(behind))
+        for name, piece in behind:
+            if name != step:
+                self._queue(name, piece)
+        for piece in pieces:
+            self._queue(step, piece)
+
+    async def wait_kept(self) -> None:
+        """Wait until all items emitted so far are committed. Raises `Fenced`."""
+        wanted = self._kept + len(self._waiting)
+        while self._kept < wanted:
+            if self._write is None or self._write.done():
+                self._write = asyncio.ensure_future(self._write_row())
+                self._write.add_done_callback(_heard)
+            await shield(self._write)  # a row that was begun is never left in doubt
+
+    async def _write_on(self) -> None:
+        while self._waiting:
+            await self.wait_kept()
+            await asyncio.sleep(GATHER_S)
+
+    async def _write_row(self) -> None:
+        step, size_bytes = self._waiting[0][0], 0
+        row: list[Piece] = []
+        for name, piece in self._waiting:
+            if name != step or size_bytes >= ROW_BYTES:
+                break
+            row.append(piece)
+            size_bytes += _size_bytes(piece)
+        await self._journal.keep(PIECES, *self._row(self._kept + len(row), step, row))
+        self._kept += len(row)
+        self._waiting_bytes -= size_bytes
+        for _ in row:
+            self._waiting.popleft()
+
+    def stop(self) -> None:
+        """Stop writing items."""
+        self._is_stopped = True
+        for task in (self._writer, self._write):
+            if task is not None:
+                task.cancel()
+
+
+class EventChannel(Pieces):
+    """A second stream of a run, with a cursor of its own, which holds the events of a chat.
+
+    It has no size limit, because it only describes what the run has recorded. `context` is that of
+    the run outside its body.
+    """
+
+    def __init__(self, machine: Machine, journal: Journal, context: Context) -> None:
+        super().__init__(machine, journal)
+        self._context = context
+
+    def _stored(self, machine: Machine) -> Iterator[tuple[int, str, list[Piece]]]:
+        return map(read_events, machine.kv_rows(f"{self._journal.id}*!", PIECES))
+
+    def _row(self, last: int, step: str, pieces: list[Piece]) -> tuple[str, bytes]:
+        return events_key(self._journal.id, last), codec.dumps([step, [], pieces])
+
+    async def add(self, step: str, piece: bytes) -> None:
+        self._queue(step, piece)
+        if self._waiting_bytes >= ROW_BYTES:
+            await self.wait_kept()
+
+    def add_once(self, name: str, piece: bytes) -> None:
+        """From the body: queue an item, unless an execution has added one under this name."""
+        if name not in self._speakers and not self._is_stopped:
+            self._context.copy().run(self._queue, name, piece)
+
+
+def _heard(task: asyncio.Task[None]) -> None:
+    """Mark an error as retrieved. The step gets the same error when it waits for its items."""
+    if not task.cancelled():
+        task.exception()
+
+
+class Voice:
+    """The items that one attempt of one step emits."""
+
+    __slots__ = ("_before", "_pieces", "_same", "_step", "over", "spoke")
+
+    def __init__(self, pieces: Pieces, step: str) -> None:
+        self._pieces = pieces
+        self._step = pieces.prefix + step
+        self._before = pieces.of(self._step)
+        self._same = 0
+        """The number of items from earlier attempts that this attempt has repeated."""
+        self.spoke = bool(self._before)
+        self.over = False
+
+    async def emit(self, value: object) -> None:
+        """See `quorate.emit`."""
+        if self.over:
+            raise UsageError(f"step {self._step!r} has ended, and can emit nothing more")
+        piece = encoded(value, f"an item emitted by step {self._step!r}", VALUE_BYTES_MAX)
+        self.spoke = True
+        if self._same < len(self._before) and self._before[self._same] == piece:
+            self._same += 1
+            return
+        self._part_ways()
+        await self._pieces.add(self._step, piece)
+
+    def _part_ways(self) -> None:
+        if self._same < len(self._before):
+            del self._before[self._same :]
+            self._pieces.replace(self._step, self._before)
+
+    async def finish(self) -> None:
+        """After a successful attempt, retract the step's other items and commit the rest."""
+        if self.spoke:
+            self._part_ways()
+            await self._pieces.wait_kept()

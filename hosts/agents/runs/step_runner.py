@@ -1,0 +1,418 @@
+"""Executes a step until it succeeds or its last attempt fails, and records the result.
+
+A method of the agent itself runs as a turn, and its writes and its result are one commit. Any other
+function runs beside the mailbox. A step can be interrupted until its function has returned; from
+then on its result is recorded, so that it can be undone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from contextvars import Token
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from quorate.core import tracing
+from quorate.core.errors import Cancelled, Fenced, QuorateError, Timeout, Unavailable
+from quorate.core.machine.commands import LARGE_VERSION
+from quorate.core.retry_policy import after_failure
+from quorate.core.typed import Reader
+from quorate.core.typed.results import check_result
+from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
+from quorate.hosts.agents.runs.children import Children
+from quorate.hosts.agents.runs.output import Pieces, Voice
+from quorate.hosts.agents.runs.rows import NOT_RECORDED, STEPS, UNDO, StepRow, step_key
+from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
+from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
+from quorate.hosts.agents.state.reading import out_of_reach
+from quorate.hosts.model.call_user_code import Outcome, call_in_task, call_in_thread, call_on_loop
+from quorate.hosts.model.durable import request_id
+from quorate.hosts.model.envelope import error_parts, shortened_trace, writable
+from quorate.hosts.model.failures import as_agent_error, trace_of
+from quorate.hosts.model.log_context import working
+from quorate.hosts.model.loop_detection import needs_loop
+from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.activation.crashes import Guard
+    from quorate.hosts.agents.runs.journal import Journal
+
+T = TypeVar("T")
+AGAIN_S: Final = 0.1
+LOOK_S: Final = 5.0
+KEPT_ATTEMPTS_MAX: Final = 10
+"""How many failed attempts of a step its timeline shows."""
+ATTEMPT_ERROR_CHARS_MAX: Final = 200
+
+
+class Job:
+    """One step or undo that is being executed.
+
+    Args:
+        name: The name of its row.
+        call: What to call.
+        reader: Converts its result to the declared type.
+        make_row: Builds the numbered row from the encoded value and the error.
+        discard_row: Releases that number if the row was not committed.
+    """
+
+    scope: StepScope | None = None
+    """The calls of its present attempt, once it has made one."""
+    waits_until_ms: Callable[[], int | None] | None = None
+    """If it only waits for a child run: returns its deadline, or None once it has work again."""
+
+    def __init__(
+        self,
+        name: str,
+        call: StepCall,
+        reader: Reader | None,
+        make_row: Callable[[bytes, list[Any] | None], StepRow],
+        discard_row: Callable[[], object] = lambda: None,
+    ) -> None:
+        self.name, self.call, self.reader = name, call, reader
+        self._make_row, self.discard_row = make_row, discard_row
+        self.wanted = True
+        self.abandoned = False
+        """The run has ended without it, so not even a result is recorded."""
+        self.stop: Callable[[], object] | None = None
+        """Interrupts it, as long as that is possible."""
+        self.in_thread = False
+        self.has_returned = False
+        """Its function has had its effect, even if the result turns out not to be recordable."""
+        self.guard: Guard | None = None
+        self.began_ms = self.attempt_ms = 0
+        """When its first attempt began, and its present one; 0 if there is none."""
+        self.failures = 0
+        self.failed: list[list[Any]] | None = None
+        """See `StepRow.failed`."""
+
+    def make_row(self, value: bytes, error: list[Any] | None) -> StepRow:
+        """Build the numbered row of its result."""
+        row = self._make_row(value, error).timed(self.began_ms, self.failures + 1, self.failed)
+        return row._replace(last_ms=self.attempt_ms) if self.failed else row
+
+    def interrupt(self, *, keep_result: bool = True) -> None:
+        """Make no further attempt, and stop the present one.
+
+        Args:
+            keep_result: Let a function with an `undo` finish in its thread, which nothing can stop.
+        """
+        self.wanted = False
+        if self.stop is not None and not (keep_result and self.in_thread):
+            stop, self.stop = self.stop, None
+            stop()
+
+
+class StepWork:
+    """Executes the steps of one run on this host."""
+
+    def __init__(self, activation: Activation, journal: Journal) -> None:
+        self._activation = activation
+        self._journal = journal
+        self._world = activation.host.world
+        self._now = self._world.group.clock.monotonic
+        self.pieces = Pieces(self._world.group.machine, journal)
+        self.children = Children(activation, journal)
+        self._watched = activation.host.crashes.watched
+        self.suspect = False
+        """Whether a step that starts now may have been running when the last host crashed."""
+        self.has_started = False
+        """Whether a step was started while the agent had suspect work."""
+        self.undoing: Job | None = None
+        """The undo that is being executed."""
+
+    def is_plain(self, job: Job) -> bool:
+        """Return whether the job can begin with `attempt`, because nothing has to precede that."""
+        journal = self._journal
+        is_guarded = self.suspect or self._activation in self._watched
+        is_known = job.name in journal.steps or job.name in journal.failures
+        return not (is_guarded or is_known or self._is_own(job))
+
+    def resume(self, job: Job, first: Outcome) -> Awaitable[StepRow | None]:
+        """Like `do`, for a job whose first `attempt` had this outcome."""
+        return self._do(job, first)
+
+    async def keep(self, job: Job, row: StepRow) -> StepRow:
+        """Commit the row of a job, and return it. Raises `Fenced`."""
+        await self._journal.keep_step(job.name, row)
+        return row
+
+    def do(self, job: Job) -> Awaitable[StepRow | None]:
+        """Return the job's committed row, or None if it was interrupted.
+
+        Raises:
+            Fenced: The agent has left this host.
+        """
+        if (self.suspect or self._activation in self._watched) and not job.call.is_internal:
+            self.has_started = True
+            work = f"step {self._journal.request_id(job.name)}"
+            what = f"step {job.name!r} of run {self._journal.id!r}"
+            if job.name.startswith(UNDO):
+                what = f"the undo of step {job.name.removeprefix(UNDO)!r}"
+            crashes = self._activation.host.crashes
+            job.guard = crashes.guard(self._activation, work, what, suspect=self.suspect)
+        return self._do(job) if job.guard is None else self._do_guarded(job, job.guard)
+
+    async def _do_guarded(self, job: Job, guard: Guard) -> StepRow | None:
+        try:
+            row = await self._do(job)
+            if row is not None:
+                self.suspect = False
+                guard.finish()
+            return row
+        finally:
+            guard.pause()
+
+    async def _do(self, job: Job, first: Outcome | None = None) -> StepRow | None:
+        retry, task = job.call.retry, asyncio.current_task()
+        assert task is not None
+        job.failures, resume_at = self._earlier_failures(job)
+        if (earlier := self._journal.failed_rows.pop(job.name, None)) is not None:
+            job.began_ms, job.failed = earlier.began_ms, earlier.failed
+        while job.wanted or first is not None:
+            try:
+                if resume_at:
+                    wait_s, resume_at = resume_at - self._now(), 0.0
+                    await _stoppable(job, task.cancel, asyncio.sleep(wait_s))
+                if job.guard is not None:
+                    await _stoppable(job, task.cancel, job.guard.admit())
+                    await _stoppable(job, task.cancel, job.guard.start())
+                if self._is_own(job):
+                    return await self._in_turn(job)
+                outcome, first = first, None
+                value = _value_of(outcome) if outcome else await call_in_task(self.attempt, job)
+                failure = None
+            except (GeneratorExit, KeyboardInterrupt):
+                raise
+            except BaseException as error:
+                self._check_here()
+                if not job.wanted and not job.has_returned:
+                    break
+                if task.cancelling():  # reliable, because no user code runs in this task
+                    raise asyncio.CancelledError from error
+                if retry is not None and not job.has_returned:
+                    after = after_failure(
+                        error, job.failures, retry, self._world.group.rng.random()
+                    )
+                    if after.wait_s is not None:
+                        resume_at = self._now() + after.wait_s
+                        began_ms, job.attempt_ms = job.attempt_ms, 0
+                        if after.failures > job.failures:
+                            job.failures = after.failures
+                            await self._keep_failure(job, error, began_ms, after.wait_s)
+                        if job.guard is not None:
+                            job.guard.pause()
+                        continue
+                value = NOT_RECORDED if job.has_returned else b""
+                failure = _failure_of(job, error)
+            if job.abandoned:
+                break
+            return await self.keep(job, job.make_row(value, failure))
+        return None
+
+    async def _keep_failure(
+        self, job: Job, error: BaseException, began_ms: int, wait_s: float
+    ) -> None:
+        """Record an attempt that will be retried. Raises `Fenced`."""
+        kind, text, _, more = _failure_of(job, error)
+        why = f"{more.get('type') or kind}: {text}"[:ATTEMPT_ERROR_CHARS_MAX]
+        now_ms = self._journal.now_ms()
+        attempt = [job.failures, began_ms or now_ms, now_ms, why]
+        job.failed = [*(job.failed or ()), attempt][-KEPT_ATTEMPTS_MAX:]
+        trace = shortened_trace(more.get("traceback", ""), STEP_TRACEBACK_CHARS_MAX)
+        row = StepRow(0, 0, 0, "", traceback=trace, began_ms=job.began_ms, failed=job.failed)
+        await self._journal.keep_failures(job.name, job.failures, wait_s, row)
+
+    def _earlier_failures(self, job: Job) -> tuple[int, float]:
+        """Return the attempts that failed on other hosts, and when their backoff ends (or 0)."""
+        if job.call.retry is None or job.name not in self._journal.failures:
+            return 0, 0.0
+        count, due_ms = self._journal.failures[job.name]
+        left_s = min((due_ms - self._journal.now_ms()) / 1000, job.call.retry.delay_max)
+        return count, self._now() + left_s
+
+    def _is_own(self, job: Job) -> bool:
+        return getattr(job.call.fn, "__self__", None) is self._activation.agent
+
+    def attempt(self, job: Job) -> Awaitable[bytes]:
+        """Make one attempt in the current task, which an interruption cancels."""
+        task = asyncio.current_task()
+        if task is None or not job.wanted:  # interrupted before this task started
+            raise asyncio.CancelledError
+        return self._call(job, task.cancel)
+
+    async def _call(self, job: Job, stop: Callable[[], object] | None) -> bytes:
+        """Make one attempt and return its encoded result. A turn is interrupted by its message."""
+        name, (fn, args, _, timeout_s, undo, _, _) = job.name, job.call
+        if not self._activation.holds:
+            await _stoppable(job, stop, self._until_sure())
+        job.attempt_ms = self._journal.now_ms()
+        job.began_ms = job.began_ms or job.attempt_ms
+        id_, voice = self._journal.request_id(name), Voice(self.pieces, name)
+        tokens = (
+            *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
+            current_step.set((self.children, job, voice, current_turn.get())),
+        )
+        on_loop = stop is None or needs_loop(fn, args)
+        job.in_thread, job.stop = undo is not None and not on_loop, stop or job.stop
+        try:
+            work = (call_on_loop if on_loop else call_in_thread)(fn, *args)
+            if timeout_s is not None or tracing.in_use():
+                work = self._limited_and_traced(name, id_, timeout_s, work)
+            try:
+                value = await work
+                job.has_returned = stop is not None
+            finally:
+                job.stop = None
+            if job.scope is not None and stop is not None:
+                await self.children.wait_sent()  # nothing repeats them once the result is recorded
+            if voice.spoke:
+                await voice.finish()
+            what = f"step {name!r}"
+            check_result(job.reader, value, what)
+            data = encoded(value, what)
+            if len(data) > VALUE_BYTES_MAX:
+                self._journal.admit_large(name, len(data))
+            return data
+        finally:
+            voice.over, job.in_thread, job.scope = True, False, None
+            if stop is None:  # any other attempt has its context to itself
+                _reset(tokens)
+
+    async def _limited_and_traced(
+        self, name: str, id_: str, timeout_s: float | None, work: Coroutine[Any, Any, Any]
+    ) -> Any:
+        what, limit = f"step {name.partition('/')[0]}", asyncio.timeout(timeout_s)
+        try:
+            with working(self._activation, what, tracing.capture(), id_, "internal"):
+                async with limit:
+                    return await work
+        except (TimeoutError, asyncio.CancelledError) as error:
+            # After a failed task group, `asyncio.timeout` does not convert its own cancellation.
+            if not limit.expired():
+                raise
+            raise Timeout(f"step {name!r} took longer than {timeout_s:g} s") from error
+        finally:
+            work.close()
+
+    async def _in_turn(self, job: Job) -> StepRow | None:
+        """Execute a method of the agent itself, whose writes and result are one commit."""
+        activation, name, carried = self._activation, job.name, tracing.capture()
+        began = in_doubt = False
+
+        async def work(_: object) -> None:
+            nonlocal began, in_doubt
+            await activation.state.settled()
+            if self._journal.look(name) is not None:
+                return  # done by an earlier turn whose outcome was unknown
+            in_doubt = False
+            job.discard_row()
+            if not job.wanted:
+                return
+            began, job.stop = True, partial(activation.cancel, message, "the step was cancelled")
+            try:
+                with tracing.resumed(carried, ""):
+                    value = stored = await self._call(job, None)
+                if len(value) > VALUE_BYTES_MAX:
+                    stored = await self._upload(value)
+            finally:
+                job.stop = None
+            if not job.wanted:
+                raise Cancelled(f"step {name!r} was cancelled; rolled back")
+            buffer = activation.state.begin(current_turn.get())
+            row, in_doubt = job.make_row(value, None), True
+            if stored is not value:
+                row = row._replace(value=stored)
+                buffer.uploads += (stored,)
+            buffer.add_row(STEPS, step_key(self._journal.id, name), row.encode())
+            if name in self._journal.failures:
+                buffer.add_row(STEPS, self._journal.failures_key(name), None)
+
+        while job.wanted or in_doubt:
+            self._check_here()
+            began = False
+            ended: asyncio.Future[BaseException | None] = self._world.loop.create_future()
+            message = activation.post(work, label=f"step {name}", done=partial(_tell, ended))
+            if not in_doubt:
+                job.stop = partial(_tell, ended, None)  # its turn will do nothing
+            error, job.stop = await ended, None
+            if error is None and (row := self._journal.look(name)) is not None:
+                return row
+            passing = isinstance(error, Unavailable) and (
+                in_doubt or out_of_reach.get(error) == activation.name
+            )
+            if error is not None and began and not passing:
+                job.discard_row()
+                raise error
+            if job.wanted or in_doubt:
+                await asyncio.sleep(AGAIN_S)
+        return None
+
+    async def _upload(self, value: bytes) -> bytes:
+        """Upload the result of a turn. If the cluster is unavailable, the turn is repeated."""
+        group = self._world.group
+        try:
+            return await group.large.upload(value)
+        except Unavailable as error:
+            if group.versions.may_use(LARGE_VERSION):  # otherwise each repeat would fail too
+                out_of_reach[error] = self._activation.name
+            raise
+
+    async def _until_sure(self) -> None:
+        """Wait while another host may have the agent. Raises `Fenced`."""
+        activation = self._activation
+        while not activation.holds:
+            self._check_here()
+            if activation.collects:  # the lease is valid, so `wait_valid` would not wait
+                await asyncio.sleep(AGAIN_S)
+            await activation.host.wait_valid(self._now() + LOOK_S, lambda: activation.alive)
+
+    def _check_here(self) -> None:
+        if not self._activation.alive:
+            raise Fenced(f"run {self._journal.id!r}: its agent left this host")
+
+
+async def _stoppable(job: Job, stop: Callable[[], object] | None, work: Awaitable[T]) -> T:
+    if stop is None:
+        return await work
+    job.stop = stop
+    try:
+        return await work
+    finally:
+        job.stop = None
+
+
+def _value_of(outcome: Outcome) -> bytes:
+    if outcome[1] is not None:
+        raise outcome[1]
+    return outcome[0]
+
+
+def _reset(tokens: tuple[Token[Any], ...]) -> None:
+    try:
+        for token in tokens:
+            token.var.reset(token)
+    except ValueError:
+        pass  # the coroutine is being closed from another context
+
+
+def _failure_of(job: Job, error: BaseException) -> list[Any]:
+    if isinstance(error, asyncio.CancelledError):
+        return error_parts(Cancelled(f"step {job.name!r} cancelled itself"))
+    return with_traceback(as_agent_error(error))
+
+
+def with_traceback(error: QuorateError) -> list[Any]:
+    """Encode an error, with its traceback even if it is one of quorate's own."""
+    parts = error_parts(error)
+    if "traceback" not in parts[3] and error.__traceback__ is not None:
+        parts[3]["traceback"] = writable(shortened_trace(trace_of(error)))
+    return parts
+
+
+def _tell(ended: asyncio.Future[BaseException | None], error: BaseException | None) -> None:
+    if not ended.done():
+        ended.set_result(error)

@@ -1,0 +1,126 @@
+"""Applies the local updates of one turn to this host's replica atomically. It does no I/O.
+
+Invariants: everything that could reject an update is checked before the first one. After that no
+update can fail or wait, so they form one batch in the log and for every other owner. The turn's
+marker comes last.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from quorate.consistency import crdt as crdts
+from quorate.consistency.crdt import Crdt
+from quorate.consistency.replica.local_writes import Update
+from quorate.consistency.replica.states import CrdtState, RegisterState
+from quorate.consistency.store.keyspace import Keyspace
+from quorate.core.errors import WrongType
+from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.agents.state.drafts import BY_STATE
+from quorate.hosts.agents.state.markers import Joined, Put, Redo, TurnMark
+
+
+class Operate(NamedTuple):
+    """Operations on one CRDT that are applied at commit, with dots from this host's log."""
+
+    key: str
+    kind: str
+    ops: list[tuple[str, list[Any]]]
+
+
+class Delta(NamedTuple):
+    """A CRDT change that was computed in advance."""
+
+    key: str
+    delta: Crdt
+    stamp: int
+
+
+class LocalPart(NamedTuple):
+    """The local updates of one turn. Keys include the agent's prefix."""
+
+    mark: TurnMark
+    puts: list[Put]
+    operations: list[Operate]
+    deltas: list[Delta]
+    size_bytes: int
+
+    @property
+    def updates(self) -> int:
+        operations = sum(len(one.ops) for one in self.operations)
+        return 1 + len(self.puts) + operations + len(self.deltas)
+
+
+def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: bool) -> LocalPart:
+    """Extract a buffer's local updates. With `again`, CRDTs become deltas that can be replayed."""
+    puts = [Put(key, value) for key, value in buffer.puts.items()]
+    operations: list[Operate] = []
+    deltas: list[Delta] = []
+    for key, draft in buffer.drafts.items():
+        if again or draft.kind in BY_STATE:
+            state = core.plane.replica.read(core.name, key)
+            draft.draw(state if isinstance(state, CrdtState) else None)
+            if draft.delta is not None:
+                deltas.append(Delta(key, draft.delta, draft.stamp))
+        else:
+            operations.append(Operate(key, draft.kind, draft.ops))
+    return LocalPart(mark, puts, operations, deltas, buffer.local_bytes + 128)
+
+
+def check(core: Keyspace, part: LocalPart) -> None:
+    """Raise if any update would be rejected: `WrongType`, `StorageFull`, `Overloaded`,
+    `Stopped`.
+    """
+    replica, name = core.plane.replica, core.name
+    replica.admit(part.updates, part.size_bytes)
+    for key, _ in part.puts:
+        state = replica.read(name, key)
+        if state is not None and not isinstance(state, RegisterState):
+            raise WrongType(f"{core.what(key)} is a {state.kind} now, not a plain value")
+    kinds = [(one.key, one.kind) for one in part.operations]
+    kinds += [(one.key, one.delta.kind) for one in part.deltas]
+    for key, kind in kinds:
+        state = replica.read(name, key)
+        if state is not None and state.kind != kind:
+            raise WrongType(f"{core.what(key)} is a {state.kind} now, not a {kind}")
+
+
+def apply(core: Keyspace, part: LocalPart, turn_key: str, deps: dict[int, int] | None) -> Update:
+    """Apply all updates. Call `check` first, without yielding in between.
+
+    `deps` lists the updates of other hosts that a reader must have seen.
+    """
+    replica, name, floor = core.plane.replica, core.name, core.floor
+    for key, value in part.puts:
+        replica.put(name, key, value, deps=deps, floor=floor(key))
+    for key, kind, ops in part.operations:
+        least = floor(key)
+        for op, args in ops:
+            replica.operate(name, key, kind, op, args, deps=deps, floor=least)
+    for key, delta, stamp in part.deltas:
+        replica.join_delta(name, key, delta, stamp=stamp, deps=deps, floor=floor(key))
+    return replica.put(name, turn_key, part.mark.encode(), deps=deps)
+
+
+def as_redo(part: LocalPart, host: str, prefix: str) -> Redo:
+    """Convert local updates to a redo entry, whose keys omit the prefix."""
+    cut = len(prefix)
+    return Redo(
+        part.mark,
+        host,
+        [Put(key[cut:], value) for key, value in part.puts],
+        [Joined(key[cut:], delta.wire(), stamp) for key, delta, stamp in part.deltas],
+    )
+
+
+def from_redo(core: Keyspace, redo: Redo, prefix: str) -> LocalPart:
+    """Convert a redo entry back to local updates. Raises `UsageError` for malformed deltas.
+
+    A put is omitted if a later turn has written its key strongly, because it would hide that.
+    """
+    deltas = [Delta(prefix + key, crdts.decode(wire), stamp) for key, wire, stamp in redo.deltas]
+    puts = [Put(prefix + key, value) for key, value in redo.puts]
+    if redo.floors:
+        pairs = zip(puts, redo.floors, strict=True)
+        puts = [put for put, floor in pairs if core.floor(put.key) <= floor]
+    return LocalPart(redo.mark, puts, [], deltas, redo.size_bytes() + 128)

@@ -1,0 +1,80 @@
+"""A short pause in which no turn is half committed, so that a backup can copy both planes.
+
+While the pause holds, no strong commit starts. It is established once the commits in flight have
+written both their parts. It expires by itself, in case its requester dies. Turns with only local
+writes continue, because each is a single step.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from quorate.core.errors import Timeout
+
+if TYPE_CHECKING:
+    from quorate.core.clock import Timer
+    from quorate.hosts.model.context import AgentWorld
+
+HOLD_MAX_S: Final = 2.0
+
+
+class Pause:
+    """The gate for the strong commits of one host."""
+
+    __slots__ = ("_by", "_ended", "_inside", "_quiet", "_timer", "_world")
+
+    def __init__(self, world: AgentWorld) -> None:
+        self._world = world
+        self._inside = 0
+        """The number of strong commits in flight."""
+        self._by = 0
+        """The ID of the requester, or 0 if there is no pause."""
+        self._ended: asyncio.Future[None] | None = None
+        self._quiet: asyncio.Future[None] | None = None
+        self._timer: Timer | None = None
+
+    async def enter(self, until: float) -> None:
+        """Wait before a strong commit. Raises `Timeout` if the pause lasts beyond `until`."""
+        clock = self._world.group.clock
+        while (ended := self._ended) is not None:
+            await asyncio.wait([ended], timeout=max(0.0, until - clock.monotonic()))
+            if not ended.done():
+                raise Timeout("the turn timed out while a backup was starting, and was rolled back")
+        self._inside += 1
+
+    def leave(self) -> None:
+        """Mark the end of a strong commit, including its local part."""
+        self._inside -= 1
+        if not self._inside and self._quiet is not None and not self._quiet.done():
+            self._quiet.set_result(None)
+
+    async def hold(self, by: int, seconds: float) -> bool:
+        """Block new strong commits for at most `seconds`, and wait for those in flight.
+
+        Returns False if the pause expired first, or if another requester holds it.
+        """
+        if self._by:
+            return False
+        loop = self._world.loop
+        self._by, self._ended = by, loop.create_future()
+        self._timer = self._world.group.scheduler.call_later(
+            min(seconds, HOLD_MAX_S), lambda: self.release(by)
+        )
+        if self._inside:
+            self._quiet = loop.create_future()
+            await asyncio.wait([self._quiet, self._ended], return_when=asyncio.FIRST_COMPLETED)
+            self._quiet = None
+        return self._by == by
+
+    def release(self, by: int) -> bool:
+        """End the pause, and return whether it had lasted until now."""
+        if self._by != by:
+            return False
+        ended, self._by, self._ended = self._ended, 0, None
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        if ended is not None and not ended.done():
+            ended.set_result(None)
+        return True

@@ -1,0 +1,181 @@
+"""Deduplicates calls by request ID, so that a repeat gets the first result.
+
+Invariants: an ID, its result and the turn's writes are one strong commit, so every host and every
+later activation sees all of them or none. Turns do not overlap, so the first call has ended before
+a repeat starts. A turn that raised stores nothing, and a repeat runs it again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from collections.abc import Callable, Collection
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+
+from quorate.core import codec
+from quorate.core.errors import LimitExceeded, NoQuorum, Overloaded, UsageError
+from quorate.core.machine import commands
+from quorate.core.machine.timestamped_records import read_stamped
+from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.agents.state.progress import Progress
+from quorate.hosts.agents.state.unknown_commits import Settling
+
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+    from quorate.hosts.model.message import Message
+    from quorate.hosts.model.turn import Turn
+
+NAMESPACE: Final = "quorate.requests"
+KEPT_S: Final = 3600.0
+"""A request ID that the caller chose is remembered for this long after its result."""
+REQUESTS_MAX: Final = 100_000
+REQUESTS_BYTES_MAX: Final = 64 << 20
+"""The limits on one agent's stored results. Beyond them, new requests with an ID are rejected."""
+ANSWER_BYTES_MAX: Final = 1 << 20
+PAGE_ROWS: Final = 64
+PAUSE_S: Final = 0.01
+CALL_S: Final = 5.0
+
+
+class Answer(NamedTuple):
+    """The result of the first request with this ID."""
+
+    value: Any
+
+
+class Once(Protocol):
+    """Deduplicates one request during its turn."""
+
+    async def first_answer(self, until: float, /) -> Answer | None:
+        """Return the stored result, or None if the request is new."""
+        ...
+
+    def keep(self, value: object, turn: Turn, /) -> None:
+        """Add the result to the turn's commit."""
+        ...
+
+
+class Requests:
+    """The stored results of one activation."""
+
+    __slots__ = ("_begin", "_kept", "_kept_bytes", "_progress", "_settling")
+
+    def __init__(
+        self, progress: Progress, settling: Settling, begin: Callable[[], TurnBuffer]
+    ) -> None:
+        """`begin()` creates the buffer for a turn's first write."""
+        self._begin = begin
+        self._progress = progress
+        self._settling = settling
+        self._kept: list[tuple[int, int]] = []
+        """A heap of (expiry time, size) for the results that this activation stored."""
+        self._kept_bytes = 0
+
+    async def find(
+        self, id_: str, method: str, names: Collection[str], until: float
+    ) -> Answer | None:
+        """See `Once.first_answer`. `names`: all names of the method, if it was renamed. Raises
+        `NoQuorum`, `Overloaded`, `UsageError`."""
+        progress = self._progress
+        agent = progress.keys.agent
+        if progress.holder.degraded:
+            raise NoQuorum(
+                f"agent {agent!r}, {method}: without a majority it is not known whether request "
+                f"{id_!r:.60} was answered before; the call was not started"
+            )
+        if progress.in_doubt:
+            await self._settling.settle(until)
+        group = progress.plane.group
+        record = group.machine.kv_get(self._key(id_), NAMESPACE)
+        row = None if record is None else _row(record.value)
+        if row is not None:
+            _, first, answer = row
+            if first != method and first not in names:
+                raise UsageError(
+                    f"agent {agent!r}: request ID {id_!r:.60} was already used for {first!r}, not "
+                    f"{method!r}: give each request its own ID"
+                )
+            return Answer(codec.decode_value(answer))
+        kept, now_ms = self._kept, group.time.now_ms()
+        while kept and kept[0][0] < now_ms:
+            self._kept_bytes -= heapq.heappop(kept)[1]
+        if len(kept) >= REQUESTS_MAX or self._kept_bytes >= REQUESTS_BYTES_MAX:
+            raise Overloaded(
+                f"agent {agent!r}, {method}: the agent already stores the results of {len(kept)} "
+                f"requests ({self._kept_bytes} bytes), which is its limit; the call was not "
+                "started"
+            )
+        return None
+
+    def keep(self, id_: str, method: str, value: object, kept_s: float, turn: Turn) -> None:
+        """See `Once.keep`. Raises `UsageError` for an answer that cannot be kept."""
+        what = f"agent {self._progress.keys.agent!r}, {method}"
+        answer = encoded(value, what)
+        end_ms = self._progress.plane.group.time.now_ms() + int(kept_s * 1000)
+        if turn.buffer is None:
+            turn.buffer = self._begin()
+        buffer: Any = turn.buffer
+        buffer.add_row(NAMESPACE, self._key(id_), codec.dumps([end_ms, method, answer]))
+        heapq.heappush(self._kept, (end_ms, len(answer)))
+        self._kept_bytes += len(answer)
+
+    def _key(self, id_: str) -> str:
+        return blake2b(f"{self._progress.keys.scope}\0{id_}".encode(), digest_size=20).hexdigest()
+
+
+class Request:
+    """See `Once`."""
+
+    __slots__ = ("_id", "_kept_s", "_method", "_names", "_requests")
+
+    def __init__(self, requests: Requests, message: Message, names: Collection[str]) -> None:
+        options = message.options or {}
+        self._requests = requests
+        self._id = str(options["request_id"])
+        self._kept_s = min(KEPT_S, float(options.get("kept_s", KEPT_S)))
+        self._method = message.method
+        self._names = names
+
+    async def first_answer(self, until: float) -> Answer | None:
+        return await self._requests.find(self._id, self._method, self._names, until)
+
+    def keep(self, value: object, turn: Turn) -> None:
+        self._requests.keep(self._id, self._method, value, self._kept_s, turn)
+
+
+def encoded(value: object, what: str) -> bytes:
+    """Encode a result for storage. Raises `UsageError`."""
+    try:
+        answer = codec.encode_value(value)
+    except UsageError as error:
+        raise UsageError(f"{what}: the result cannot be encoded: {error}") from error
+    if len(answer) > ANSWER_BYTES_MAX:
+        raise LimitExceeded(
+            f"{what}: the result has {len(answer)} bytes, but a call with a request ID can store "
+            f"at most {ANSWER_BYTES_MAX}; the turn was rolled back"
+        )
+    return answer
+
+
+def _row(data: bytes) -> tuple[int, str, bytes] | None:
+    """Decode a row into (expiry time, method, result)."""
+    row = read_stamped(data)[1]
+    if row is None:
+        return None
+    end_ms, method, answer = codec.loads(row)
+    return end_ms, method, answer
+
+
+async def forget_old(group: Group, now_ms: int) -> int:
+    """Delete the answers that have expired at the cluster time `now_ms`, and return how many."""
+    start, forgotten = "", 0
+    while page := group.machine.kv_range(start=start, ns=NAMESPACE, limit=PAGE_ROWS):
+        old = [one.key for one in page if (row := _row(one.value)) is None or row[0] < now_ms]
+        if old:
+            deletes = [commands.delete(key, NAMESPACE) for key in old]
+            await group.propose(commands.txn([], deletes), 64 * len(old), CALL_S)
+            forgotten += len(old)
+        start = page[-1].key + "\0"
+        await asyncio.sleep(PAUSE_S)
+    return forgotten

@@ -1,0 +1,395 @@
+"""`self.state.events(name)`: an agent's event logs, which its turns write.
+
+A strand is a gapless sequence of events from one writer. Only a turn's commit consumes an event's
+number, so no gap can arise. Strong events are strong records of the agent, in one strand. Other
+events go to a strand that only this activation writes. `consistency/events` reads and folds the
+logs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from quorate.consistency.events.copies import Copies
+from quorate.consistency.events.event import (
+    STRONG,
+    Event,
+    Keys,
+    VersionConflict,
+    check_log_name,
+    decoded,
+    from_row,
+    to_row,
+)
+from quorate.consistency.events.local_writer import Written
+from quorate.consistency.events.log import EventLog, LogParts
+from quorate.consistency.events.port import Kept
+from quorate.consistency.events.strong import Appended
+from quorate.consistency.store.first_update import wait_for_actor
+from quorate.core import codec
+from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.group.group import Group
+from quorate.hosts.agents.state.keys import STORE, base36
+from quorate.hosts.agents.state.options import Requested, asked
+from quorate.hosts.agents.state.progress import Progress
+from quorate.hosts.agents.state.reading import StateReads
+from quorate.hosts.agents.state.unknown_commits import Settling
+
+if TYPE_CHECKING:
+    from quorate.consistency.store.views import View
+    from quorate.hosts.agents.state.buffer import TurnBuffer
+
+LOGS_MAX: Final = 1000
+"""The maximum number of open logs in one activation."""
+LOG_NAME_BYTES_MAX: Final = 128
+
+
+class Turns:
+    """Gives a log access to the current turn's buffer.
+
+    `writing(key)` returns the buffer or raises `UsageError`. `mine()` returns it if it exists.
+    """
+
+    def __init__(
+        self, writing: Callable[[str], TurnBuffer], mine: Callable[[], TurnBuffer | None]
+    ) -> None:
+        self.writing = writing
+        self.mine = mine
+
+
+class AgentKeys(Keys):
+    """The keys of a log within the agent's state. `log` is the name that the agent uses."""
+
+    def __init__(self, log: str, prefix: str) -> None:
+        super().__init__(log)
+        self._full = full = Keys(prefix + log)
+        self.prefix, self.strands, self.head = full.prefix, full.strands, full.head
+
+    def event(self, strand: str, number: int) -> str:
+        return self._full.event(strand, number)
+
+    def event_id(self, event_id: str) -> str:
+        return self._full.event_id(event_id)
+
+    def copies(self, event_id: str) -> str:
+        return self._full.copies(event_id)
+
+    def strong_id(self, event_id: str) -> str:
+        return f"{self.prefix}j\0{event_id}"
+
+    def snapshot(self, fold: str, slot: int) -> str:
+        return self._full.snapshot(fold, slot)
+
+
+class _Group:
+    """A view of the Raft group that reads locally while the activation holds its binding."""
+
+    def __init__(self, progress: Progress) -> None:
+        self._group = progress.plane.group
+        self._holder = progress.holder
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._group, name)
+
+    async def read_point(self, level: str, timeout: float | None) -> Any:
+        here = self._holder.holds or self._holder.degraded
+        return await self._group.read_point("local" if here else level, timeout)
+
+
+class AgentPort:
+    """`LogPort` over the state of one agent."""
+
+    def __init__(
+        self, progress: Progress, settling: Settling, reads: StateReads, turns: Turns
+    ) -> None:
+        self._progress = progress
+        self._settling = settling
+        self._reads = reads
+        self._plane = progress.plane
+        self.turns = turns
+        self._group = cast(Group, _Group(progress))
+
+    @property
+    def host(self) -> str:
+        return self._plane.host_id
+
+    @property
+    def actor(self) -> int:
+        return self._plane.replica.actor
+
+    @property
+    def store(self) -> str:
+        return STORE
+
+    @property
+    def group(self) -> Group:
+        return self._group
+
+    async def wait_for_actor(self, timeout: float | None) -> None:
+        await wait_for_actor(self._plane, self._plane.until(timeout))
+
+    def stamp(self, floor: int) -> int:
+        return self._plane.replica.hlc.now(floor)
+
+    def is_whole(self) -> bool:
+        return self._progress.is_home
+
+    def is_plain(self) -> bool:
+        return False
+
+    async def cover(self, level: Any, session: Any, timeout: float | None) -> None:
+        progress = self._progress
+        if progress.in_doubt and not progress.holder.degraded:
+            await self._settling.settle(self._plane.until(timeout))
+
+    def peek(self, key: str) -> Any:
+        buffer = self.turns.mine()
+        if buffer is not None:
+            found, value = buffer.shown(key)
+            if found:
+                return decoded(value)
+        return decoded(self._progress.core.view(key).value)
+
+    async def fetch(self, key: str, level: Any, session: Any, timeout: float | None) -> Any:
+        return decoded((await self._view(key, timeout)).value)
+
+    async def _view(self, key: str, timeout: float | None) -> View:
+        until = self._plane.until(timeout)
+        return await self._reads.view(key, "local", self.turns.mine(), None, until)
+
+    def put_now(self, key: str, value: Any, session: Any, timeout: float | None) -> Awaitable[Kept]:
+        raise UsageError("an agent's log can be written only in its turns")
+
+    async def put(self, key: str, value: Any, options: dict[str, Any]) -> Kept:
+        """Store a snapshot of a rebuilt state. This is possible only within a turn."""
+        buffer = await self._buffer_for(key, options)
+        receipt = buffer.put(key, codec.encode_value(value), Requested("eventual"))
+        return Kept(True, self._plane.me, lambda: receipt.token)
+
+    async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
+        return [decoded(value) for value in (await self._view(key, timeout)).siblings]
+
+    async def elements(self, key: str, session: Any, timeout: float | None) -> list[str]:
+        view = await self._view(key, timeout)
+        found = None if view.value is None else codec.decode_value(view.value)
+        return [one for one in found or () if isinstance(one, str)]
+
+    async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
+        buffer = await self._buffer_for(key, options)
+        state = self._reads.state_of(key, "g_set")
+        buffer.operate(key, "g_set", "add", [element], state, Requested("crdt"))
+
+    async def _buffer_for(self, key: str, options: dict[str, Any]) -> TurnBuffer:
+        """Return the turn's buffer once this host has the owners' state of `key`.
+
+        The turn's later reads of a CRDT apply its operations to this host's copy."""
+        buffer = self.turns.writing(key)
+        await self._reads.bring(key, self._plane.until(options.get("timeout")))
+        return buffer
+
+    def saw(self, event: Event, session: Any) -> None:
+        """An agent reads its own writes without a session."""
+
+    def on_problem(self, text: str) -> None:
+        self._plane.on_problem(text)
+
+    def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
+        return self._plane.listen(STORE, prefix, listener)
+
+
+class ActivationStrand:
+    """The strand that one activation writes.
+
+    A host that owns the agent's keys continues the strand of its epoch. Any other host starts a new
+    strand, because it cannot see the end of the old one.
+    """
+
+    def __init__(
+        self, progress: Progress, port: AgentPort, keys: AgentKeys, copies: Copies
+    ) -> None:
+        self._copies = copies
+        self._progress = progress
+        self._port = port
+        self._keys = keys
+        self.name = base36(progress.holder.epoch)
+        if not progress.is_home:
+            self.name += "." + base36(progress.mark.number)
+        self._end = 0
+        """The last committed number that was found."""
+        self._last_stamp = 0
+        self._is_told = False
+
+    async def append(self, event: Event, options: dict[str, Any], port: Any) -> Written:
+        """Append an event in the current turn, assigning its strand, number and stamp."""
+        buffer = self._port.turns.writing(self._keys.log)
+        wanted = asked(
+            {name: value for name, value in options.items() if value is not None},
+            "eventual",
+            f"log {self._keys.log!r:.60}",
+            crdt=False,
+        )
+        if event.event_id is not None:
+            found = await self._copies.find(event.event_id, None, None)
+            if found is not None:
+                return Written(found, Kept(True, (found.host,), None), True)
+        if not self._is_told:
+            await self._tell(options.get("timeout"))
+        number = self._next()
+        self._last_stamp = self._port.stamp(self._last_stamp)
+        made = event._replace(strand=self.name, number=number, stamp=self._last_stamp)
+        if made.event_id is not None:
+            place = codec.encode_value([made.strand, made.number])
+            buffer.put(self._keys.event_id(made.event_id), place, wanted)
+        key = self._keys.event(made.strand, number)
+        receipt = buffer.put(key, codec.encode_value(to_row(made)), wanted)
+        return Written(made, Kept(wanted.durable, (port.host,), lambda: receipt.token), False)
+
+    async def _tell(self, timeout: float | None) -> None:
+        """Register the strand with the log in this turn, unless an earlier turn has committed
+        that.
+        """
+        strands = await self._port.elements(self._keys.strands, None, timeout)
+        if self.name not in strands:
+            await self._port.add(self._keys.strands, self.name, {"timeout": timeout})
+        elif self._port.turns.mine() is None or not self._is_new():
+            self._is_told = True
+
+    def _is_new(self) -> bool:
+        buffer = self._port.turns.mine()
+        return buffer is not None and self._keys.strands in buffer.drafts
+
+    def _next(self) -> int:
+        """Return the next number, after the committed events and those of this turn.
+
+        The last committed number is found by exponential search.
+        """
+        at = self._end
+        if self._has(at + 1):
+            step = 1
+            while self._has(at + step * 2):
+                step *= 2
+            low, high = at + step, at + step * 2
+            while high - low > 1:
+                middle = (low + high) // 2
+                low, high = (middle, high) if self._has(middle) else (low, middle)
+            at = low
+        buffer = self._port.turns.mine()
+        mine = {} if buffer is None else buffer.puts
+        self._end = at
+        while self._keys.event(self.name, at + 1) in mine:
+            at += 1
+        return at + 1
+
+    def _has(self, number: int) -> bool:
+        """Whether an event is committed."""
+        replica = self._progress.plane.replica
+        return replica.read(STORE, self._keys.event(self.name, number)) is not None
+
+
+class StrongRecords:
+    """The strong strand. Its events are strong records that the turn's fenced commit writes."""
+
+    def __init__(self, progress: Progress, port: AgentPort, keys: AgentKeys) -> None:
+        self._progress = progress
+        self._port = port
+        self._keys = keys
+        self.batches = 0
+
+    def _value(self, key: str) -> Any:
+        buffer = self._port.turns.mine()
+        if buffer is not None and key in buffer.strong:
+            value = buffer.strong[key]
+        else:
+            value = self._progress.core.record(key).value
+        return decoded(value)
+
+    def length(self) -> int:
+        return self._head()[0]
+
+    def _head(self) -> tuple[int, int]:
+        head = self._value(self._keys.head)
+        if not isinstance(head, list):
+            return 0, 0
+        number, stamp = cast("list[int]", head)
+        return number, stamp
+
+    def get(self, number: int) -> Event | None:
+        row = self._value(self._keys.event(STRONG, number))
+        return None if row is None else from_row(self._keys.log, STRONG, number, row)
+
+    def find(self, event_id: str) -> Event | None:
+        known = self._value(self._keys.strong_id(event_id))
+        return self.get(known) if isinstance(known, int) else None
+
+    async def append(self, event: Event, expected: int | None, timeout: float | None) -> Appended:
+        """Append an event in the current turn. Its index is in the turn's receipt.
+
+        Raises `VersionConflict`.
+        """
+        buffer = self._port.turns.writing(self._keys.log)
+        await self._port.cover("local", None, timeout)
+        found = None if event.event_id is None else self.find(event.event_id)
+        if found is not None:
+            return Appended(found, 0, 0, True)
+        number, stamp = self._head()
+        if expected is not None and expected != number:
+            text = f"log {self._keys.log!r} is at version {number}, not {expected}"
+            raise VersionConflict(text, number)
+        made = event._replace(
+            strand=STRONG, number=number + 1, stamp=self._port.stamp(max(stamp, event.stamp))
+        )
+        strong = Requested("strong")
+        key = self._keys.event(STRONG, made.number)
+        buffer.put(key, codec.encode_value(to_row(made)), strong)
+        if made.event_id is not None:
+            place = codec.encode_value(made.number)
+            buffer.put(self._keys.strong_id(made.event_id), place, strong)
+        head = codec.encode_value([made.number, made.stamp])
+        buffer.put(self._keys.head, head, strong)
+        self.batches += 1
+        return Appended(made, 0, 0, False)
+
+    async def close(self) -> None:
+        return None
+
+
+class AgentLogs:
+    """The logs of one activation, by name."""
+
+    __slots__ = ("_parts", "_progress", "_reads", "_settling", "_turns")
+
+    def __init__(
+        self, progress: Progress, settling: Settling, reads: StateReads, turns: Turns
+    ) -> None:
+        self._progress = progress
+        self._settling = settling
+        self._reads = reads
+        self._turns = turns
+        self._parts: dict[str, tuple[LogParts, AgentPort]] = {}
+
+    def open(self, name: str, *, consistency: str, snapshot_every: int) -> EventLog:
+        """Open a log by name. Raises `UsageError`, `LimitExceeded`."""
+        found = self._parts.get(name)
+        if found is None:
+            check_log_name(name)
+            if name.startswith("~") or len(name.encode()) > LOG_NAME_BYTES_MAX:
+                raise UsageError(
+                    f"a log's name must have at most {LOG_NAME_BYTES_MAX} bytes and must not "
+                    f"start with a tilde, not {name!r:.60}"
+                )
+            if len(self._parts) >= LOGS_MAX:
+                raise LimitExceeded(f"{LOGS_MAX} logs of this agent are open already")
+            progress = self._progress
+            port = AgentPort(progress, self._settling, self._reads, self._turns)
+            keys = AgentKeys(name, progress.keys.prefix)
+            parts = LogParts(port, name)
+            parts.keys = keys
+            parts.strong = cast(Any, StrongRecords(progress, port, keys))
+            parts.copies = Copies(port, keys, parts.strong)
+            parts.own = cast(Any, ActivationStrand(progress, port, keys, parts.copies))
+            found = self._parts[name] = (parts, port)
+        parts, port = found
+        return EventLog(
+            port, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
+        )

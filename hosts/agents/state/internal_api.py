@@ -1,0 +1,30 @@
+"""Lets quorate's own agents measure their state, and delete old events of a strong log."""
+
+# pyright: reportPrivateUsage=false
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from quorate.consistency.events.event import STRONG
+from quorate.core.errors import LimitExceeded
+from quorate.hosts.agents.state.agent_state import AgentState
+from quorate.hosts.agents.state.event_logs import AgentKeys
+from quorate.hosts.agents.state.options import Requested
+from quorate.hosts.agents.state.quota import look
+from quorate.hosts.model.turn import current_turn
+
+
+async def size_after_turn(state: AgentState) -> int:
+    """In a turn: return the size of the state in bytes, with the turn's writes so far."""
+    try:
+        used = await look(state._progress, state.begin(current_turn.get()))
+    except LimitExceeded:
+        return max(state.used_bytes, state._progress.usage.bytes_max)
+    return used.local + used.strong
+
+
+def delete_events(state: AgentState, log: str, numbers: Iterable[int]) -> None:
+    """In a turn: delete events of a strong log. Its readers must not ask for them again."""
+    buffer, keys = state._writing(log), AgentKeys(log, state._keys.prefix)
+    for number in numbers:
+        buffer.put(keys.event(STRONG, number), None, Requested("strong"))

@@ -1,0 +1,1 @@
+"""Formats the results of operations as text for the command line."""

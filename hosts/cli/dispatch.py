@@ -1,0 +1,36 @@
+"""Dispatches the commands that contact a running host, and prints the result as JSON or text."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+
+from quorate.hosts.api.formatting.terminal import say
+from quorate.hosts.cli import commands
+from quorate.hosts.cli.client import AdminClient
+from quorate.hosts.cli.parser import ADMIN_DEFAULT
+from quorate.hosts.settings.value_checks import checked_path
+
+
+async def run(args: argparse.Namespace) -> int:
+    """Run the command, print its result and return the exit code. Raises `Problem`."""
+    address = args.admin
+    if address is None:
+        address = os.environ.get("QUORATE_ADMIN") or ADMIN_DEFAULT
+    token = args.token or os.environ.get("QUORATE_TOKEN")
+    ca = args.ca or os.environ.get("QUORATE_CA")
+    if ca == "" and token:
+        say("quorate: QUORATE_CA is empty, so only https:// addresses use TLS", error=True)
+    ca = args.ca or (checked_path(ca, "QUORATE_CA") if ca else None)
+    async with AdminClient(address, token, args.timeout, ca) as client:
+        if args.command == "chat":
+            from quorate.hosts.cli import chat
+
+            return await chat.talk(args, client)
+        answer = await commands.run(args, client)
+    if isinstance(answer, int):
+        return answer
+    body, text = answer
+    say(json.dumps(body, ensure_ascii=False) if args.json else text)
+    return 0

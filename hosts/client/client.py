@@ -1,0 +1,289 @@
+"""Implements `quorate.connect` and the lifecycle of a client.
+
+A client starts once, and stops once within a bounded time. Its locks, names and leaderships depend
+on leases that the client renews itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from quorate.consistency.store.session import Session
+from quorate.consistency.store.store import Store
+from quorate.core.errors import ConfigError, QuorateError, UsageError
+from quorate.core.group.claims import Claims
+from quorate.core.group.crash_isolation import Suspects
+from quorate.core.group.guards.guards import Guards
+from quorate.core.group.kv import KV
+from quorate.core.group.leases import TTL_MIN_S, Leases
+from quorate.core.group.registry import Registry
+from quorate.core.group.transport import TIMEOUT_MAX_S
+from quorate.core.retry import Retry
+from quorate.core.shielding import shield
+from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.agents.messaging.ask_retry import ALWAYS
+from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
+from quorate.hosts.agents.runs.runs import Runs
+from quorate.hosts.api import table
+from quorate.hosts.client.agents import RemoteAgents
+from quorate.hosts.client.calls import RemoteCalls
+from quorate.hosts.client.connection import NEW_GROUP, PULSE_S, Link
+from quorate.hosts.client.consumer_groups import RemoteGroups
+from quorate.hosts.client.dial import Dialler, process_name
+from quorate.hosts.client.host_only import refusal, refusing
+from quorate.hosts.client.interface import Client
+from quorate.hosts.client.queues import RemoteJobs
+from quorate.hosts.client.runs import RemoteRuns
+from quorate.hosts.client.stores import RemoteSession, RemoteStore, RemoteTypedStore
+from quorate.hosts.client.transport import RemoteTransport
+from quorate.hosts.health.answer import Health, health_of
+
+GIVE_UP_S: Final = 2.0
+"""The time limit for revoking leases at shutdown. Leases that are not revoked expire."""
+
+
+def connect(
+    hosts: str = "127.0.0.1:7501",
+    *,
+    token: str | None = None,
+    ca: str | Path | None = None,
+    timeout: float = 5.0,
+    ttl: float = 10.0,
+    silence: float = 3.0,
+    discover: bool = True,
+    prefer_leader: bool = False,
+) -> Client:
+    """Create a client, which uses a cluster without being a member.
+
+    The client connects to the admin port of one host, and fails over to another when necessary. It
+    connects when you enter `async with` or call `start`. That raises `ConfigError` if the token or
+    a certificate is rejected, and `NotCommitted` if no host answers.
+
+    Args:
+        hosts: Comma-separated admin addresses, which are tried in order. "dns:name:7501" stands for
+            every address of that name.
+        token: A bearer token of the admin API.
+        ca: The PEM file of the authority that signed the hosts' certificates. If it is given, all
+            connections use TLS.
+        timeout: The default timeout of calls, in seconds.
+        ttl: The TTL in seconds of the leases behind the client's locks, names and leaderships.
+        silence: Seconds without a response after which the client switches to another host.
+        discover: Whether to try the other members' addresses, as reported by the last host, when
+            none of `hosts` can serve.
+        prefer_leader: Whether to move to the leader, also after an election. That saves each write
+            a hop between hosts, but puts the work of this client on the leader.
+
+    Returns:
+        The client, not yet connected.
+
+    Raises:
+        ConfigError: An argument is invalid.
+
+    Example:
+        ```python
+        import asyncio
+
+        import quorate
+
+
+        async def main() -> None:
+            async with quorate.connect("127.0.0.1:7501,127.0.0.1:7502") as cluster:
+                await cluster.kv.put("colour", "green")
+
+
+        asyncio.run(main())
+        ```
+    """
+    given = ("timeout", timeout, 0.001), ("ttl", ttl, TTL_MIN_S), ("silence", silence, PULSE_S)
+    for name, seconds, least in given:
+        if type(seconds) not in (int, float) or not least <= seconds <= TIMEOUT_MAX_S:
+            raise ConfigError(
+                f"{name}= must be from {least:g} to {TIMEOUT_MAX_S:g} seconds, not {seconds!r}"
+            )
+    for name, flag in ("discover", discover), ("prefer_leader", prefer_leader):
+        if type(flag) is not bool:
+            raise ConfigError(f"{name}= must be True or False, not {flag!r}")
+    dialler = Dialler(hosts, token, ca, silence, discover)
+    return Connected(lambda: _Parts(Link(dialler, timeout, prefer_leader), ttl))
+
+
+class _Parts:
+    def __init__(self, link: Link, ttl_s: float) -> None:
+        self.link = link
+        way = self.way = RemoteTransport(link)
+        self.kv = KV(way)
+        self.leases = Leases(way, session_ttl_s=ttl_s)
+        link.holds_lease_under = self.leases.holds_shorter_than
+        self.registry = Registry(way, self.leases)
+        # Each claim has its own lease. After a failover, the old host may submit an acquire after
+        # the new host has submitted the release. Only ending the lease then frees the lock.
+        process = process_name()
+        self.claims = Claims(way, self.leases, ttl_s, name=process)
+        self.guards = Guards(way, self.leases)
+        self.owners = OwnerLeases(way, "(a client)", ttl_s)
+        self.runs = RemoteRuns(way)
+        self.calls = RemoteCalls(way, self.runs)
+        suspects = Suspects()
+        self.jobs = RemoteJobs(way, suspects)
+        self.groups = RemoteGroups(way, self.leases, suspects)
+        self.agents = RemoteAgents(way, self.calls, self.owners, self.jobs, self.groups)
+        link.on_connected = lambda: (
+            self.leases.on_leader(),
+            self.owners.on_leader(),
+            self.jobs.on_connected(),
+        )
+        link.on_new_group = self._on_new_group
+
+    def _on_new_group(self) -> None:
+        # A restored group may still have these leases, but not what was done under them since.
+        self.leases.lose_all(NEW_GROUP)
+        self.owners.lose_all(NEW_GROUP)
+        self.guards.on_new_group()
+        self.groups.on_new_group()
+
+    async def close(self) -> None:
+        try:
+            await asyncio.gather(self.jobs.workers.drain(), self.groups.drain())
+            self.jobs.workers.close()
+            self.groups.stop()
+            await self.calls.stop()
+            if self.link.connection is None:  # not connected, so the leases are left to expire
+                await self.link.close()
+            await self.guards.stop(give_up=True)
+            await self.owners.leave(GIVE_UP_S)
+            with suppress(QuorateError):
+                await self.leases.revoke_session(timeout=GIVE_UP_S)
+            self.owners.stop()
+            await self.owners.wait_stopped()
+            acquired = list(self.claims.acquired.values())
+            await self.leases.stop()
+            for lease in acquired:  # their holders have been told that they are lost
+                self.leases.drop(lease)
+            await asyncio.sleep(0)  # let the cancelled lock holders release their locks
+            await self.claims.stop()
+        finally:
+            await self.link.close()
+
+
+class Connected(Client):
+    """The client that `connect` returns. `Client` documents the methods."""
+
+    def __init__(self, make: Callable[[], _Parts]) -> None:
+        self._make = make
+        self._made: _Parts | None = None
+        self._stopping: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        if self._made is not None:
+            raise UsageError("this client was started already: call quorate.connect() for another")
+        self._made = self._make()
+        try:
+            await self._made.link.open()
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def stop(self) -> None:
+        if self._made is None or self._made.link.forked:
+            return
+        if self._stopping is None:
+            self._stopping = self._made.link.own_loop.create_task(self._made.close(), "stop client")
+        try:
+            await shield(self._stopping)
+        except asyncio.CancelledError:
+            await asyncio.wait([self._stopping])
+            raise
+
+    @property
+    def _parts(self) -> _Parts:
+        if self._made is None:
+            raise UsageError("this client was not started: use `async with` or `start()`")
+        return self._made
+
+    @property
+    def kv(self) -> KV:
+        return self._parts.kv
+
+    @property
+    def registry(self) -> Registry:
+        return self._parts.registry
+
+    @property
+    def leases(self) -> Leases:
+        return self._parts.leases
+
+    @property
+    def agents(self) -> Agents:
+        return self._parts.agents
+
+    @property
+    def runs(self) -> Runs:
+        return self._parts.runs
+
+    @property
+    def _claims(self) -> Claims:
+        return self._parts.claims
+
+    @property
+    def _guards(self) -> Guards:
+        return self._parts.guards
+
+    def store(self, name: str, **options: Any) -> Store:
+        if options.pop("merge", None) is not None:
+            raise refusal("store(merge=)")
+        kind = options.pop("type", None)
+        store = RemoteStore(self._parts.way, name, options)
+        return store if kind is None else RemoteTypedStore(store, kind)
+
+    def session(self, token: bytes | None = None) -> Session:
+        return RemoteSession(self._parts.way, token)
+
+    async def ready(self, timeout: float = 10.0) -> None:
+        await self._parts.way.once.again(
+            lambda left_s: self._parts.link.read("group.ready", left_s),
+            timeout=timeout,
+            retry=ALWAYS,
+        )
+
+    async def health(
+        self, *, timeout: float | None = None, retry: Retry | int | None = None
+    ) -> Health:
+        verdict = await self._parts.way.once.again(
+            lambda left_s: self._parts.link.read("health", left_s), timeout=timeout, retry=retry
+        )
+        return health_of(verdict)
+
+    async def request(
+        self,
+        operation: str,
+        /,
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        **fields: Any,
+    ) -> Any:
+        link, once = self._parts.link, self._parts.way.once
+        send = link.change if table.callable_by_name(operation).writes else link.read
+        return await once.again(
+            lambda left_s: send(table.WIRE_PREFIX + operation, left_s, request_id, fields),
+            timeout=timeout,
+            request_id=request_id,
+        )
+
+    def statistics(self) -> dict[str, Any]:
+        parts = self._parts
+        return {**parts.link.statistics(), "leases": parts.leases.statistics()}
+
+    cache = refusing("cache")
+    backup = refusing("backup")
+    snapshot = refusing("snapshot")
+    status = refusing("status")
+    transfer_leadership = refusing("transfer_leadership")
+    finalize_upgrade = refusing("finalize_upgrade")
+    ok_to_stop = refusing("ok_to_stop")
+    members = property(refusing("members"))
+    partition = property(refusing("partition"))

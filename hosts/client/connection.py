@@ -1,0 +1,461 @@
+"""Maintains a client's connection to one host at a time, and fails over to another.
+
+Invariants:
+- Calls are sent in the order in which they were made, on the connection that is current then.
+- This module resends a call only if it is read-only or certainly had no effect.
+- A host that is leaving keeps its connection until it has answered the calls that it received.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from contextvars import Context
+from typing import Any, Final
+
+from quorate.core import codec, tracing
+from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.clock import fresh_random
+from quorate.core.errors import (
+    ConfigError,
+    LimitExceeded,
+    NotCommitted,
+    Overloaded,
+    QuorateError,
+    RemovedFromCluster,
+    Stopped,
+    Unavailable,
+    UsageError,
+)
+from quorate.core.forks import keep_loop_from_children, tell_children
+from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.transport import TIMEOUT_MAX_S
+from quorate.core.old_releases import Unsupported
+from quorate.core.retry import backoff_s
+from quorate.hosts.client import frames
+from quorate.hosts.client.backlog import SendBacklog, work_of
+from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
+from quorate.hosts.client.pending_call import Exchange
+from quorate.hosts.client.values import pack, unpack
+
+log = logging.getLogger("quorate.client")
+
+NEW_GROUP: Final = "the cluster was restored, recovered or wiped"
+PULSE_S: Final = 0.5
+IDLE_PULSE_S: Final = 15.0
+"""How often an idle client that receives heartbeats shows its host that it is still there."""
+SHORT_LEASE_RATIO: Final = 3
+"""A lease with a TTL below this multiple of `silence` could expire before its renewal reveals a
+one-way fault, so its holder keeps sending pulses."""
+CUT_OFF_PULSES: Final = 3
+"""A client looks for another host after this many pulses in which its host could not serve."""
+AGAIN_S: Final = 0.1
+AGAIN_MAX_S: Final = 1.0
+ORDER_S: Final = 0.5
+"""New calls wait this long for the changes that a leaving host has not answered yet."""
+LEADER_S: Final = 2.0
+"""How often a client that prefers the leader asks which host that is."""
+TRACED: Final = ("agents.", "runs.")
+"""Prefixes of the calls that carry a trace context, because they send or store a message."""
+VITAL: Final = ("pulse", "leases.renew")
+"""Calls that bypass the limits and the send queue, so that a busy client keeps its leases."""
+
+
+class Link:
+    """A client's connection to the cluster. `timeout_s` is the default timeout of calls."""
+
+    def __init__(self, dialler: Dialler, timeout_s: float, prefer_leader: bool = False) -> None:
+        self._dialler, self._prefer_leader = dialler, prefer_leader
+        self.timeout_s = timeout_s
+        self.fresh_since = 0.0
+        """When the last answered pulse was sent. Later answers left the host after that."""
+        self.loop = asyncio.get_running_loop()
+        self.own_loop = OwnLoop(self.loop, "this client")
+        self.rng = fresh_random()
+        self.connection: Connection | None = None
+        self.trouble = ""
+        """Why there is no connection."""
+        self.revision = 0
+        """The newest revision that any host has reported."""
+        self.closed = self.forked = False
+        self.on_connected: Callable[[], object] = lambda: None
+        self.group_changes = 0
+        """How often the cluster was found to be restored, recovered or wiped."""
+        self.first_revision = 0
+        """The revision at which the most recently found group began."""
+        self.on_new_group: Callable[[], object] = lambda: None
+        self.holds_lease_under: Callable[[float], bool] = lambda ttl_s: False
+        self._open: dict[int, Exchange] = {}
+        self._open_bytes = self._number = self._connections = 0
+        self._unsent: OrderedDict[int, bytes] = OrderedDict()
+        self._backlog = SendBacklog()
+        self._sent_on: dict[int, Connection] = {}
+        self._to_send = asyncio.Event()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        keep_loop_from_children(self.loop)
+        tell_children(self)
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    async def change(self, name: str, timeout_s: float, *args: Any) -> Any:
+        """Make a call that takes effect at most once, and return its answer."""
+        return await self._call(name, timeout_s, args, changes=True)
+
+    async def read(self, name: str, timeout_s: float, *args: Any) -> Any:
+        """Make a read-only call, and retry it on other hosts until the deadline."""
+        return await self._call(name, timeout_s, args, changes=False)
+
+    async def _call(
+        self, name: str, timeout_s: float, args: tuple[Any, ...], *, changes: bool
+    ) -> Any:
+        until = self.loop.time() + timeout_s
+        while True:
+            exchange = self.send(self.make(name, timeout_s, changes=changes), args)
+            try:
+                return await exchange.answer
+            except RemovedFromCluster:  # it had no effect, and `_hear` has left that host
+                if self.loop.time() + AGAIN_S >= until or not self._dialler.has_alternatives:
+                    raise
+                await asyncio.sleep(AGAIN_S)
+            except NotCommitted:
+                if changes or not exchange.lost or self.loop.time() >= until:
+                    raise
+            finally:
+                exchange.cancel()
+            timeout_s = until - self.loop.time()
+
+    def make(
+        self, name: str, timeout_s: float, *, changes: bool = False, lasts: bool = False
+    ) -> Exchange:
+        """Create a call to pass to `send`. Raises `Overloaded` and the errors of `check`."""
+        self.check()
+        if len(self._open) >= frames.CALLS_MAX and name not in VITAL:
+            raise Overloaded(
+                f"{frames.CALLS_MAX} calls of this client are already in flight; it was not sent",
+                retry_after=FULL_RETRY_AFTER_S,
+            )
+        self._number += 1
+        made = self._open[self._number] = Exchange(
+            self, self._number, name, timeout_s=timeout_s, changes=changes, lasts=lasts
+        )
+        return made
+
+    def send(self, exchange: Exchange, args: tuple[Any, ...]) -> Exchange:
+        """Queue a call for sending.
+
+        `UsageError` and `Overloaded` are raised and also end the call.
+        """
+        vital = exchange.name in VITAL
+        try:
+            body = pack(args, exchange.what)
+            if exchange.name.startswith(TRACED) and (carried := tracing.capture()):
+                exchange.carried = codec.dumps(carried)
+            if self._open_bytes + len(body) > frames.CALLS_BYTES_MAX and not vital:
+                raise Overloaded(
+                    f"the open calls of this client have {self._open_bytes} bytes; it was not sent",
+                    retry_after=FULL_RETRY_AFTER_S,
+                )
+        except QuorateError as error:
+            exchange.fail(error)
+            raise
+        now = self.loop.time()
+        if (
+            self._unsent
+            and not vital
+            and (refusal := self._backlog.admit(exchange, len(body), now))
+        ):
+            exchange.refuse(refusal)
+        elif exchange.id in self._open:
+            exchange.size_bytes = len(body)
+            self._open_bytes += len(body)
+            self._backlog.size_bytes += work_of(exchange)
+            self._unsent[exchange.id] = body
+            self._unsent.move_to_end(exchange.id, last=not vital)
+            self._to_send.set()
+        return exchange
+
+    def note(self, frame: frames.Request) -> None:
+        """Queue a control frame for a call that was already sent."""
+        if (connection := self._sent_on.get(frame.id)) is not None:
+            connection.notes.append(frame)
+            self._to_send.set()
+
+    def forget(self, id_: int) -> None:
+        """Remove a call that has ended."""
+        exchange = self._open.pop(id_)
+        self._open_bytes -= exchange.size_bytes
+        if self._unsent.pop(id_, None) is not None:
+            self._backlog.size_bytes -= work_of(exchange)
+        self._sent_on.pop(id_, None)
+
+    def check(self) -> None:
+        """Raise `Stopped` if the link is closed, or `UsageError` on another loop or after a
+        fork.
+        """
+        if self.forked:
+            raise UsageError(
+                "this client belongs to the process that forked: call quorate.connect() again in "
+                "the child"
+            )
+        if self.closed:
+            raise Stopped("the client is closed")
+        self.own_loop.check()
+
+    def on_forked(self) -> None:
+        """See `forks.Owner`."""
+        self.forked = True
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Start a task that is cancelled when the link closes."""
+        task = self.loop.create_task(work, name="quorate client", context=Context())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    # --- connections ------------------------------------------------------------------------------
+
+    async def open(self) -> None:
+        """Connect to a host. Raises `ConfigError`, or `NotCommitted` if none answers in time."""
+        found = await self._find(self.loop.time() + self.timeout_s, Unavailable)
+        self._become_connected(found)
+        self.spawn(self._keep(found))
+
+    async def _find(self, until: float, patient: type[QuorateError]) -> Connection:
+        failures = 0
+        while True:
+            try:
+                return await self._dialler.find(self.revision)
+            except patient as error:
+                self.trouble, failures = str(error), failures + 1
+                if self.loop.time() + backoff_s(failures, AGAIN_S, AGAIN_MAX_S) >= until:
+                    raise
+            if self._dialler.refusals.have_lasted(self.loop.time()):
+                for exchange in [one for one in self._open.values() if not one.sent]:
+                    exchange.fail(ConfigError(f"{exchange.what} was not sent: {self.trouble}"))
+            await asyncio.sleep(backoff_s(failures, AGAIN_S, AGAIN_MAX_S, self.rng.random()))
+
+    def _become_connected(self, found: Connection) -> None:
+        self.connection, self.trouble = found, ""
+        if found.is_new_group:
+            self._change_group(found)
+        self._on_revision(found.revision)
+        self._connections += 1
+        log.info("connected to host %r at %s", found.host_id, found.address)
+        self.on_connected()
+
+    def _change_group(self, found: Connection) -> None:
+        """Forget the old group before anything is sent to the new one."""
+        log.warning(
+            "host %r belongs to a new group: %s. Watches raise Compacted, and leases, locks and "
+            "leaderships of this client are lost",
+            *(found.host_id, NEW_GROUP),
+        )
+        self.group_changes += 1
+        self.revision, self.first_revision = 0, (found.identity or Identity()).first_revision
+        for exchange in [one for one in self._open.values() if one.is_waiting]:
+            exchange.break_off(NEW_GROUP)  # it may carry a cursor of the old group
+        self.on_new_group()
+
+    def _calls_on(self, connection: Connection) -> list[Exchange]:
+        return [self._open[id_] for id_, one in self._sent_on.items() if one is connection]
+
+    async def _keep(self, present: Connection) -> None:
+        while True:
+            better = await self._use(present)
+            if better is None:  # jitter, because all clients of that host reconnect at once
+                await asyncio.sleep(AGAIN_S * self.rng.random())
+            present = better or await self._find(math.inf, QuorateError)
+            self._become_connected(present)
+
+    async def _use(self, present: Connection) -> Connection | None:
+        """Carry calls until the host leaves or is lost. Return a better host, if one was found."""
+        carrying = [self.spawn(self._hear(present)), self.spawn(self._say(present))]
+        watching = [self.spawn(present.leaving.wait()), self.spawn(self._feel(present))]
+        if self._prefer_leader:
+            watching.insert(0, self.spawn(self._follow_leader(present)))
+        await asyncio.wait([*carrying, *watching], return_when=asyncio.FIRST_COMPLETED)
+        if present.leaving.is_set() and not watching[-1].done():
+            for task in watching:
+                task.cancel()
+            await self._leave(present, carrying)
+            return present.successor
+        ends = await _cancelled([*carrying, *watching])
+        unable = "it reaches no majority, or cannot keep up with it"
+        why = next((end for end in ends if isinstance(end, Exception)), unable)
+        self.connection, self.trouble = None, f"host {present.host_id!r} was lost: {why}"
+        log.info("%s", self.trouble)
+        await self._hang_up(present, self.trouble)
+        return ends[-1] if isinstance(ends[-1], Connection) else present.successor
+
+    async def _follow_leader(self, present: Connection) -> None:
+        """Connect to the leader when another host leads, and then leave `present` in order."""
+        has_warned = False
+        while True:
+            try:
+                address = (await self.read("group.leader", LEADER_S)).rpartition("://")[2]
+                # Hosts on different machines may announce the same address, such as 127.0.0.1.
+                if address not in ("", str(present.address)):
+                    find = self._dialler.find(self.revision, or_cut_off=False, only=address)
+                    present.successor = await find
+                    return present.leaving.set()
+            except QuorateError as error:
+                if not has_warned and not self.closed:
+                    log.warning("prefer_leader: staying with host %r: %s", present.host_id, error)
+                has_warned = True
+            await asyncio.sleep(LEADER_S)
+
+    async def _leave(self, old: Connection, carrying: list[asyncio.Task[Any]]) -> None:
+        """Take reads and waits back from a host that is leaving, and let it answer the changes."""
+        self.connection, self.trouble = None, f"host {old.host_id!r} is leaving"
+        log.info("%s", self.trouble)
+        calls = self._calls_on(old)
+        for exchange in calls:
+            if not exchange.changes:
+                exchange.recall()
+        self.spawn(self._finish(old, carrying))
+        if changes := [one.over for one in calls if one.changes]:
+            await asyncio.wait(changes, timeout=ORDER_S)
+
+    async def _finish(self, old: Connection, carrying: list[asyncio.Task[Any]]) -> None:
+        if calls := [one.over for one in self._calls_on(old)]:
+            grace_s = old.grace_s + self._dialler.silence_s
+            lasting = self._while_it_answers(old) if old.successor else asyncio.sleep(grace_s)
+            carrying = [*carrying, self.spawn(asyncio.wait(calls)), self.spawn(lasting)]
+            await asyncio.wait(carrying, return_when=asyncio.FIRST_COMPLETED)
+        await _cancelled(carrying)
+        await self._hang_up(old, f"host {old.host_id!r} left before it answered")
+
+    async def _while_it_answers(self, old: Connection) -> None:
+        """Keep a connection open for its remaining calls, and return if its host falls silent."""
+        heard = -1
+        while heard != old.frames_heard:
+            heard = old.frames_heard
+            await old.send(frames.Request(frames.CALL, 0, 0, "pulse", pack((0,), "a pulse")))
+            await asyncio.sleep(self._dialler.silence_s)
+
+    async def _hang_up(self, connection: Connection, why: str) -> None:
+        for exchange in self._calls_on(connection):
+            exchange.break_off(why)
+        await connection.close()
+
+    def _on_revision(self, revision: int) -> None:
+        self.revision = max(self.revision, revision)
+
+    async def _hear(self, connection: Connection) -> None:
+        connection.on_revision = self._on_revision
+        while True:
+            reply = await connection.receive()
+            self._on_revision(reply.revision)
+            exchange = self._open.get(reply.id)
+            if exchange is not None:
+                exchange.on_reply(reply, connection.explain)
+            error = unpack(reply.body) if reply.kind == frames.ERROR else None
+            if isinstance(error, RemovedFromCluster) and self._dialler.has_alternatives:
+                connection.leaving.set()
+
+    async def _say(self, connection: Connection) -> None:
+        while True:
+            if connection.notes:
+                await connection.send(connection.notes.popleft())
+            elif self._unsent and not connection.leaving.is_set():
+                id_, body = self._unsent.popitem(last=False)
+                exchange = self._open[id_]
+                self._backlog.size_bytes -= work_of(exchange)
+                if connection.calls is not None and exchange.name not in connection.calls:
+                    exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
+                    continue
+                if not connection.accepts(body):
+                    exchange.fail(
+                        LimitExceeded(
+                            f"{exchange.what}: {len(body)} bytes exceed the limit of "
+                            f"{frames.OLD_BODY_BYTES_MAX} until host {connection.host_id!r} is "
+                            "upgraded; it was not sent"
+                        )
+                    )
+                    continue
+                began = self.loop.time()
+                left_ms = int(1000 * min(max(0, exchange.until - began), TIMEOUT_MAX_S))
+                exchange.sent, self._sent_on[id_] = True, connection
+                await connection.send(
+                    frames.Request(frames.CALL, id_, left_ms, exchange.name, body, exchange.carried)
+                )
+                if self._unsent:
+                    waiting = map(self._open.__getitem__, self._unsent)
+                    self._backlog.on_sent(exchange, began, self.loop.time(), waiting)
+            else:
+                self._to_send.clear()
+                await self._to_send.wait()
+
+    async def _feel(self, connection: Connection) -> Connection:
+        """Send pulses, and return a connection to a better host if this one loses its majority.
+
+        Raises an error if the host is silent or out of service. Silence is counted in pulses, so
+        that a stall of the client's own loop is not blamed on the host.
+        """
+        cut_off, checked = 0, connection.frames_sent
+        while True:
+            await self._wait_for_pulse(connection, checked)
+            checked, sent_at = connection.frames_sent + 1, self.loop.time()
+            pulse = self.send(self.make("pulse", TIMEOUT_MAX_S), (0,))
+            silent_s = 0.0
+            while not pulse.over.done():
+                if silent_s >= self._dialler.silence_s:
+                    raise ConnectionError(f"it did not respond for {silent_s:g} s")
+                heard = connection.frames_heard
+                await asyncio.wait([pulse.over], timeout=PULSE_S)
+                silent_s = silent_s + PULSE_S if heard == connection.frames_heard else 0.0
+            with suppress(Overloaded):
+                connection.on_pulse(pulse.answer.result())
+                self.fresh_since = sent_at
+            if not self._dialler.group and connection.identity is not None:
+                with suppress(Unavailable):  # the host had no group when the client connected
+                    told = identity_of(await self.read("group.identity", PULSE_S, 0))
+                    self._dialler.group = (told or Identity()).group
+            cut_off = 0 if connection.serves else cut_off + 1
+            if cut_off >= CUT_OFF_PULSES:
+                cut_off = 0
+                with suppress(QuorateError):
+                    return await self._dialler.find(self.revision, or_cut_off=False)
+
+    async def _wait_for_pulse(self, connection: Connection, checked: int) -> None:
+        """Return when the next pulse is due. Heartbeats postpone it while this client is idle.
+
+        `checked` is the number of frames that the host is known to have received.
+        """
+        until = self.loop.time() + IDLE_PULSE_S
+        await asyncio.sleep(PULSE_S)
+        short_s = SHORT_LEASE_RATIO * self._dialler.silence_s
+        while connection.serves and self._dialler.group and not self.holds_lease_under(short_s):
+            left_s = min(until, connection.heartbeat_at + PULSE_S) - self.loop.time()
+            if left_s <= 0 or self._open or connection.frames_sent != checked:
+                return
+            await asyncio.sleep(left_s)
+
+    async def close(self) -> None:
+        """End all calls and close the connection. Safe to call twice."""
+        self.closed, self.connection = True, None
+        for exchange in list(self._open.values()):
+            exchange.break_off("the client is closed", Stopped)
+        await _cancelled(list(self._tasks))
+        await self._dialler.close()
+
+    def statistics(self) -> dict[str, Any]:
+        return {
+            "host": None if self.connection is None else self.connection.host_id,
+            "calls": len(self._open),
+            "calls_bytes": self._open_bytes,
+            "refused_total": self._backlog.statistics.refused,
+            "connections_total": self._connections,
+            "group_changes_total": self.group_changes,
+        }
+
+
+async def _cancelled(tasks: list[asyncio.Task[Any]]) -> list[Any]:
+    """Cancel the tasks, and return the result or error of each."""
+    for task in tasks:
+        task.cancel()
+    return await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,186 @@
+"""Tracks one request of a client from its creation to its single outcome.
+
+Invariants:
+- A request that was never sent certainly had no effect.
+- A write that was sent and not answered has an unknown outcome.
+- Stream items that have arrived are delivered before the end or the error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final, Protocol
+
+from quorate.core.codec import Malformed
+from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError, Timeout
+from quorate.core.group.loop_guard import fail_soon
+from quorate.hosts.client import frames
+from quorate.hosts.client.values import unpack
+
+GRACE_S: Final = 1.0
+"""How long a client waits beyond the deadline, so that the host's more precise error arrives
+first.
+"""
+Explain = Callable[[QuorateError], QuorateError]
+"""See `Connection.explain`."""
+
+
+class Carrier(Protocol):
+    """The parts of `Link` that an exchange uses."""
+
+    loop: asyncio.AbstractEventLoop
+    trouble: str
+
+    def note(self, frame: frames.Request) -> None: ...
+    def forget(self, id_: int) -> None: ...
+
+
+class Exchange:
+    """One request, which is sent within `timeout_s` or not at all.
+
+    With `lasts`, a sent request has no deadline in the client. It ends only when the host ends it
+    or the connection is lost.
+    """
+
+    def __init__(
+        self, link: Carrier, id_: int, name: str, *, timeout_s: float, changes: bool, lasts: bool
+    ) -> None:
+        self._link = link
+        self.id = id_
+        self.name = self.what = name
+        self.changes = changes
+        self._lasts = lasts
+        self.is_waiting = lasts and not changes
+        """Whether the request only waits for something, as a watch does."""
+        self.until = link.loop.time() + timeout_s
+        self._timer = link.loop.call_at(self.until, self._on_deadline)
+        self.size_bytes = 0
+        self.carried = b""
+        self.sent = self.lost = self._cancelled = False
+        self.request_id = ""
+        """The request ID to include in `OutcomeUnknown`."""
+        self.made: Callable[[Any], Any] | None = None
+        """Converts the received value into the answer."""
+        self.answer: asyncio.Future[Any] = link.loop.create_future()
+        self.over: asyncio.Future[None] = link.loop.create_future()
+        """Completes when the request ends, even if `answer` was cancelled.
+
+        Only for `asyncio.wait`.
+        """
+        self._pieces: deque[bytes] = deque()
+        self._notification = asyncio.Event()
+        self._window_bytes = self._read_bytes = 0
+
+    # --- for the caller ---------------------------------------------------------------------------
+
+    async def next(self) -> Any:
+        """Return the next stream item.
+
+        At the end, raise `StopAsyncIteration` or the stream's error.
+        """
+        while not self._pieces:
+            if self.over.done():
+                if not self._cancelled:
+                    self.answer.result()
+                raise StopAsyncIteration
+            self._notification.clear()
+            await self._notification.wait()
+        body = self._pieces.popleft()
+        self._read_bytes += len(body) + frames.PIECE_BYTES
+        if self._read_bytes >= frames.WINDOW_BYTES // 2 and not self.over.done():
+            self._link.note(frames.Request(frames.READ, self.id, self._read_bytes))
+            self._window_bytes -= self._read_bytes
+            self._read_bytes = 0
+        return unpack(body)
+
+    def cancel(self) -> bool:
+        """Cancel the request, and return whether it was open. The host reports the outcome."""
+        if self.over.done() or self._cancelled:
+            return False
+        self._cancelled = True
+        if self.sent:
+            self.recall()
+        else:
+            self._end()
+        return True
+
+    def recall(self) -> None:
+        """Ask the member to end the call, for example so that a read is repeated elsewhere.
+
+        An answer that is already on its way still counts.
+        """
+        self._link.note(frames.Request(frames.CANCEL, self.id))
+        self._give_grace()
+
+    # --- events -----------------------------------------------------------------------------------
+
+    def on_reply(self, reply: frames.Reply, explain: Explain) -> None:
+        """Handle a reply frame. Raises `Malformed`."""
+        if reply.kind == frames.PIECE:
+            if self._window_bytes >= frames.WINDOW_BYTES:
+                raise Malformed("the host exceeded the flow control window")
+            self._window_bytes += len(reply.body) + frames.PIECE_BYTES
+            self._pieces.append(reply.body)
+            self._notification.set()
+        elif reply.kind == frames.ANSWER:
+            self._answer(unpack(reply.body))
+        elif reply.kind == frames.ERROR:
+            error = unpack(reply.body)
+            if not isinstance(error, QuorateError):
+                raise Malformed("the host sent an error frame without an error")
+            self.fail(explain(error))
+        elif self._cancelled:
+            self._end()
+        else:
+            self.break_off("the host dropped the call")
+
+    def _answer(self, value: Any) -> None:
+        if not self.answer.done():
+            try:
+                self.answer.set_result(value if self.made is None else self.made(value))
+            except Exception as error:  # the program's own type failed; do not affect other calls
+                self.answer.set_exception(error)
+        self._end()
+
+    def _on_deadline(self) -> None:
+        if not self.sent:
+            why = self._link.trouble or "the deadline passed"
+            self.fail(Timeout(f"{self.what} was not sent: {why}"))
+        elif not self._lasts:
+            self._give_grace()
+
+    def _give_grace(self) -> None:
+        self._timer.cancel()
+        self._timer = self._link.loop.call_later(GRACE_S, self._on_late)
+
+    def _on_late(self) -> None:
+        if not self._cancelled:
+            self._link.note(frames.Request(frames.CANCEL, self.id))
+        self.break_off("the host did not answer by the deadline", Timeout)
+
+    def break_off(self, why: str, certain: type[NotCommitted] = NotCommitted) -> None:
+        """Fail a request that will get no answer. `certain` is the error if it had no effect."""
+        self.lost, text = True, f"{self.what}: {why}"
+        unknown = self.sent and self.changes
+        self.fail(OutcomeUnknown(text, request_id=self.request_id) if unknown else certain(text))
+
+    def refuse(self, refusal: QuorateError) -> None:
+        """Fail a request that was not queued, after its caller has yielded to the event loop."""
+        fail_soon(self.answer, refusal).add_done_callback(lambda _: self.fail(refusal))
+
+    def fail(self, error: QuorateError) -> None:
+        if not self.answer.done():
+            self.answer.set_exception(error)
+        if not self.answer.cancelled():
+            self.answer.exception()  # mark it as retrieved, because nobody may be waiting
+        self._end()
+
+    def _end(self) -> None:
+        if not self.over.done():
+            self._timer.cancel()
+            self.answer.cancel()
+            self.over.set_result(None)
+            self._notification.set()
+            self._link.forget(self.id)

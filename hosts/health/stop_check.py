@@ -1,0 +1,60 @@
+"""Decides whether the cluster keeps its majority and all store data if one member stops now."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.core.errors import NotFound
+from quorate.hosts.health.findings import Findings
+from quorate.hosts.health.verdict import BEHIND_ENTRIES, Found, of_the_asked
+from quorate.hosts.runtime.runtime import Runtime
+from quorate.hosts.stores.replica_coverage import find_shortage
+
+
+async def ok_to_stop(
+    runtime: Runtime, found: Findings, host: str, timeout_s: float
+) -> dict[str, Any]:
+    """Return {ok, text, problems}, with problems as in `verdict.evaluate`. Raises `NotFound`."""
+    problems = list(of_the_asked(found))
+    if not problems:
+        if host not in found.members:
+            raise NotFound(f"host {host!r} is not a member; members are {', '.join(found.members)}")
+        problems = _of_voters(found, host)
+        others = set(found.members) - {host, *found.absent}
+        if short := await find_shortage(runtime, host, others, timeout_s):
+            problems.append(Found(short.kind, [host], short.what, short.remedy))
+    return {
+        "ok": not problems,
+        "text": f"Host {host} is {'not ' if problems else ''}safe to stop.",
+        "problems": [one.to_json() for one in problems],
+    }
+
+
+def _of_voters(found: Findings, host: str) -> list[Found]:
+    others, needed = set(found.voters) - {host}, len(found.voters) // 2 + 1
+    able = {one for one in others if _is_caught_up(found, one)}
+    # The next leader needs its own links to a majority.
+    linked = max((sum(_are_linked(found, a, b) for b in able) for a in able), default=0)
+    if linked >= needed:
+        return []
+    what = f"a majority needs {needed} of the voters, and {linked} would remain without host {host}"
+    if len(others) < needed:
+        remedy = "Add voters, or accept that the cluster is unavailable while this host is down."
+    elif missing := ", ".join(sorted(others - able)):
+        remedy = f"Wait until these are up and have caught up: {missing}. See `quorate health`."
+    else:
+        remedy = "Repair the links between the other voters. See `quorate reachability`."
+    return [Found("no_quorum", sorted(others - able), what, remedy)]
+
+
+def _is_caught_up(found: Findings, host: str) -> bool:
+    report = found.reports.get(host)
+    if report is None:  # the first release has no reports, so only a newer leader knows its lag
+        works = host in found.older
+    else:
+        works = report["ready"] and not report["waits_for"] and not report.get("disk_hangs")
+    return works and (found.lag(host) or 0) < BEHIND_ENTRIES
+
+
+def _are_linked(found: Findings, one: str, other: str) -> bool:
+    return one == other or bool(found.reaches(one, other) and found.reaches(other, one))

@@ -1,0 +1,390 @@
+"""Runs the handler of one `work()` call on jobs, and reports how each attempt ended.
+
+Invariants: a take is renewed while its handler runs. An attempt counts only if the handler started
+and was not interrupted by a shutdown. A result is reported until the cluster answers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from quorate.core import retry_policy, tracing, typed
+from quorate.core.errors import JobLost, QuorateError, Timeout, UsageError
+from quorate.core.group.large_values import Collected
+from quorate.core.machine.job_rows import Verb
+from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
+from quorate.core.retry import ErrorClasses, Retry, retry_of
+from quorate.core.typed.type_hints import call_signature, function_hints
+from quorate.hosts.model.call_user_code import abandoned_threads, call_function
+from quorate.hosts.model.durable import request_id
+from quorate.hosts.model.error_classes import class_name
+from quorate.hosts.model.failures import text_of
+from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.queues import checks
+from quorate.hosts.queues.job import Home, Job
+from quorate.hosts.queues.reports import Shown
+from quorate.hosts.queues.retries import with_retries
+
+log = logging.getLogger("quorate.queues")
+
+WORKERS_MAX: Final = 1024
+GRACE_S: Final = 5.0
+CLEAN_UP_S: Final = 1.0
+"""How long a cancelled handler may clean up before its job is handed back."""
+ALONE_S: Final = 60.0
+"""How long a job keeps a suspect job out of its process, and a suspect keeps other jobs out."""
+OFFER_TTL_MAX_S: Final = 30.0
+"""A worker with a longer `ttl` gets no offers, because a frozen one would hold them that long."""
+SCRIPT_MODULES: Final = ("__main__", "__mp_main__")
+"""The names of a module that runs as a script. Other processes import it under its real name."""
+How = tuple[Verb, Any]
+_Job: Final[type[Job[Any]]] = Job
+"""`Job[Any](...)` would cost several times as much."""
+_UNTRACED: Final = nullcontext()
+
+
+class Stage:
+    """One stage of a pipeline, with its own concurrency and retry policy.
+
+    Args:
+        fn: The stage's function. Its input is converted to the annotated type of its first
+            parameter.
+        concurrency: How many jobs each `work()` call processes at once in this stage, up to 1024.
+        retry: The number of attempts for each job, or a `Retry` policy. Defaults to the queue's.
+
+    Raises:
+        UsageError: `fn` is not callable, or an option is invalid.
+    """
+
+    def __init__(
+        self,
+        fn: Callable[[Any], Any],
+        *,
+        concurrency: int = 1,
+        retry: Retry | int | None = None,
+    ) -> None:
+        if not callable(fn):
+            raise UsageError(f"a job handler must be a function, not {fn!r:.60}")
+        self.fn = fn
+        self.concurrency = checks.number("concurrency=", concurrency, WORKERS_MAX)
+        self.retry = retry_of(retry)
+        self._read: typed.Reader | None = None
+        with suppress(Exception):  # some callables have no signature or annotation
+            first = next(iter(call_signature(fn).parameters))
+            self._read = typed.reader(function_hints(fn)[first])
+
+    def read(self, value: Any) -> Any:
+        """Convert a job's value to the type of the function's parameter."""
+        return self._read.again(value) if self._read is not None and self._read.converts else value
+
+    async def call(self, value: Any) -> Any:
+        """Call the stage's function, in a thread if it is a plain function.
+
+        Args:
+            value: The input. It is converted to the annotated type first.
+
+        Returns:
+            The function's result.
+
+        Raises:
+            WrongType: The value does not fit the annotation.
+            Exception: Whatever the function raises.
+        """
+        return await call_function(self.fn, self.read(value))
+
+
+class Limits(NamedTuple):
+    """The options of `work()`."""
+
+    ttl_s: float
+    timeout_s: float | None
+    grace_s: float | None
+
+
+class _Attempt:
+    """One run of a handler. `ended` is done when the handler has ended or is to be interrupted."""
+
+    __slots__ = ("ended", "job", "renew_at", "renewing", "stage")
+
+    def __init__(
+        self, job: Job[Any], stage: Stage, ended: asyncio.Future[None], renew_at: float
+    ) -> None:
+        self.job, self.stage, self.ended, self.renew_at = job, stage, ended, renew_at
+        self.renewing: asyncio.Task[None] | None = None
+
+    def end(self) -> None:
+        if not self.ended.done():
+            self.ended.set_result(None)
+
+
+class Worker:
+    """Starts one task for each slot, a pair of a stage's number and the stage."""
+
+    def __init__(self, home: Home, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
+        self._home, self._limits, self._workers = home, limits, home.jobs.workers
+        self.grace_s = GRACE_S if limits.grace_s is None else limits.grace_s
+        self._loop = asyncio.get_running_loop()
+        self._is_stopping = False
+        self._idle: dict[asyncio.Task[Any], None] = {}
+        """Slots without a job. A stop cancels them at once."""
+        self._attempts: dict[_Attempt, None] = {}
+        """The running handlers, oldest first."""
+        self._renewal: asyncio.TimerHandle | None = None
+        """One timer for all attempts, because most end long before their first renewal."""
+        self._has_declined = False
+        self.tasks = [self._workers.spawn(self._serve(*slot)) for slot in slots]
+
+    def stop(self, *, is_cancelled: bool = False) -> None:
+        """Take no more jobs, and interrupt the handlers that outlast the grace period."""
+        if self._is_stopping:
+            return
+        self._is_stopping = True
+        for task in self._idle:
+            task.cancel()
+        for attempt in self._attempts:
+            if is_cancelled and self._limits.grace_s is None and _is_async(attempt.stage.fn):
+                attempt.end()
+            else:
+                self._loop.call_later(self.grace_s, attempt.end)
+
+    def interrupt(self) -> None:
+        """End the grace period now."""
+        self.stop()
+        if self._renewal is not None:
+            self._renewal.cancel()
+        for attempt in self._attempts:
+            attempt.end()
+
+    async def _serve(self, number: int, stage: Stage) -> None:
+        me, workers, queue = asyncio.current_task(), self._workers, self._home.name
+        assert me is not None
+        terms = workers.terms(number, self._limits.ttl_s)
+        if self._limits.ttl_s <= OFFER_TTL_MAX_S:
+            terms = terms.with_offers(0)
+        alone_s = max(ALONE_S, self._limits.timeout_s or 0)
+        reported: asyncio.Future[None] | None = None
+        try:
+            while not self._is_stopping:
+                self._idle[me] = None
+                taken = await workers.take(queue, terms, alone_s)
+                del self._idle[me]
+                assert taken is not None
+                job, place = _Job(self._home, taken[0]), taken[1]
+                try:
+                    if len(data := taken[0]["data"]) == REFERENCE_BYTES and is_reference(data):
+                        how, threads = await self._do_large(job, stage, taken[0])
+                    else:
+                        how, threads = await self._do(job, stage, taken[0].get("on", ""))
+                    if how[0] == "finish" and len(how[1]) > VALUE_BYTES_MAX:
+                        how = await self._upload(job, stage, how[1])
+                    if threads:
+                        await self._outlast(job, how, threads, me)
+                        place.leave()
+                    else:  # the report and the request for the next job share a command
+                        reported = workers.feed(queue, terms).post((job.id, job.token, *how), place)
+                except BaseException:
+                    place.leave()
+                    raise
+        except asyncio.CancelledError:
+            if not self._is_stopping:
+                raise
+        if reported is not None:
+            await asyncio.wait([reported])
+
+    async def _outlast(
+        self, job: Job[Any], how: How, threads: list[asyncio.Future[None]], me: asyncio.Task[Any]
+    ) -> None:
+        """Report an attempt whose threads are still running, and wait for them."""
+        with suppress(JobLost):
+            await self._workers.report(self._home.name, job.id, job.token, how)
+        if not self._is_stopping:
+            self._idle[me] = None
+            log.warning(
+                "queue %r: the handler of job %r timed out or lost its job, but its thread "
+                "is still running; it counts against concurrency= until the thread ends",
+                *(self._home.name, job.id),
+            )
+            await asyncio.wait(threads)
+
+    async def _do_large(
+        self, job: Job[Any], stage: Stage, shown: Shown
+    ) -> tuple[How, list[asyncio.Future[None]]]:
+        """Like `_do`, for a job whose value must be loaded first."""
+        try:
+            with self._renewing(job, stage):
+                shown = await self._home.wait_for_value(shown)
+        except Collected as error:
+            return self._decline(job, error), []
+        if self._is_stopping:
+            return ("release", None), []
+        return await self._do(_Job(self._home, shown), stage, shown.get("on", ""))
+
+    async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> How:
+        """Upload a large result, and return the report that refers to it."""
+        way, what = self._home.way, f"the upload of a result of queue {self._home.name!r}"
+        try:
+            with self._renewing(job, stage):
+                return "finish", await with_retries(
+                    way.lasting, what, partial(way.large.upload, result)
+                )
+        except UsageError as error:
+            return "give up", _text(error)
+
+    @contextmanager
+    def _renewing(self, job: Job[Any], stage: Stage) -> Generator[None]:
+        """Renew a take while its value or its result is being transferred."""
+        attempt = _Attempt(job, stage, self._loop.create_future(), 0.0)
+        renewing = self._loop.create_task(self._renew(attempt))
+        try:
+            yield
+        finally:
+            renewing.cancel()
+
+    async def _do(
+        self, job: Job[Any], stage: Stage, on: str
+    ) -> tuple[How, list[asyncio.Future[None]]]:
+        """Make one attempt. Return its report, and a future for each thread that still runs."""
+        try:
+            value = stage.read(job.value)
+        except Exception as error:  # a worker with newer code may be able to read it
+            return self._decline(job, error), []
+        loop = self._loop
+        attempt = _Attempt(job, stage, loop.create_future(), loop.time() + self._limits.ttl_s / 3)
+        with abandoned_threads() as threads:
+            work = loop.create_task(self._call(attempt, value))
+        self._attempts[attempt] = None
+        if self._renewal is None:
+            self._renewal = loop.call_at(attempt.renew_at, self._renew_due, attempt.renew_at)
+        try:
+            await attempt.ended
+            if work.done():
+                how = _outcome(job, stage, on, work)
+            else:
+                work.cancel()
+                await asyncio.wait([work], timeout=CLEAN_UP_S)
+                how = _interrupted(job, work)
+        except asyncio.CancelledError:  # the event loop is ending all its tasks
+            work.cancel()
+            await asyncio.wait([work], timeout=CLEAN_UP_S)
+            with suppress(QuorateError):
+                how = _interrupted(job, work)
+                if how[0] == "finish" and len(how[1]) > VALUE_BYTES_MAX:  # no time to upload it
+                    how = "release", 0
+                await self._home.jobs.settle(CLEAN_UP_S, self._home.name, job.id, job.token, how)
+            raise
+        finally:
+            del self._attempts[attempt]
+            work.cancel()
+            if attempt.renewing is not None:
+                attempt.renewing.cancel()
+        return how, threads and [one for one in threads if not one.done()]
+
+    async def _call(self, attempt: _Attempt, value: Any) -> Any:
+        job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
+        request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
+        try:
+            is_traced = job.carried or tracing.in_use()
+            with tracing.resumed(job.carried, f"job {self._home.name}") if is_traced else _UNTRACED:
+                if timeout_s is None:
+                    return await call_function(fn, value)
+                return await _call_within(timeout_s, fn, value)
+        finally:
+            attempt.end()
+
+    def _renew_due(self, now: float) -> None:
+        """Start to renew the takes that have lasted a third of their ttl."""
+        self._renewal = None
+        for attempt in self._attempts:
+            if attempt.renew_at > max(now, self._loop.time()):
+                at = attempt.renew_at
+                self._renewal = self._loop.call_at(at, self._renew_due, at)
+                return
+            if attempt.renewing is None:
+                attempt.renewing = self._loop.create_task(self._renew(attempt))
+
+    async def _renew(self, attempt: _Attempt) -> None:
+        """Interrupt the handler when the job is lost, or when the host or client has stopped."""
+        job = attempt.job
+        with suppress(QuorateError):
+            while True:
+                await self._workers.report(self._home.name, job.id, job.token, ("extend", None))
+                await asyncio.sleep(self._limits.ttl_s / 3)
+        attempt.end()
+
+    def _decline(self, job: Job[Any], error: Exception) -> How:
+        why = _text(error)
+        if not self._has_declined:
+            self._has_declined = True
+            log.warning(
+                "queue %r: this worker cannot read job %r and leaves it to other workers: %s",
+                *(self._home.name, job.id, why),
+            )
+        return "decline", why
+
+
+async def _call_within(timeout_s: float, fn: Callable[[Any], Any], value: Any) -> Any:
+    limit = asyncio.timeout(timeout_s)
+    try:
+        async with limit:
+            return await call_function(fn, value)
+    except (TimeoutError, asyncio.CancelledError) as error:
+        # After a failed task group, `asyncio.timeout` may not convert its own cancellation.
+        if not limit.expired():
+            raise
+        raise Timeout(f"it took longer than {timeout_s:g} s") from error
+
+
+def _outcome(job: Job[Any], stage: Stage, stored_on: str, work: asyncio.Future[Any]) -> How:
+    """Return the report of a handler that ended by itself."""
+    error = asyncio.CancelledError("it cancelled itself") if work.cancelled() else work.exception()
+    if error is None:
+        return _result(job, work.result())
+    # Only the kind of error is decided here. The host has the count and the queue's backoff.
+    if (wait_s := retry_policy.retry_after_s(error)) is not None:
+        return "release", min(wait_s, checks.WAIT_MAX_S)
+    on = _stored_classes(stored_on, error) if stage.retry is None else stage.retry.on
+    return "fail" if retry_policy.is_retried(error, on) else "give up", _text(error)
+
+
+def _stored_classes(names: str, error: BaseException) -> ErrorClasses:
+    """Return the classes of `error` that a stored `Retry.on` names. Nothing is imported."""
+    if not names:
+        return Exception
+    return tuple(
+        kind for kind in type(error).__mro__ if any(_is_named(kind, one) for one in names.split())
+    )
+
+
+def _is_named(kind: type, name: str) -> bool:
+    if kind.__module__ in SCRIPT_MODULES:
+        return name.endswith(f".{kind.__qualname__}")
+    return name in (class_name(kind), *(f"{one}.{kind.__qualname__}" for one in SCRIPT_MODULES))
+
+
+def _interrupted(job: Job[Any], work: asyncio.Future[Any]) -> How:
+    """Return the report of a handler that was cancelled. It may have finished all the same."""
+    if work.done() and not work.cancelled() and work.exception() is None:
+        return _result(job, work.result())
+    return "release", 0
+
+
+def _result(job: Job[Any], result: Any) -> How:
+    try:
+        return "finish", encoded(result, f"the result of job {job.id!r}")
+    except UsageError as error:
+        return "give up", _text(error)
+
+
+def _text(error: BaseException) -> str:
+    return checks.reason(f"{type(error).__name__}: {text_of(error)}")
+
+
+def _is_async(fn: Callable[..., Any]) -> bool:
+    inner = inspect.unwrap(fn)
+    return inspect.iscoroutinefunction(inner) or inspect.iscoroutinefunction(type(inner).__call__)

@@ -1,0 +1,47 @@
+"""The injection points for a host's clock, randomness, network and disk.
+
+Tests and the simulator replace them by setting `host.seams` before `start`. Later changes have no
+effect.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from quorate.core.clock import Clock, SystemClock, fresh_random
+from quorate.core.storage.faults import NO_FAULTS, StorageFaults
+from quorate.core.wire.links import OpenLinks
+from quorate.core.wire.mesh import Mesh
+from quorate.hosts.agents.placement.probe import SystemProbe
+from quorate.hosts.backup.copies import Copies, OpenStores
+from quorate.hosts.datadir.folder import DataFolder
+from quorate.hosts.model.context import Probe
+from quorate.hosts.stalls.suspend_detector import Waking
+
+
+class Waker(Protocol):
+    """Reports that the process was suspended, until it is closed."""
+
+    def close(self) -> None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Seams:
+    """The operating system services that a host uses."""
+
+    clock: Clock = field(default_factory=SystemClock)
+    rng: random.Random = field(default_factory=fresh_random)
+    fresh_bytes: Callable[[int], bytes] = os.urandom
+    open_mesh: OpenLinks = Mesh
+    open_folder: Callable[..., DataFolder] = DataFolder
+    """Takes the same arguments as `DataFolder`."""
+    make_copies: Callable[[DataFolder, OpenStores], Copies] = Copies
+    make_probe: Callable[[], Probe] = SystemProbe
+    make_waking: Callable[[asyncio.AbstractEventLoop, Callable[[], object]], Waker] = Waking
+    faults: StorageFaults = NO_FAULTS
+    """Hooks around every disk commit, for fault injection."""

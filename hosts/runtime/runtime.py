@@ -1,0 +1,573 @@
+"""Builds a host's components, routes events between them and shuts them down in order.
+
+A `Runtime` starts once and closes once. A restarted host has a new one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from typing import Any, cast
+
+from quorate.consistency.cache.caches import Caches
+from quorate.core.clock import Clock, Scheduler, SystemClock
+from quorate.core.errors import InvariantBroken, QuorateError, UsageError
+from quorate.core.group.claims import Claims
+from quorate.core.group.digest_exchange import DIGEST, DigestExchange
+from quorate.core.group.group import Group
+from quorate.core.group.guards.guards import Guards
+from quorate.core.group.kv import KV
+from quorate.core.group.lease_keeper import LeaseKeeper
+from quorate.core.group.leases import Leases
+from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.registry import Registry
+from quorate.core.group.request_id_expiry import RequestKeeper
+from quorate.core.group.rpc import URGENT
+from quorate.core.group.signal import Advance
+from quorate.core.group.task_set import TaskSet
+from quorate.core.group.time_keeper import TimeKeeper
+from quorate.core.raft.driver import RaftDriver
+from quorate.core.raft.hooks import Hooks
+from quorate.core.raft.members import Configuration
+from quorate.core.raft.messages import MalformedMessage
+from quorate.core.raft.state import Results
+from quorate.core.wire.frames import ProtocolError
+from quorate.core.wire.heartbeat_threads import LISTENS
+from quorate.core.wire.links import Links
+from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.relay import RELAY, Relay
+from quorate.hosts.agents.engine import MESSAGES as AGENT_MESSAGES
+from quorate.hosts.agents.engine import AgentEngine
+from quorate.hosts.backup.handler import BackupHandler
+from quorate.hosts.datadir import diverged
+from quorate.hosts.datadir.compaction import Compactor
+from quorate.hosts.datadir.folder import RESTORED, DataFolder
+from quorate.hosts.datadir.usage import DiskUsage
+from quorate.hosts.health.history import History
+from quorate.hosts.logs.host_log import HostLog
+from quorate.hosts.logs.reporter import Reporter
+from quorate.hosts.membership.addresses import (
+    OwnAddress,
+    PeerBook,
+    about_membership,
+    was_added_since,
+    was_removed,
+)
+from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
+from quorate.hosts.membership.copied_folders import Stalemate
+from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.partition.stores import PartitionStores
+from quorate.hosts.runtime.dependencies import Seams, Waker
+from quorate.hosts.runtime.wiring import (
+    UPDATES_LANE,
+    URGENT_REQUESTS,
+    RaftNet,
+    RequestSender,
+    agent_settings_of,
+    auth_of,
+    limits_of,
+    raft_config_of,
+)
+from quorate.hosts.settings.config import Settings
+from quorate.hosts.stalls.disruptions import DisruptionMonitor
+from quorate.hosts.stalls.leader_check import LeaderCheck
+from quorate.hosts.stalls.monitor import STANDS, StallMonitor
+from quorate.hosts.stores.stores import STORE, Stores
+
+log = logging.getLogger("quorate")
+
+OnFatal = Callable[[BaseException], None]
+ROUTED = frozenset((RELAY, "req", "res", *AGENT_MESSAGES))
+"""The message types that pass through the relay. Raft and the stores use only direct links."""
+
+
+class Runtime(Hooks):
+    """The components of a running host.
+
+    It calls `on_fatal(error)` when the host must stop serving.
+    """
+
+    def __init__(
+        self,
+        host_id: str,
+        settings: Settings,
+        listen: str,
+        *,
+        folder: DataFolder,
+        loop: asyncio.AbstractEventLoop,
+        on_fatal: OnFatal,
+        seams: Seams | None = None,
+    ) -> None:
+        self.host_id = host_id
+        self.settings = settings
+        self.folder = folder
+        if settings.restored:
+            folder.distrust(RESTORED)
+        self.configuration = Configuration()
+        self.own_loop = OwnLoop(loop, f"host {host_id!r}")
+        self.changes = Advance(self.own_loop.create_future)
+        """Notified when the leader or the members change."""
+        self.driver: RaftDriver | None = None
+        self._on_fatal = on_fatal
+        self.loop = loop
+        self.seams = seams or Seams()
+        self.clock: Clock = self.seams.clock
+        self._rng = self.seams.rng
+        self._quiet = False
+        self.hand_over_stores: Callable[[], Awaitable[None]] | None = None
+        """Run by `close` after the agents' last store update, while the links are still up."""
+        self.is_killed = False
+        """Set by `Host.kill`, to end the wait of `hand_over_stores`."""
+        self._majority_lost_at = math.inf
+        self._leader_poll: asyncio.TimerHandle | None = None
+        self.host_log = HostLog(host_id, self.clock, cast(Scheduler, loop))
+        self.reporter = Reporter(host_id, self.host_log)
+        later = loop.call_later
+        self.bootstrap = Bootstrap(
+            host_id, settings, folder, self.clock, later, self.seams.fresh_bytes
+        )
+        self.own_address = OwnAddress(host_id, settings, folder.path)
+        self.mesh = self._make_mesh(listen)
+        self.relay = Relay(
+            host_id,
+            self.mesh,
+            self.clock,
+            cast(Scheduler, loop),
+            deliver=self._on_routed,
+            on_route=self._on_route,
+        )
+        self.stalemate = Stalemate(self.bootstrap, self.host_log, later)
+        self.book = PeerBook(host_id, self.mesh, settings, loop.call_later)
+        self.group = self._make_group()
+        versions = self.group.versions
+        versions.peers, versions.about = lambda: self._members_to_compare()[0], self.mesh.about
+        if settings.command_version_max is not None:
+            versions.postpone(settings.command_version_max)
+        self._tasks = TaskSet(self.own_loop, "runtime")
+        self._log_version = folder.state.machine.log_version
+        self.group.reads.why_no_leader = self.bootstrap.waits_for_copies
+        self.group.submitter.proposer.why_no_leader = self.bootstrap.waits_for_copies
+        self.keeper = LeaseKeeper(self.group)
+        self.request_keeper = RequestKeeper(self.group)
+        self.time_keeper = TimeKeeper(self.group, self._members_to_compare)
+        self.leases = Leases(
+            self.group,
+            session_ttl_s=settings.session_lease_s,
+            is_behind=lambda: self.driver is not None and self.driver.lag.is_behind,
+            on_survived=lambda lease: self.agents.on_session_survived(lease),
+        )
+        self.claims = Claims(self.group, self.leases, name=host_id)
+        self.guards = Guards(self.group, self.leases)
+        self.kv = KV(self.group)
+        self.registry = Registry(self.group, self.leases)
+        self.digests = DigestExchange(
+            self.group,
+            send=self.mesh.send,
+            members=self._members_to_compare,
+            on_out=self._on_diverged,
+            interval_s=settings.digest_interval_s,
+            grace_s=settings.digest_grace_s,
+        )
+        self._malformed: MalformedMessage | None = None
+        """Set if the Raft message that is being handled turns out to be malformed."""
+        self.stores = Stores(self)
+        self.group.lasting.report = self.stores.on_problem
+        self.caches = Caches(self.group, self.leases, self.stores.key_versions)
+        self.replication = PartitionStores(self, self.stores)
+        self.partition = self.replication.partition
+        self.agents = AgentEngine(_agent_world(self))
+        self.reporter.listen_to(self.partition, self.leases, self.stores, self.agents)
+        self._waking: Waker | None = None
+        copies = self.seams.make_copies(folder, self.stores)
+        self.backups = BackupHandler(self, self.stores, self.agents.parts.states.pause, copies)
+        self.stall_monitor = StallMonitor(self)
+        self._leader_check: LeaderCheck | None = None
+        self._disruptions: DisruptionMonitor | None = None
+        self.history = History(self.group, loop, self.stores, self.agents)
+        self.disk = DiskUsage(folder, self.stores, self.clock, self._tasks)
+        self.compactor = Compactor(self.disk, self.claims, self.host_log)
+        self._takers = {
+            DIGEST: self.digests.on_message,
+            FOUND: self.bootstrap.on_message,
+            STANDS: self.stall_monitor.on_message,
+        }
+        """Handlers by message type. Each returns False for a malformed message."""
+
+    @property
+    def raft(self) -> RaftDriver:
+        """The Raft driver. Raises `UsageError` while the host is starting."""
+        if self.driver is None:
+            raise UsageError(f"host {self.host_id!r} is still starting")
+        return self.driver
+
+    # --- building --------------------------------------------------------------------------------
+
+    def _make_mesh(self, listen: str) -> Links:
+        settings, journal = self.settings, self.folder.journal
+        joins = settings.join or settings.peers_name is not None
+        waits = joins and not journal.configuration_at(journal.last_index)[1].members
+
+        def on_stranger(peer: str, about: About) -> bool:
+            if waits:
+                self.book.on_stranger(peer, about)
+            if self.group.leader is None and was_added_since(journal, about):
+                self.book.admit(peer, about)
+            return was_removed(journal, peer, about)
+
+        return self.seams.open_mesh(
+            host_id=self.host_id,
+            cluster_id=settings.cluster,
+            listen=listen,
+            peers={p: a for p, a in settings.listed_peers.items() if p != self.host_id},
+            on_message=self._on_message,
+            about=self.tell,
+            on_peer_about=self._on_about,
+            why_not=lambda peer, about: (
+                self.bootstrap.why_not(peer, about) or self.group.versions.why_rejected(peer, about)
+            ),
+            on_stranger=on_stranger,
+            on_peer_up=lambda peer: self._on_peer(peer, up=True),
+            on_peer_down=lambda peer: self._on_peer(peer, up=False),
+            on_fatal=self._on_fatal,
+            clock=self.clock,
+            auth=auth_of(settings),
+            dial_overrides=settings.dial,
+        )
+
+    def _make_group(self) -> Group:
+        settings, loop = self.settings, self.loop
+        return Group(
+            host_id=self.host_id,
+            machine=self.folder.state.machine,
+            send=RequestSender(self.mesh, self.relay).send,
+            clock=self.clock,
+            scheduler=cast(Scheduler, loop),
+            rng=self._rng,
+            own_loop=self.own_loop,
+            limits=limits_of(settings),
+            timeout_s=settings.timeout_s,
+            is_removed=self._is_removed,
+            storage_full=lambda: self.driver is not None and self.driver.cannot_write,
+            voters=lambda: self.configuration.voters,
+        )
+
+    def _is_removed(self) -> bool:
+        """Whether the leader, this host's own log or a member says that it was removed."""
+        group = self.group
+        # A host that was added again has a leader while it replays its removal.
+        if self.driver is None or (group.leader is not None and group.quorum_reachable):
+            return False
+        engine = self.driver.engine
+        if engine.journal.records_removal(self.host_id, engine.commit_index):
+            return True
+        return engine.removed or (not group.quorum_reachable and self.mesh.is_removed)
+
+    async def start(self) -> None:
+        """Listen for peers and start all components.
+
+        Raises `ConfigError` for an unusable address.
+        """
+        self.relay.start(self.group.requests.run_id)
+        await self.mesh.start()
+        self.own_address.on_listening(self.mesh.address or self.settings.listen)
+        settings = self.settings
+        self.reporter.on_listening(self.mesh.address or settings.listen)
+        net = RaftNet(self.mesh)
+        self.group.submitter.proposer.has_backlog = net.has_backlog
+        self.driver = RaftDriver(
+            host_id=self.host_id,
+            journal=self.folder.journal,
+            state=self.folder.state,
+            net=net,
+            clock=self.clock,
+            scheduler=cast(Scheduler, self.loop),
+            rng=self._rng,
+            hooks=self,
+            config=raft_config_of(settings),
+        )
+        self.group.bind(self.driver)
+        self.group.reads.why_slow = self.group.submitter.proposer.why_slow = self.driver.why_slow
+        lag = self.driver.lag
+        self.group.submitter.proposer.window.sync_s = lambda: lag.sync_s
+        lag.is_needed = lambda: not self.agents.parts.hosts.rows
+        self.driver.start()
+        self.bootstrap.start(self.driver, self.mesh, self.own_address.founders())
+        self.stalemate.start(self.driver)
+        for peer in self.mesh.peers:
+            if self.mesh.is_up(peer):
+                self.driver.on_peer(peer, up=True)
+        self._waking = self.seams.make_waking(self.loop, self._on_woke)
+        self.digests.start()
+        self.request_keeper.start()
+        if settings.command_version_max is not None:
+            self._tasks.spawn(self.group.versions.store_postponement())
+        self.stores.start()
+        self.partition.start()
+        self.agents.start(settings.agents)
+        self.stall_monitor.start()
+        self._disruptions = DisruptionMonitor(self.group, self.driver, settings.agent_lease_s)
+        self._leader_check = LeaderCheck(
+            self.group, self.driver, self.mesh.traffic_bytes, self._disruptions.check_links
+        )
+        self._leader_check.start()
+        if isinstance(self.clock, SystemClock):  # a simulation gets no timer that nobody asked for
+            self.history.start()
+            self.compactor.start()
+
+    def tell(self) -> About:
+        """Return this host's handshake fields."""
+        member = about_membership(self.host_id, self.folder.journal)
+        features = {
+            **self.group.versions.announcement(),
+            **LISTENS,
+            **self.relay.about(),
+            URGENT_REQUESTS: 1,
+            UPDATES_LANE: 1,
+        }
+        return {**self.bootstrap.about(), **self.own_address.about(), **member, **features}
+
+    def _on_about(self, peer: str, about: About) -> None:
+        self.book.on_about(peer, about)
+        self.bootstrap.on_peer(peer)
+
+    # --- events from the components ---------------------------------------------------------------
+
+    def on_applied(self, index: int, term: int, results: Results) -> None:
+        self.group.on_applied(index, term, results)
+        machine = self.group.machine
+        if machine.log_version != self._log_version:
+            self._log_version = machine.log_version
+            self.reporter.on_switched(machine.log_version)
+        if changes := machine.effects.lease_changes:
+            self.keeper.on_applied(changes)
+            self.leases.on_gone([lease for lease, ttl_ms, _ in changes if ttl_ms == 0])
+        if self.group.leads:
+            self.time_keeper.on_applied()
+        self.agents.on_applied()
+        self.digests.on_applied(index)
+        self.stores.on_applied()
+
+    def has_waiters(self) -> bool:
+        parts = self.agents.parts
+        if self.group.subscriptions.waiting or parts.jobs.has_waiters or parts.topics.logs.open:
+            return True
+        # Agents get their durable messages from the log, and a learner's batches would delay them.
+        return self.host_id in self.configuration.learners and bool(self.agents.here)
+
+    def on_leader(self, leader: str | None, term: int) -> None:
+        self.reporter.on_leader(leader, term)
+        self.stalemate.on_leader(leader)
+        self.group.on_leader(leader, term)
+        self.reporter.on_removed(self._is_removed())
+        self.time_keeper.on_leader()
+        self.keeper.on_leader()
+        self.leases.on_leader()
+        self.stores.on_leader(leader)
+        self.agents.on_leader(leader)
+        self.changes.notify()
+
+    def on_configuration(self, configuration: Configuration) -> None:
+        self.configuration = configuration
+        self.reporter.on_configuration(configuration)
+        if configuration.members:
+            self.book.follow(configuration)
+        self.group.on_folders({member.folder for member in configuration.members})
+        self._look_at_quorum()
+        self.time_keeper.on_members()
+        self.stores.on_configuration(configuration)
+        self.changes.notify()
+
+    def on_snapshot_installed(self, index: int) -> None:
+        self.reporter.on_snapshot_installed(index)
+        self.folder.guard_state()
+        self.digests.on_snapshot_installed()
+        self.group.on_snapshot_installed()
+        self.leases.on_snapshot_installed(self.group.machine)
+        self.stores.on_applied()
+        self.agents.on_snapshot_installed()
+
+    def on_notice(self, text: str) -> None:
+        """Log a notice from the Raft group for the operator."""
+        self.reporter.on_notice(text, storage_full=self.raft.engine.storage_full)
+
+    def on_stalled(self, why: str) -> None:
+        """Give up this host's work because it cannot keep up, or take work again if `why` is ""."""
+        self.group.stalled = why
+        self.reporter.on_stalled(why)
+        self.agents.on_stalled()
+
+    def _on_woke(self) -> None:
+        """Recheck leases after the process was suspended, so that holders learn what they lost.
+
+        A leader does not expire leases immediately. Their holders may have been suspended on the
+        same machine and be about to renew them.
+        """
+        if not self._quiet and self.driver is not None:
+            if self._disruptions is not None:
+                self._disruptions.on_woke()
+            self.leases.on_woke()
+            self.agents.on_woke()
+            self.driver.wake()
+
+    def _on_diverged(self, error: InvariantBroken) -> None:
+        """Stop serving because the state has diverged, and record that for the next start."""
+        try:
+            diverged.remember(self.folder.path, str(error), outvoted=self.digests.watch.outvoted)
+        except OSError as problem:
+            log.error("the divergence could not be recorded in %s: %s", self.folder.path, problem)
+        self._on_fatal(error)
+
+    def on_fatal(self, error: BaseException) -> None:
+        self._on_fatal(error)
+
+    def on_malformed(self, peer: str, error: MalformedMessage) -> None:
+        self._malformed = error
+
+    def _on_message(self, peer: str, message: dict[str, Any]) -> None:
+        if self._quiet or self.driver is None:
+            return
+        if message.get("type") in ROUTED:
+            if URGENT in message:  # renewals use the direct link, whatever the current route
+                self.group.requests.on_message(peer, message)
+            else:
+                self.relay.on_message(peer, message)
+            return
+        if message.get("type") == STORE:
+            self.stores.on_message(peer, message)
+            return
+        if message.get("type") in self._takers:
+            if not self._takers[message["type"]](peer, message):
+                raise ProtocolError(f"host {peer!r} sent a malformed {message['type']!r} message")
+            return
+        self._malformed = None
+        self.driver.on_message(peer, message)
+        if self._malformed is not None:
+            raise ProtocolError(f"host {peer!r}: {self._malformed}")
+
+    def _on_routed(self, peer: str, message: dict[str, Any]) -> None:
+        if message.get("type") in AGENT_MESSAGES:
+            self.agents.on_message(peer, message)
+        else:
+            self.group.requests.on_message(peer, message)
+
+    def _on_route(self, peer: str, up: bool) -> None:
+        if not up:
+            self.group.on_peer_down(peer)
+        self.agents.on_peer(peer, up=up)
+
+    def _on_peer(self, peer: str, *, up: bool) -> None:
+        if self.driver is not None:
+            self.driver.on_peer(peer, up=up)
+        if up:
+            self.bootstrap.on_peer(peer)
+            self.time_keeper.on_members()
+        self._look_at_quorum()
+        self.stores.on_peer(peer, up=up)
+        self.relay.on_link(peer, up=up)
+
+    def _look_at_quorum(self) -> None:
+        self.partition.on_links()
+        voters = self.configuration.voters
+        reached = sum(voter == self.host_id or self.mesh.is_up(voter) for voter in voters)
+        has_majority = reached >= self.configuration.quorum
+        if self._leader_poll is not None:
+            self._leader_poll.cancel()
+        if has_majority:
+            self._majority_lost_at = math.inf
+            self.group.on_quorum(True)
+        else:
+            self._majority_lost_at = min(self._majority_lost_at, self.clock.monotonic())
+            self._poll_leader()
+        if self._disruptions is not None:
+            self._disruptions.on_quorum(reachable=has_majority)
+
+    def _poll_leader(self) -> None:
+        """Count a working leader as a majority, while this host has no links to one."""
+        leader, is_working = self.group.leader, False
+        if self.driver is not None and leader is not None and self.mesh.is_up(leader):
+            heard_at, limit_s = self.driver.engine.heard_at, self.settings.election_max_s
+            # A leader that was cut off together with this host has stepped down by then.
+            proven_at = self._majority_lost_at + limit_s + 2 * self.settings.heartbeat_s
+            is_working = heard_at > max(proven_at, self.clock.monotonic() - limit_s)
+        self.group.on_quorum(is_working)
+        self.reporter.on_removed(self._is_removed())
+        if not self._quiet:
+            self._leader_poll = self.loop.call_later(self.settings.heartbeat_s, self._poll_leader)
+
+    def _members_to_compare(self) -> tuple[list[str], tuple[str, ...]]:
+        others = [m.id for m in self.configuration.members if m.id != self.host_id]
+        return others, self.configuration.voters
+
+    # --- shutdown ---------------------------------------------------------------------------------
+
+    def be_quiet(self, failure: QuorateError | None) -> None:
+        """Stop all background activity.
+
+        If `failure` is given, calls raise it. Safe to call twice.
+        """
+        self._quiet = True
+        self.reporter.on_end(failure)
+        self._tasks.cancel()
+        self.stall_monitor.stop()
+        for monitor in filter(None, (self._leader_check, self._disruptions)):
+            monitor.stop()
+        self.history.stop()
+        self.relay.stop()
+        if self._leader_poll is not None:
+            self._leader_poll.cancel()
+        self.agents.be_quiet(failure)
+        self.stores.be_quiet(failure)
+        self.partition.stop()
+        if failure is not None:
+            self.group.break_off(failure)
+        self.group.stop()
+        keepers = (self.keeper, self.request_keeper, self.time_keeper)
+        for part in (self.digests, *keepers, self.book, self.bootstrap, self.stalemate):
+            part.stop()
+        if self.driver is not None:
+            self.driver.stop()
+        self.changes.notify()
+
+    async def close(self, *, flush: bool) -> None:
+        """Stop all components and close the folder. With `flush`, persist the state first."""
+        self.reporter.on_stopping()
+        await self.backups.close()
+        await self.agents.stop(graceful=flush)
+        await self.caches.stop(give_up=flush)
+        await self.guards.stop(give_up=flush)
+        await self.leases.stop()
+        if self.hand_over_stores is not None:
+            await self.hand_over_stores()
+        await self.compactor.close()
+        await self.stores.close(flush=flush)
+        self.be_quiet(None)
+        if self._waking is not None:
+            self._waking.close()
+        await self.mesh.close()
+        self.folder.close(flush=flush)
+        self.changes.stop()
+
+
+def _agent_world(host: Runtime) -> AgentWorld:
+    """Return the components that agents use. They exist before the agent engine is built."""
+    settings = host.settings
+    return AgentWorld(
+        host_id=host.host_id,
+        cluster=settings.cluster,
+        group=host.group,
+        loop=host.loop,
+        send=host.relay.send,
+        flush=host.mesh.uncork,
+        queued_bytes=host.mesh.queued_bytes,
+        is_up=host.relay.is_up,
+        rtt_s=host.mesh.rtt,
+        members=lambda: tuple(member.id for member in host.configuration.members),
+        request_handler=lambda: host.stores.request_handler,
+        cut_off=host.stores.cut_off,
+        on_problem=host.stores.on_problem,
+        cache=host.caches.open,
+        probe=host.seams.make_probe(),
+        settings=agent_settings_of(settings),
+    )

@@ -1,0 +1,86 @@
+"""Passes on the store data that only one host has, before that host is removed or stops."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.core.clock import Timer
+from quorate.core.errors import QuorateError, Timeout, UsageError
+from quorate.core.group.rpc import Reply, answer
+from quorate.hosts.runtime.runtime import Runtime
+from quorate.hosts.stores.replica_coverage import find_shortage
+
+HAND_OVER = "store.hand_over"
+DRAIN_RATIO = 0.8
+"""The share of the removal's timeout that moving the data may take."""
+GRACE_S = 5.0
+"""A host that is still a member this long after the removal's deadline owns keys again."""
+STOP_WAIT_MIN_S = 1.0
+"""A stopping host waits this long for its last updates, even if its agents took all the time."""
+
+
+async def hand_over_stores(runtime: Runtime, until: float) -> None:
+    """Wait until other hosts have copies of this host's store data, or warn that they do not."""
+    me, members = runtime.host_id, runtime.configuration.ids
+    if not runtime.stores.is_open or len(members) < 2 or runtime.group.is_removed():
+        return
+    runtime.stores.replica.refuse_updates(refuse=True)
+    if runtime.stores.replica.stores():
+        await runtime.stores.parts.request_handler.forward.announce_stop(sorted(members - {me}))
+    left_s = max(STOP_WAIT_MIN_S, until - runtime.clock.monotonic())
+    if short := await find_shortage(runtime, me, members - {me}, left_s):
+        runtime.stores.on_problem(
+            f"this host is stopping although {short.what}. That data is unavailable until this "
+            "host returns, so keep its data folder"
+        )
+
+
+class HandOver:
+    """Both sides of the step that precedes the removal of a member."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._stay: Timer | None = None
+        runtime.group.requests.handle(HAND_OVER, self._on_request)
+
+    async def before_removing(self, host_id: str, timeout_s: float) -> None:
+        """Have `host_id` hand over the keys that no other member has.
+
+        Does nothing if no keys depend on that host alone, or if it is unreachable.
+
+        Args:
+            host_id: The member that is about to be removed.
+            timeout_s: The time left for the whole removal.
+
+        Raises:
+            Timeout: The keys were not handed over in time. The host keeps them.
+        """
+        runtime, stores = self._runtime, self._runtime.stores
+        stores.refresh()
+        if not stores.is_open or not stores.mover.depends_on(host_id):
+            return
+        if host_id != runtime.host_id and not runtime.mesh.is_up(host_id):
+            return
+        try:
+            await runtime.group.requests.ask(host_id, HAND_OVER, [timeout_s], timeout_s)
+        except UsageError:
+            return  # a host of an earlier release does not know the request
+        except QuorateError as error:
+            raise Timeout(
+                f"host {host_id!r} was not removed, because some keys of stores exist only there: "
+                f"{error}. Retry with a longer timeout, or force the removal and lose those keys, "
+                "which may include the eventual state of agents"
+            ) from error
+
+    def _on_request(self, peer: str, args: list[Any], reply: Reply) -> None:
+        (timeout_s,) = args
+        work = answer(self._drain(float(timeout_s)), reply)
+        self._runtime.stores.parts.plane.spawn(work, "key handover")
+
+    async def _drain(self, timeout_s: float) -> bool:
+        stores = self._runtime.stores
+        if self._stay is not None:
+            self._stay.cancel()
+        self._stay = self._runtime.loop.call_later(timeout_s + GRACE_S, stores.stay)
+        await stores.drain(timeout_s * DRAIN_RATIO)
+        return True

@@ -1,0 +1,1 @@
+"""Clusters of several hosts in one process, for tests and examples."""

@@ -1,0 +1,425 @@
+"""One host's part in a consumer group: it takes messages for all its members at once.
+
+Invariants: one transaction hands a message out, advances the group and leaves a claim under the
+session lease of the host. The claim is deleted when the message is done or dead-lettered, so every
+message is processed at least once and none waits for one that fails. The notice that messages were
+dropped is a claim too, so it is not lost with a consumer. A message that waits for a retry has a
+copy, so that it outlives the topic's retention.
+
+Processes with idle members wait in a line, and only its head claims. The line only saves commands:
+claims are safe without it, and a head that does not react is passed over.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, Final, NamedTuple
+
+from quorate.core.group.crash_isolation import TIMER_SLACK_S
+from quorate.core.group.leases import Lease
+from quorate.core.machine.commands import Command
+from quorate.core.machine.patterns import Pattern
+from quorate.hosts.model.crashes import has_survived
+from quorate.hosts.topics import attempts, dead_letters, rows
+from quorate.hosts.topics.attempts import Claim
+from quorate.hosts.topics.background import ROUND_BYTES, BackgroundWork
+from quorate.hosts.topics.consumers import ALONE_S, Consumers, Process, Taken
+from quorate.hosts.topics.group_index import GroupIndex
+from quorate.hosts.topics.message_index import Log, Logs, Waiter
+from quorate.hosts.topics.rows import Row
+
+ROUND_WRITES: Final = 56
+"""A transaction has about this many writes for claims, and as many for finished messages."""
+COPIED_MESSAGES_MAX: Final = 1000
+"""A group with more unfinished messages than this makes no further copies for retries."""
+TURN_S: Final = 0.2
+"""How long a process leaves a message to each process that is before it in the line."""
+PASSED_OVER_ROWS_MAX: Final = 8
+"""The number of other processes that one transaction removes from the line."""
+
+
+class Sharing(NamedTuple):
+    """What consumer groups need of their host."""
+
+    background: BackgroundWork
+    logs: Logs
+    session: Callable[[], Awaitable[Lease]]
+    give_up: Callable[[Row, str], None]
+    """Reports that a message was dead-lettered, and why."""
+    process: Process
+    shares: dict[tuple[str, str], Share]
+    """The shares that the host notifies of changes, by `Share.key`."""
+
+
+class Round:
+    """One transaction, and what follows if it commits."""
+
+    def __init__(self) -> None:
+        self.may_copy = True
+        self.copied_bytes = 0
+        self.compares: list[Command] = []
+        self.writes: list[Command] = []
+        self.otherwise: list[Command] = []
+        """What is written instead if another process was first."""
+        self.taken: list[Taken] = []
+        self.dead: list[tuple[Row, str]] = []
+        self.is_closed = False
+        """Nothing more is handed out, because a suspect runs or is about to."""
+
+    @property
+    def is_full(self) -> bool:
+        return len(self.writes) >= ROUND_WRITES or self.copied_bytes >= ROUND_BYTES // 8
+
+
+class Share(Consumers):
+    """This host's part in one consumer group."""
+
+    def __init__(self, host: Sharing, topic: str, name: str, pattern: str) -> None:
+        super().__init__(host.process, topic, name, pattern)
+        self._host, self.background = host, host.background
+        self._pattern = Pattern(pattern)
+        self.key = (topic, rows.id_of(name, pattern))
+        self._key = rows.key_of(rows.GROUP, self._id)
+        self._missed_key = rows.key_of(rows.MISSED, self._id)
+        self._waiter: Waiter | None = None
+        self._passed = 0
+        """No message up to this position is still to be handed out for the first time."""
+        self._loose: set[int] = set()
+        """The positions whose claims may be this process's although no member holds them."""
+        self._loose_of: tuple[GroupIndex, int] | None = None
+        """The index and the lease for which `_loose` is complete."""
+        self._is_deferring = False
+        """Whether a message is available, but another process has the turn."""
+
+    @property
+    def is_stopped(self) -> bool:
+        return self.background.stopped
+
+    def check(self) -> None:
+        self.background.check()
+
+    def look_soon(self) -> None:
+        self._is_settled = False
+        self._host.shares[self.key] = self
+        self.background.soon(self._consume, self._topic, self._name)
+
+    def look_within(self, seconds: float) -> None:
+        self.background.within(seconds + TIMER_SLACK_S, self._consume, self._topic, self._name)
+
+    def on_released(self, position: int) -> None:
+        self._loose.add(position)
+        self.look_soon()
+
+    def on_row(self, kind: str, number: int, index: GroupIndex | None) -> None:
+        """Start a round if a row of the group concerns this process. See `GroupIndex.on_row`."""
+        if index is None:
+            self.look_soon()
+        elif kind == rows.IDLE:
+            is_next = next(iter(index.line), self._lease) == self._lease
+            is_in_the_way = not self.asking and self._lease in index.line and len(index.line) > 1
+            if is_next and (self._is_deferring or is_in_the_way):
+                self.look_soon()
+        elif kind == rows.CLAIM and (claim := index.claims.get(number)):
+            is_free = not claim.lease or claim.lease in index.lost
+            if claim.lease and claim.lease == self._lease:
+                self.on_released(number)  # the member that asked for it may have gone
+            elif is_free and self.asking:
+                self.look_soon()
+
+    def on_forgotten(self) -> None:
+        self._stop_waiting()
+        self._passed = 0
+        self.look_soon()
+
+    def _stop_waiting(self) -> None:
+        if self._waiter is not None:
+            self._passed, self._waiter = max(self._passed, self._waiter.end()), None
+
+    def _claim_key(self, position: int) -> str:
+        return rows.key_of(rows.CLAIM, self._id, f"{position:016x}")
+
+    def _at(self, position: int) -> Command:
+        return rows.put(self._key, [self._name, self._pattern.text, position])
+
+    async def _consume(self, *_names: str) -> None:
+        """Commit what the members report, and take messages for those that wait."""
+        self._stop_waiting()
+        if not self.is_leaving:
+            self._lease = await self._find_lease()
+            await self.background.group.refresh_time(None)  # a backoff starts from the present
+        log, index = await self._host.logs.with_group(*self.key)
+        kept = rows.get(self.background.group.machine, self._key)
+        if kept is None and (self.asking or self.first is not None):
+            await self._create(log)
+            return self.look_soon()
+        self.first, self._is_deferring = None, False
+        plan = Round()
+        self._plan_releases(index, plan)
+        finished, ends = self._plan_ends()
+        if kept is not None:
+            self._plan_turn(log, index, kept, plan, is_writing=bool(ends or plan.writes))
+        if plan.writes or finished:
+            self._is_settled = False  # a timer may have started this round
+            if await self._commit(plan, ends):
+                self._hand_out(plan)
+            for position in finished:
+                del self.finished[position]
+            if plan.dead:
+                await dead_letters.trim(self.background, self._id, len(index.dead))
+            return self.look_soon()
+        self._is_settled = True
+        self.notification.notify()
+        if kept is None and not (self.asking or self.working or self.held):
+            self._retire()
+        elif self._has_room(plan) and not self._is_deferring:
+            if self._passed < log.last:
+                self.look_soon()
+            else:
+                self._waiter = Waiter(log, self._pattern, self.look_soon)
+        return None
+
+    def _retire(self) -> None:
+        """Stop following a deleted group. `look_soon` starts again."""
+        self._passed = 0
+        if self._host.shares.get(self.key) is self:  # a delegated share is never listed
+            del self._host.shares[self.key]
+
+    async def _find_lease(self) -> int:
+        return (await self._host.session()).id
+
+    async def _commit(self, plan: Round, ends: list[Command]) -> bool:
+        return await self.background.write(plan.compares, plan.writes + ends, plan.otherwise + ends)
+
+    async def _create(self, log: Log) -> None:
+        first = log.last if self.first is None else self.first
+        restart_key = rows.key_of(rows.RESTART, self._id)
+        if restart := rows.get(self.background.group.machine, restart_key):
+            first = restart[1]  # other members may have been busy since the topic was deleted
+        floor = rows.still(rows.key_of(rows.FLOOR, self._topic), log.floor or None)
+        newest = rows.put(rows.key_of(rows.NEWEST_GROUP, self._topic), self.background.unique())
+        missed = rows.put(self._missed_key, log.floor if first < log.floor else 0)
+        await self.background.write(
+            [rows.still(self._key, None), rows.still(restart_key, restart), floor],
+            [self._at(first), rows.delete(restart_key), newest, missed],
+        )
+
+    @property
+    def _is_taking(self) -> bool:
+        return not self.is_leaving and not self.background.group.stalled
+
+    def _has_room(self, plan: Round) -> bool:
+        is_open = self._is_taking and not (plan.is_closed or plan.is_full)
+        return is_open and len(plan.taken) < len(self.asking)
+
+    def _plan_ends(self) -> tuple[list[int], list[Command]]:
+        """Return finished messages, and the writes that delete their rows."""
+        finished: list[int] = []
+        ends: list[Command] = []
+        for position in self.finished:
+            if len(ends) >= ROUND_WRITES:
+                break
+            finished.append(position)
+            ends.append(rows.delete(key := self._claim_key(position)))
+            if dead_letters.copy_of(self.background.group.machine, key) is not None:
+                ends += dead_letters.removed(key)
+        return finished, ends
+
+    def _plan_releases(self, index: GroupIndex, plan: Round) -> None:
+        """Release this process's claims that no member holds."""
+        now_ms, own = self.background.now_ms(), index.by_lease.get(self._lease, set[int]())
+        self.failed = {at: failure for at, failure in self.failed.items() if at in own}
+        self.notification.notify()
+        self._look_at_suspect(plan)
+        plan.may_copy = len(index.claims) <= COPIED_MESSAGES_MAX
+        loose = self._loose if self._loose_of == (index, self._lease) else own
+        self._loose = {at for at in loose if at in own and at not in self.held}
+        self._loose_of = index, self._lease
+        for position in sorted(self._loose.difference(self.finished)):
+            if plan.is_full:
+                break
+            self._change(index, position, self._release(index.claims[position], plan, now_ms), plan)
+
+    def _change(self, index: GroupIndex, position: int, writes: list[Command], plan: Round) -> None:
+        plan.compares.append(rows.still(self._claim_key(position), index.stored[position]))
+        plan.writes += writes
+
+    # --- the line ---------------------------------------------------------------------------------
+
+    def _plan_turn(
+        self, log: Log, index: GroupIndex, kept: Any, plan: Round, *, is_writing: bool
+    ) -> None:
+        """Take messages if this process has the turn, and keep its place in the line current."""
+        ahead = index.ahead_of(self._lease) if self._uses_line else []
+        is_in_line, writes_before = self._lease in index.line, len(plan.writes)
+        if self._has_room(plan):
+            if not self._has_work_for(log, index, kept):
+                index.stalled = None
+            elif self._has_turn(index, ahead):
+                self._plan_claims(log, index, plan)
+                self._plan_new(log, kept, plan)
+        if not self._uses_line:
+            return
+        has_acted = len(plan.writes) > writes_before
+        join = rows.put(own := self._idle_key(self._lease), 0)
+        if not self._is_taking or len(plan.taken) >= len(self.asking):
+            # Alone in the line, it is in nobody's way, and its members may ask again soon.
+            if is_in_line and (plan.writes or is_writing or len(index.line) > 1):
+                plan.writes.append(rows.delete(own))
+        elif is_in_line:
+            if plan.taken and len(index.line) > 1:
+                plan.writes.append(join)  # from the head to the end
+        elif not plan.is_closed and (is_writing or has_acted or self._is_deferring):
+            plan.writes.append(join)
+        if not is_in_line and self.asking and (has_acted or join in plan.writes[-1:]):
+            plan.otherwise.append(join)
+        if plan.writes:
+            gone = [*(ahead if has_acted else ()), *index.departed][:PASSED_OVER_ROWS_MAX]
+            plan.writes += [rows.delete(self._idle_key(lease)) for lease in gone]
+
+    @property
+    def _uses_line(self) -> bool:
+        return self.background.group.machine.lease(self._lease) is not None
+
+    def _idle_key(self, lease: int) -> str:
+        return rows.key_of(rows.IDLE, self._id, f"{lease:x}")
+
+    def _has_turn(self, index: GroupIndex, ahead: list[int]) -> bool:
+        """Return whether the processes `ahead` have had their time to take a waiting message."""
+        if not ahead:
+            return True
+        head, now = (ahead[0], index.line[ahead[0]]), self._now()
+        if index.stalled is None or index.stalled[0] != head:
+            index.stalled = head, now
+        left_s = index.stalled[1] + TURN_S * len(ahead) - now
+        if left_s > 0:
+            self._is_deferring = True
+            self.look_within(left_s)
+        return left_s <= 0
+
+    # --- taking -----------------------------------------------------------------------------------
+
+    def _has_work_for(self, log: Log, index: GroupIndex, kept: Any) -> bool:
+        """Return whether a member could get a message now. If not, arrange to look again."""
+        time = self.background.group.time
+        if (due_ms := index.advance(time.now_ms())) is not None:
+            self.look_within(time.seconds_until(due_ms))
+        if index.has_ready_suspects and self._is_any_suspect_running():
+            self.process.apart.on_next_leave(self.look_soon)
+            self.look_within(self._suspects_left_s())
+        self._passed = max(kept[2], self._passed, log.floor)
+        for entry in log.after(self._passed):
+            if self._pattern.matches(entry.subject):
+                return True
+            self._passed = entry.position
+        return kept[2] < self._missed(log) or any(self._available(index))
+
+    def _available(self, index: GroupIndex) -> Iterator[Claim]:
+        for claim in index.available(suspects=not self._is_any_suspect_running()):
+            is_own = claim.position in self.held or claim.position in self.finished
+            if not is_own and not (claim.lease and claim.lease == self._lease):
+                yield claim
+
+    def _plan_claims(self, log: Log, index: GroupIndex, plan: Round) -> None:
+        """Take the claims that are free, and free those whose lease has ended."""
+        now_ms = self.background.now_ms()
+        for claim in self._available(index):
+            if not self._has_room(plan):
+                break
+            if claim.lease:
+                self._change(index, claim.position, self._take_over(claim, log, plan, now_ms), plan)
+            elif not claim.is_suspect or self._isolate(claim, plan):
+                plan.taken.append((claim.position, self._message(log, claim.position)))
+                taken = claim._replace(lease=self._lease, attempts=claim.attempts + 1, due_ms=0)
+                put = rows.put(self._claim_key(claim.position), list(taken))
+                self._change(index, claim.position, [put], plan)
+
+    def _message(self, log: Log, position: int) -> Row | None:
+        if (entry := next(log.after(position - 1), None)) and entry.position == position:
+            return log.row(entry)
+        data = dead_letters.copy_of(self.background.group.machine, self._claim_key(position))
+        return None if data is None else rows.decode_row(data)
+
+    def _release(self, claim: Claim, plan: Round, now_ms: int) -> list[Command]:
+        failure = self.failed.get(claim.position)
+        if failure is None:
+            after = attempts.handed_back(claim)
+        else:
+            after = attempts.failed(claim, failure, now_ms, self.background.group.rng.random())
+            if after is None:
+                return self._dead_letter(claim, failure.row, failure.why, plan)
+        return self._put_back(after, failure.row if failure else None, plan)
+
+    def _take_over(self, claim: Claim, log: Log, plan: Round, now_ms: int) -> list[Command]:
+        retry, row = next(iter(self.asking)).retry, self._message(log, claim.position)
+        if row is None or has_survived(self.background.group.machine, claim.lease):
+            after = attempts.handed_back(claim)
+        else:
+            after = attempts.taken_over(claim, retry, now_ms, self.background.group.rng.random())
+            if after is None:
+                return self._dead_letter(claim, row, attempts.HOST_LOST, plan)
+        return self._put_back(after, row, plan)
+
+    def _put_back(self, claim: Claim, row: Row | None, plan: Round) -> list[Command]:
+        """Return the writes that free a claim, and that copy `row` if it has no copy yet."""
+        key, machine = self._claim_key(claim.position), self.background.group.machine
+        writes = [rows.put(key, list(claim))]
+        if row is not None and plan.may_copy and dead_letters.copy_of(machine, key) is None:
+            plan.copied_bytes += len(row.value)
+            writes.append(dead_letters.copied(key, row))
+        return writes
+
+    def _dead_letter(self, claim: Claim, row: Row, why: str, plan: Round) -> list[Command]:
+        now_ms = self.background.group.time.now_ms()
+        entry = dead_letters.Entry(self._name, self._pattern.text, claim.attempts, why, now_ms)
+        plan.copied_bytes += len(row.value)
+        plan.dead.append((row, f"group {self._name!r} made {claim.attempts} attempts"))
+        return dead_letters.added(self._claim_key(claim.position), entry, row)
+
+    def _look_at_suspect(self, plan: Round) -> None:
+        self._forget_ended_suspect()
+        suspect = self.process.suspects.get(self._id)
+        if suspect is not None and (left_s := suspect[1] + ALONE_S - self._now()) > 0:
+            plan.is_closed = True
+            self.look_within(left_s)
+
+    def _isolate(self, claim: Claim, plan: Round) -> bool:
+        """Return whether a suspect can run alone now. If not, make room for it."""
+        plan.is_closed = True
+        if plan.taken:
+            return False
+        if self.held and (left_s := max(self.held.values()) + ALONE_S - self._now()) > 0:
+            self.look_within(left_s)
+            return False
+        if not self._start_suspect(claim.position, claim.attempts):
+            self.look_within(self.process.apart.on_next_leave(self.look_soon))
+            return False
+        return True
+
+    def _missed(self, log: Log) -> int:
+        return min(log.floor, rows.get(self.background.group.machine, self._missed_key, 0))
+
+    def _plan_new(self, log: Log, kept: Any, plan: Round) -> None:
+        """Take messages that nobody has had yet."""
+        before, passed = len(plan.taken), self._passed
+
+        def take(position: int, row: Row | None) -> None:
+            plan.taken.append((position, row))
+            claim = Claim(position, self._lease, 1)
+            plan.writes.append(rows.put(self._claim_key(position), list(claim)))
+
+        if self._has_room(plan) and kept[2] < (missed := self._missed(log)):
+            take(missed, None)
+        for entry in log.after(passed):
+            if not self._has_room(plan):
+                break
+            passed = entry.position
+            if self._pattern.matches(entry.subject):
+                take(passed, log.row(entry))
+        if len(plan.taken) > before:
+            plan.compares.append(rows.still(self._key, kept))
+            plan.writes.append(self._at(passed))
+
+    def _hand_out(self, plan: Round) -> None:
+        for row, why in plan.dead:
+            self._host.give_up(row, why)
+        self._give(plan.taken)

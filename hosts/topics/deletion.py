@@ -1,0 +1,136 @@
+"""Purges and deletes topics. Any host can do this, and repeating it finishes an interrupted call.
+
+Messages are dropped as by retention, so a consumer that misses them is notified. Only messages that
+had their position when the call began are affected.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from quorate.core import codec
+from quorate.core.errors import OutcomeUnknown, QuorateError, Unavailable
+from quorate.core.group.kv import KV
+from quorate.core.machine import commands
+from quorate.core.machine.limits import TXN_OPS_MAX
+from quorate.hosts.topics import rows
+from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork
+from quorate.hosts.topics.declarations import Declared
+from quorate.hosts.topics.message_index import Logs
+from quorate.hosts.topics.retention import Retention
+from quorate.hosts.topics.unsequenced import Early
+
+REMEMBERED_MS: Final = 7 * 24 * 3600 * 1000
+"""How long a deleted topic's last position stays, for old cursors and for its consumer groups."""
+_REMOVED: Final = (rows.NEWEST_GROUP, rows.MISSED, rows.IDLE, rows.DEAD, rows.OPTION)
+
+
+class Deleter:
+    """Purges and deletes topics for the callers on one host."""
+
+    def __init__(
+        self,
+        background: BackgroundWork,
+        logs: Logs,
+        early: Early,
+        declared: Declared,
+        retention: Retention,
+    ) -> None:
+        self._background, self._logs, self._early = background, logs, early
+        self._declared, self._retention = declared, retention
+        self._group = background.group
+
+    async def purge(self, topic: str, timeout: float | None) -> int:
+        """See `Topic.purge`."""
+        return await self._run(self._purge, topic, timeout)
+
+    async def delete(self, topic: str, timeout: float | None) -> bool:
+        """See `Topic.delete`."""
+        return bool(await self._run(self._delete, topic, timeout))
+
+    async def _run(
+        self, work: Callable[[str, int], Awaitable[int]], topic: str, timeout: float | None
+    ) -> int:
+        seconds, has_begun = self._group.seconds(timeout), False
+        try:
+            async with asyncio.timeout(seconds):
+                await self._group.read_point("linearizable", seconds)
+                await self._declared.wait()
+                await self._early.wait_placed(topic)
+                last, has_begun = (await self._logs.of(topic)).last, True
+                return await work(topic, last)
+        except (TimeoutError, Unavailable) as error:
+            if isinstance(error, QuorateError) and not has_begun:
+                raise
+            raise OutcomeUnknown(
+                f"topic {topic!r} may be deleted in part: {str(error) or 'time is up'}; repeat the "
+                "call to finish"
+            ) from error
+
+    async def _purge(self, topic: str, last: int) -> int:
+        await self._delete_claims(topic, last, of_dead_letters=False)
+        return await self._drop(topic, last)
+
+    async def _delete(self, topic: str, last: int) -> int:
+        kv = KV(self._group, rows.NAMESPACE)
+        newest, *prefixes = (rows.key_of(kind, topic) for kind in _REMOVED)
+        # Earlier releases do not expect these rows to expire.
+        now_ms = await self._group.ttl_start_ms(None) if self._background.may_pack else None
+        ttl = (REMEMBERED_MS, now_ms) if now_ms else 0
+        # Before the groups, so that retention still notices a group that is created again.
+        await self._background.write([], [rows.delete(newest)])
+        found = await self._delete_groups(topic, last, ttl)
+        for prefix in prefixes:
+            found += (await kv.delete_prefix(prefix + "*")).deleted
+        await self._delete_claims(topic, last, of_dead_letters=True)
+        found += await self._drop(topic, last)
+        machine, floor_key = self._group.machine, rows.key_of(rows.FLOOR, topic)
+        if not machine.kv_range(prefix=rows.key_of(rows.HANDLER, topic, ""), ns=rows.NAMESPACE):
+            await self._background.write([], [rows.delete(rows.key_of(rows.ROUTED, topic))])
+        if last and ttl:
+            expiring = commands.put(floor_key, codec.dumps(last), ttl, rows.NAMESPACE)
+            await self._background.write([rows.still(floor_key, last)], [expiring])
+        return found
+
+    async def _delete_groups(self, topic: str, last: int, ttl: tuple[int, int] | int) -> int:
+        """Replace each group with the position where it starts again, and return their number."""
+        names = {
+            key[1:]: kept[0] async for key, kept in rows.scan(self._group, rows.RESTART, topic)
+        }
+        groups = {key[1:]: kept[0] async for key, kept in rows.scan(self._group, rows.GROUP, topic)}
+        writes: list[commands.Command] = []
+        for key, name in (names | groups).items():
+            restart = commands.put(
+                rows.RESTART + key, codec.dumps([name, last]), ttl, rows.NAMESPACE
+            )
+            writes += [restart, rows.delete(rows.GROUP + key)]
+        step = TXN_OPS_MAX // 2 * 2  # the two writes of a group stay in one transaction
+        for at in range(0, len(writes), step):
+            await self._background.write([], writes[at : at + step])
+        return len(groups)
+
+    async def _delete_claims(self, topic: str, last: int, *, of_dead_letters: bool) -> None:
+        """Delete the claims up to `last` with their copies, so that nothing is retried."""
+        keys: list[str] = []
+        for kind in (rows.CLAIM, rows.COPY)[: 1 + of_dead_letters]:
+            async for key, _ in rows.scan(self._group, kind, topic):
+                if int(key.rpartition("*")[2], 16) <= last:
+                    keys.append(key[1:])
+        for at in range(0, len(keys), TXN_OPS_MAX // 3):
+            some = keys[at : at + TXN_OPS_MAX // 3]
+            # A claim may have become a dead letter meanwhile, which must not lose only its copy.
+            kinds = (rows.CLAIM, rows.COPY, rows.DEAD)
+            await self._background.write(
+                [], [rows.delete(kind + key) for key in some for kind in kinds]
+            )
+
+    async def _drop(self, topic: str, last: int) -> int:
+        """Drop the messages up to `last`, and return their number."""
+        log = await self._logs.of(topic)
+        count = log.count_to(last)
+        while left := log.count_to(last):
+            await self._retention.drop(topic, log, log.entries[: min(left, ROUND_STEPS)])
+            log = await self._logs.of(topic)
+        return count

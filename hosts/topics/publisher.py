@@ -1,0 +1,271 @@
+"""Publishes a message: in a turn's commit, through the Raft group, or to this host's disk.
+
+Everything is validated before anything is written. Options and receipts have the same meaning as
+for store updates.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from functools import cached_property, partial
+from typing import Any, Final
+
+from quorate.consistency.replica.states import GROUP
+from quorate.consistency.store import options as store_options
+from quorate.consistency.store.first_update import wait_for_actor
+from quorate.consistency.store.keyspace import Wanted
+from quorate.consistency.store.members import check_session, needs_check
+from quorate.consistency.store.receipts import Receipt, Version
+from quorate.consistency.store.store import Parts
+from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
+from quorate.consistency.store.tokens import Past
+from quorate.core import tracing
+from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
+from quorate.core.group.signal import Advance
+from quorate.core.machine import results
+from quorate.core.tuples import maker
+from quorate.hosts.model.topic_messages import check_word
+from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.topics import rows
+from quorate.hosts.topics.background import BackgroundWork, size_of
+from quorate.hosts.topics.batching import Draft, Gatherer
+from quorate.hosts.topics.declarations import Declared
+from quorate.hosts.topics.rows import Row, Stored
+from quorate.hosts.topics.unsequenced import STORE, Early
+
+OPTIONS: Final = ("consistency", "session", "wait_for", "durable", "timeout", "request_id", "retry")
+DEFAULTS: Final = store_options.Defaults()
+PLAIN_OPTIONS: Final = frozenset(("consistency", "session", "timeout"))
+PLAIN_LEVELS: Final = ("strong", "eventual")
+_PLAIN: Final = Wanted("strong", 0.0)[2:]
+_new_wanted: Final = maker(Wanted)
+
+
+def draft_of(topic: str, subject: str, value: Any, kind: type[Any] | None) -> Draft:
+    """Validate and encode a message. Raises `UsageError` or a subclass."""
+    return check_word(subject, "subject"), rows.encode_value(topic, value, kind), tracing.capture()
+
+
+def _thing_of(row: Stored) -> str:
+    """Return the key under which the group stores a topic's request IDs."""
+    return f"topic\0{row.topic}"
+
+
+class Publisher:
+    """Publishes the messages of one host."""
+
+    def __init__(self, background: BackgroundWork, early: Early, declared: Declared) -> None:
+        self._background, self._early, self._declared = background, early, declared
+        self._group = background.group
+        self.cluster: Callable[[], object] = lambda: self
+        """Identifies this cluster among several in one process."""
+        self.total = 0
+        self._gatherer = Gatherer(self._group.own_loop, self._write)
+        self._may_pack = False
+        self._waiting_publishes = OrderedDict[object, None]()
+        """The publishes that wait for the definition of the topics' store, oldest first."""
+        self._wait_ended = Advance(self._group.own_loop.create_future)
+
+    @cached_property
+    def _store(self) -> Parts:
+        request_handler = self._background.world.request_handler()
+        request_handler.store(STORE, replicas=REPLICAS_MAX_HOSTS, resolver="lww")
+        parts = request_handler.parts(STORE)
+        parts.core.called = "topic"
+        return parts
+
+    def row(self, topic: str, subject: str, value: Any) -> Row:
+        """Validate a message and build its row. Raises `UsageError` or a subclass."""
+        return self._row(topic, draft_of(topic, subject, value, None))
+
+    def _row(self, topic: str, draft: Draft) -> Row:
+        (subject, data, carried), (at_ms, now_ms) = draft, self._now_ms()
+        id_, host = self._background.unique(), self._group.host_id
+        return Row(topic, subject, data, id_, at_ms, host, carried, cluster_ms=now_ms)
+
+    def _pack(self, topic: str, drafts: list[Draft]) -> rows.Pack:
+        subjects, values, carried = map(list[Any], zip(*drafts, strict=True))
+        (at_ms, now_ms), background = self._now_ms(), self._background
+        return rows.Pack(
+            *(rows.PACK_FORMAT, topic, subjects, values, carried),
+            *(background.run, background.reserve(len(drafts)), at_ms, self._group.host_id, now_ms),
+        )
+
+    def _now_ms(self) -> tuple[int, int]:
+        """Return the present by the wall clock, and in cluster time."""
+        time = self._group.time
+        now_ms = time.now_ms()
+        if time.era:
+            return time.to_wall_ms(now_ms), now_ms
+        # Cluster time stands still from a restart until a leader reports it.
+        at_ms = int(self._group.clock.wall() * 1000)
+        return at_ms, max(now_ms, time.from_wall_ms(at_ms))
+
+    async def publish_event(self, row: Row) -> None:
+        """Publish one of the host's own events as `eventual`."""
+        until = self._store.core.plane.until(None)
+        if not self._store.agreed:
+            await self._store.ready(until)
+        self.total += 1
+        await self._here(row, Wanted("eventual", until))
+
+    async def publish(self, topic: str, draft: Draft, options: Any) -> Receipt:
+        """See `Topic.publish`."""
+        store, level = self._store, options.get("consistency", "eventual")
+        if (
+            store.agreed
+            and not self._waiting_publishes
+            and level in PLAIN_LEVELS
+            and PLAIN_OPTIONS.issuperset(options)
+            and options.get("session") is None
+        ):
+            wanted = _new_wanted((level, store.core.plane.until(options.get("timeout")), *_PLAIN))
+        else:
+            wanted = await self._wanted(topic, options)
+        self.total += 1
+        turn = self._open_turn()
+        if turn is not None:
+            return self._with_commit(turn, self._row(topic, draft), wanted)
+        if wanted.session is not None and needs_check(store.core.plane, wanted.session):
+            await check_session(store.core.plane, wanted.session, wanted.until)
+        if not self._may_pack:
+            self._may_pack = self._background.may_pack
+        # A message that is not durable never waits, so gathering would only delay it.
+        alone = wanted.retry is not None or not wanted.durable or not self._may_pack
+        if alone and not self._gatherer.is_waiting(topic):
+            return await self._write(topic, [draft], wanted)
+        return await self._gatherer.publish(topic, draft, wanted, alone=alone)
+
+    async def _wanted(self, topic: str, options: Any) -> Wanted:
+        store = self._store
+        plane = store.core.plane
+        if options:
+            store_options.check_names(options, OPTIONS, store.core.what(topic))
+        if not store.agreed or self._waiting_publishes:
+            until = plane.until(options.get("timeout"))
+            await self._wait_for_definition(until)
+            options = {**options, "timeout": plane.left(until)}
+        return store_options.wanted(store.core, DEFAULTS, topic, options, crdt=False)
+
+    async def _wait_for_definition(self, until: float) -> None:
+        """Wait until the store is ready, and then continue in the order of arrival."""
+        store, waiting, ticket = self._store, self._waiting_publishes, object()
+        waiting[ticket] = None
+        try:
+            await store.ready(until)
+            while store.agreed and next(iter(waiting)) is not ticket:
+                store.core.plane.notification.notify()  # earlier publishes may not have noticed yet
+                await self._wait_ended.wait()
+        finally:
+            del waiting[ticket]
+            self._wait_ended.notify()
+
+    async def _write(self, topic: str, drafts: list[Draft], wanted: Wanted) -> Receipt:
+        """Write messages together, and return the receipt of the first."""
+        write = self._strongly if wanted.level == "strong" else self._here
+        if len(drafts) > 1:
+            return await write(self._pack(topic, drafts), wanted)
+        row, plane = self._row(topic, drafts[0]), self._store.core.plane
+        if wanted.retry is None:
+            return await write(row, wanted)
+        id_ = wanted.request_id or row.id
+        if not wanted.request_id:
+            self._group.once.tracker.track(id_)
+
+        def attempt(left_s: float) -> Awaitable[Receipt]:
+            return self._once(row._replace(id=id_), wanted._replace(request_id=id_))
+
+        return await self._group.once.again(
+            attempt, timeout=plane.left(wanted.until), request_id=id_, retry=wanted.retry
+        )
+
+    async def _once(self, row: Row, wanted: Wanted) -> Receipt:
+        """Publish under a request ID, which an earlier call may have used at the other level."""
+        store = self._store
+        if self._group.once.is_done(_thing_of(row), wanted.request_id):
+            again = Wanted("strong", wanted.until, wanted.session, request_id=wanted.request_id)
+            return (await self._strongly(row, again))._replace(asked=wanted.level)
+        if wanted.level != "strong":
+            return await self._here(row, wanted)
+        if store.writes.made_locally(row.topic, wanted.request_id):
+            return await self._when_placed(row, wanted)
+        return await self._strongly(row, wanted)
+
+    async def _when_placed(self, row: Row, wanted: Wanted) -> Receipt:
+        """Wait until a message that was published without the group has its position in it."""
+        core, group = self._store.core, self._group
+        plane = core.plane
+        store_options.refuse_local_options(core.what(row.topic), wanted)
+        first = await self._here(row, wanted)
+        if not await plane.notification.until(partial(self._early.is_placed, row), wanted.until):
+            raise OutcomeUnknown(
+                f"{core.what(row.topic)}: message {row.id!r} was published before at a weaker "
+                "level and had not reached a majority by the deadline; retry with the same ID"
+            )
+        index = plane.strong.applied_index
+        if wanted.session is not None:
+            wanted.session.saw({}, index, 0)
+        held, past = plane.world.strong_holders(index), Past({}, index, 0)
+        return Receipt(
+            *("strong", "strong", first.version, group.term, index, held),
+            *(True, plane.epoch, past, plane.keyring),
+        )
+
+    def _open_turn(self) -> Turn | None:
+        """Return the caller's turn if it is in this cluster and its commit can still take
+        messages.
+        """
+        turn = current_turn.get()
+        if turn is None or turn.closed or turn.shared or turn.committing:
+            return None
+        holder: Any = turn.activation
+        theirs: Publisher = holder.host.services.topics.publisher
+        return turn if not holder.anonymous and theirs.cluster() == self.cluster() else None
+
+    def _with_commit(self, turn: Turn, row: Row, wanted: Wanted) -> Any:
+        holder: Any = turn.activation
+        if wanted.request_id:
+            raise UsageError(
+                f"topic {row.topic!r}: publish() takes no request ID in a turn, because the "
+                "message is committed with the turn; pass request_id= to the call of the agent"
+            )
+        if holder.degraded:
+            raise NoQuorum(f"agent {holder.name!r}: without a majority a turn cannot publish")
+        buffer = holder.state.begin(turn)
+        data = row._replace(slot=len(buffer.rows)).encode()
+        buffer.tell(rows.key_of(rows.MESSAGE, row.topic, row.id), data, rows.NAMESPACE)
+        return buffer.receipt
+
+    async def _here(self, row: Stored, wanted: Wanted) -> Receipt:
+        writes = self._store.writes
+        await wait_for_actor(self._store.core.plane, wanted.until)
+        if wanted.session is not None:
+            await writes.caught_up(row.topic, wanted.session.past, wanted.until)
+        receipt = await writes.make_here(row.topic, partial(self._early.put, row), wanted)
+        if isinstance(row, Row):
+            return receipt
+        actor, last, stamp = receipt.version
+        return receipt._replace(version=Version(actor, last + 1 - len(row.subjects), stamp))
+
+    async def _strongly(self, row: Stored, wanted: Wanted) -> Receipt:
+        core, group = self._store.core, self._group
+        plane = core.plane
+        store_options.refuse_local_options(core.what(row.topic), wanted)
+        core.refuse_without_majority(row.topic)
+        await self._declared.wait(wanted.until)
+        sent = (row.put(self._background.unique()), size_of(row))
+        left_s = plane.left(wanted.until)
+        if wanted.request_id:
+            thing = _thing_of(row)
+            index, term, answer = await group.once.propose(thing, *sent, left_s, wanted.request_id)
+        else:
+            index, term, answer = await group.propose(*sent, left_s)
+        results.raise_for(answer, core.what(row.topic))
+        if wanted.session is not None:
+            wanted.session.saw({}, index, 0)
+        version = Version(GROUP, answer[0] * rows.SLOTS, 0)
+        held, past = plane.world.strong_holders(index), Past({}, index, 0)
+        return Receipt(
+            "strong", "strong", version, term, index, held, True, plane.epoch, past, plane.keyring
+        )

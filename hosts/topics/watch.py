@@ -1,0 +1,130 @@
+"""Reads a topic from a cursor, delivering each message once.
+
+A reader's only state is its cursor: a log position, and how far it has read ahead in strands
+(sequences of messages from one publisher) whose messages have no position yet. It reads ahead only
+at the end of the log, and skips those messages when they appear in the log. Messages that were
+dropped before they were read cause an error, never a silent gap.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import suppress
+from typing import Final
+
+from quorate.core.errors import Compacted, Unavailable, UsageError
+from quorate.core.group.signal import Advance
+from quorate.core.machine.patterns import Pattern
+from quorate.hosts.topics import rows
+from quorate.hosts.topics.background import BackgroundWork
+from quorate.hosts.topics.message_index import Log, Logs, Waiter
+from quorate.hosts.topics.rows import Row
+from quorate.hosts.topics.unsequenced import Early
+
+CURSOR: Final = re.compile(r"[0-9]{1,19}(\.[0-9a-f]{16}-[0-9]{1,19}){0,1000}")
+BEHIND_S: Final = 0.05
+BREATH_MESSAGES: Final = 256
+BATCH_COST_EVENTS: Final = 1024
+"""The cost of delivering that many messages, or of one search for a matching subject."""
+Place = tuple[int, dict[str, int]]
+
+
+def place_of(cursor: object) -> Place:
+    """Parse a cursor. Raises `UsageError`."""
+    if type(cursor) not in (int, str) or not CURSOR.fullmatch(str(cursor)):
+        raise UsageError(f"after= takes the cursor of a topic's watch, or 0, not {cursor!r:.60}")
+    position, *ahead = str(cursor).split(".")
+    return int(position), {one[:16]: int(one[17:]) for one in ahead}
+
+
+class Reader:
+    """A watch without a group."""
+
+    def __init__(
+        self,
+        background: BackgroundWork,
+        logs: Logs,
+        early: Early,
+        *,
+        topic: str,
+        pattern: str,
+        place: Place,
+    ) -> None:
+        self._group, self._logs, self._early = background.group, logs, early
+        self._topic, self._pattern = topic, Pattern(pattern)
+        self._position, self._ahead = place
+        self._notification = Advance(background.group.own_loop.create_future)
+        self._waiter: Waiter | None = None
+        self._count = 0
+
+    @property
+    def cursor(self) -> str:
+        position = max(self._position, self._waiter.upto if self._waiter else 0)
+        return str(position) + "".join(f".{name}-{at}" for name, at in self._ahead.items())
+
+    async def next(self) -> Row:
+        """Return the next message. Cancelling consumes nothing. Raises `Compacted`, `Stopped`."""
+        if not self._count % BREATH_MESSAGES:
+            await self._group.history.take_turn(lambda: BATCH_COST_EVENTS)
+        self._count += 1
+        while True:
+            log = await self._logs.of(self._topic)
+            if (row := self._next_placed(log)) is not None:
+                return row
+            if self._position < log.last:
+                await self._group.history.take_turn(lambda: BATCH_COST_EVENTS)
+            elif self._position > rows.behind(self._group.machine.revision):
+                await self._catch_up()  # the cursor comes from a host that is ahead
+            elif (row := self._next_early()) is not None:
+                return row
+            else:
+                waiter = self._waiter = Waiter(log, self._pattern, self._notification.notify)
+                try:
+                    await self._notification.wait()
+                finally:
+                    self._position, self._waiter = max(self._position, waiter.end()), None
+
+    async def _catch_up(self) -> None:
+        """Wait for this host to reach the cursor. Raises `Compacted` if the group never did."""
+        await asyncio.sleep(BEHIND_S)
+        if self._position <= rows.behind(self._group.machine.revision):
+            return
+        with suppress(Unavailable):
+            machine = await self._group.read_point("linearizable", None)
+            if self._position > rows.behind(machine.revision):
+                cursor, self._position, self._ahead = self._position, 0, {}
+                raise Compacted(
+                    f"topic {self._topic!r}: cursor {cursor} is from another cluster, or from "
+                    "before this one was wiped; the watch continues with the oldest message"
+                )
+
+    def _next_placed(self, log: Log) -> Row | None:
+        before, self._position = self._position, max(self._position, log.floor, 1)
+        if 0 < before < log.floor:
+            raise Compacted(
+                f"topic {self._topic!r} has dropped messages after this cursor; the watch "
+                "continues with the oldest retained message"
+            )
+        for entry in log.after(self._position):
+            self._position = entry.position
+            if self._pattern.matches(entry.subject):
+                row = log.row(entry)
+                if not row.strand or row.number > self._ahead.get(row.strand, 0):
+                    return row
+        return None
+
+    def _next_early(self) -> Row | None:
+        early = self._early
+        self._ahead = {name: at for name, at in self._ahead.items() if at > early.placed(name)}
+        for row in early.after(self._topic, self._ahead):
+            self._ahead[row.strand] = row.number
+            if self._pattern.matches(row.subject):
+                return row
+        return None
+
+    async def done(self) -> None:
+        """Do nothing: only consumer groups track acknowledgements."""
+
+    def leave(self) -> None:
+        """Do nothing: a plain reader holds no message."""

@@ -1,0 +1,63 @@
+"""One portion of a large CRDT takes a bounded amount of work. Work is counted, not timed."""
+
+import pytest
+
+from quorate.consistency.crdt import delta_chunks
+from quorate.consistency.crdt.base import BY_KIND
+from quorate.consistency.crdt.dot_store import Dotted
+from quorate.consistency.merkle.initiator import ExchangeConfig
+
+ACTOR, ELEMENTS, VISITS_MAX = 7, 10_000, 5_000
+OPERATIONS = {
+    "sequence": lambda number: ("append", [number]),
+    "or_set": lambda number: ("add", [number]),
+    "or_map": lambda number: ("update", [f"k{number % 3}", "sequence", "append", [number]]),
+}
+
+
+def filled(kind, count):
+    crdt = BY_KIND[kind]()
+    for number in range(1, count + 1):
+        crdt.operate(*OPERATIONS[kind](number), ACTOR, 2 * number, number)
+    return crdt
+
+
+def most_visits(monkeypatch, kind, known):
+    """Copy a CRDT to a replica that has `known` of its elements, and return the largest number of
+    elements that one portion examined."""
+    source, target = filled(kind, ELEMENTS), filled(kind, known)
+    seen, after, visits = target.context.copy(), delta_chunks.START, []
+
+    def version_of(_leaf, _payload):
+        visits[-1] += 1
+
+    monkeypatch.setattr(Dotted, "version_of", version_of)
+    while after is not None:
+        visits.append(0)
+        part, after = delta_chunks.portion(
+            source, ExchangeConfig().part_bytes, after=after, seen=seen
+        )
+        target.merge(part)
+    assert target.wire() == source.wire()
+    return max(visits)
+
+
+@pytest.mark.parametrize("kind", OPERATIONS)
+def test_a_portion_for_an_empty_replica_has_a_bounded_number_of_elements(monkeypatch, kind):
+    assert 0 < most_visits(monkeypatch, kind, known=0) <= VISITS_MAX
+
+
+@pytest.mark.parametrize("kind", ["sequence", "or_set"])
+def test_elements_that_the_receiver_has_are_not_examined(monkeypatch, kind):
+    assert 0 < most_visits(monkeypatch, kind, known=ELEMENTS - 10) <= 20
+
+
+def test_injected_bug_portions_bounded_by_bytes_only(monkeypatch):
+    monkeypatch.setattr(delta_chunks, "DOTS_MAX", 10**9)
+    assert most_visits(monkeypatch, "sequence", known=0) > VISITS_MAX
+
+
+def test_injected_bug_known_elements_are_examined(monkeypatch):
+    alive = delta_chunks._Cut._alive
+    monkeypatch.setattr(delta_chunks._Cut, "_alive", lambda cut, *args, skip=(): alive(cut, *args))
+    assert most_visits(monkeypatch, "sequence", known=ELEMENTS - 10) > VISITS_MAX

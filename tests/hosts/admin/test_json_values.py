@@ -1,0 +1,64 @@
+"""Values round-trip through JSON, and unsupported values are refused with a reason."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from hypothesis import given, settings
+
+from quorate.core.codec import decode_value, encode_value
+from quorate.core.errors import Unreadable, UsageError
+from quorate.hosts.admin.json_values import from_json, parse, to_json
+from tests.core.wire.any_value import VALUES, told
+
+
+@given(VALUES)
+@settings(max_examples=300, deadline=None, derandomize=True)
+def test_every_value_survives_the_way_through_json(value: object) -> None:
+    try:
+        stored = decode_value(encode_value(value))
+    except UsageError:
+        return
+    back = from_json(parse(json.dumps(to_json(stored))))
+    assert told(back) == told(stored)
+
+
+def test_nan_survives_too() -> None:
+    back = from_json(parse(json.dumps(to_json(float("nan")))))
+    assert back != back
+
+
+def test_what_json_cannot_say_is_shown_and_not_taken_back() -> None:
+    for value, shown in (
+        ({1, 2}, {"$other": "{1, 2}"}),
+        (Unreadable("key 'a' cannot be read"), {"$unreadable": "key 'a' cannot be read"}),
+    ):
+        assert to_json(value) == shown
+        with pytest.raises(UsageError, match="is unknown"):
+            from_json(shown)
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("{", "not JSON"),
+        ('{"a": 1, "a": 2}', "repeats a key"),
+        ("NaN", "is not JSON"),
+        ("[" * 100_000, "nested too deep"),
+        ('{"$bytes": "*"}', "not readable"),
+        ('{"$bytes": 7}', "not readable"),
+        ('{"$bytes": "", "b": 1}', "no other key"),
+        ('{"$when": 1}', "unknown"),
+        ('{"$map": [[{}, 1]]}', "not readable"),
+        ('{"$map": [[1, 1], [1, 2]]}', "a duplicate key"),
+        ('{"$decimal": "1,5"}', "not readable"),
+        ('{"$decimal": 1.5}', "not a string"),
+        ('{"$uuid": "1234"}', "not readable"),
+        ('{"$date": "tomorrow"}', "not readable"),
+        ('{"$float": "fast"}', "not readable"),
+    ],
+)
+def test_a_bad_value_says_what_is_wrong(text: str, why: str) -> None:
+    with pytest.raises(UsageError, match=why):
+        from_json(parse(text))
