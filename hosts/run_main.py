@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Any, Final, TypeVar
 
-from quorate.core.endings import end_tasks
+from quorate.core.tasks import end_tasks
 from quorate.hosts.cli.loop import loop_factory
 from quorate.hosts.host import hosts_on
 from quorate.hosts.queues import sigterm

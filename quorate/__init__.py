@@ -127,10 +127,10 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.runs.watch import Progress
     from quorate.hosts.backup.info import BackupInfo, Recovery
     from quorate.hosts.backup.recover import recover
-    from quorate.hosts.backup.restoring import restore
+    from quorate.hosts.backup.restore import restore
     from quorate.hosts.client.client import connect
     from quorate.hosts.client.interface import Client
-    from quorate.hosts.health.answer import Health, Problem
+    from quorate.hosts.health.diagnosis import Health, Problem
     from quorate.hosts.host import Host, host_of
     from quorate.hosts.model.blocking import blocking
     from quorate.hosts.model.durable import TakenBack, durable, request_id
@@ -277,12 +277,12 @@ _HOMES = {
     "quorate.hosts.model.blocking": ("blocking",),
     "quorate.hosts.backup.info": ("BackupInfo", "Recovery"),
     "quorate.hosts.backup.recover": ("recover",),
-    "quorate.hosts.backup.restoring": ("restore",),
+    "quorate.hosts.backup.restore": ("restore",),
     "quorate.hosts.client.client": ("connect",),
     "quorate.hosts.client.interface": ("Client",),
     "quorate.hosts.testing.cluster": ("Cluster",),
     "quorate.hosts.settings.config": ("Settings", "TlsFiles"),
-    "quorate.hosts.health.answer": ("Health", "Problem"),
+    "quorate.hosts.health.diagnosis": ("Health", "Problem"),
     "quorate.hosts.host": ("Host", "host_of"),
     "quorate.hosts.run_main": ("run",),
 }

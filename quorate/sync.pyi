@@ -61,7 +61,7 @@ from quorate.hosts.agents.runs.listing import Order
 from quorate.hosts.agents.runs.schedules import Schedule
 from quorate.hosts.agents.runs.watch import Progress
 from quorate.hosts.backup.info import BackupInfo
-from quorate.hosts.health.answer import Health
+from quorate.hosts.health.diagnosis import Health
 from quorate.hosts.host import State
 from quorate.hosts.membership.members import Role
 from quorate.hosts.model.topic_messages import Message

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from quorate.core.clock import fresh_random
 from quorate.hosts.backup.info import size_text
-from quorate.hosts.backup.restoring import restore
+from quorate.hosts.backup.restore import restore
 from quorate.hosts.testing.cluster import Cluster
 
 VALUE_BYTES = 5_000

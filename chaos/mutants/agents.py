@@ -29,10 +29,9 @@ from quorate.hosts.agents.messaging import calls, streams
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.inbox import Incoming
 from quorate.hosts.agents.messaging.outbox import Outbox, Unsent
-from quorate.hosts.agents.messaging.pieces import Pieces
 from quorate.hosts.agents.messaging.routes import Hold
 from quorate.hosts.agents.messaging.routing import Finder
-from quorate.hosts.agents.messaging.streams import Streams
+from quorate.hosts.agents.messaging.streams import Pieces, Streams
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
 from quorate.hosts.agents.reminders.due_queue import Delivery

@@ -12,7 +12,7 @@ from quorate.core.group import barriers, lease_keeper, leases
 from quorate.core.group.coordination_rows import Row
 from quorate.core.group.guards import guards, ledger, local_quota
 from quorate.core.group.lease_validity import LeaseHold
-from quorate.core.machine import owners
+from quorate.core.machine import locks
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import Claimant
 from quorate.hosts.client import interface
@@ -78,7 +78,7 @@ def with_those_who_passed(found: dict[str, Row]) -> list[tuple[str, Row]]:
 
 def by_own_slots(line: Iterable[Claimant]) -> Iterator[Claimant]:
     """A claimant ignores how many holders the claimants ahead of it allow."""
-    return (one for ahead, one in enumerate(line) if ahead < owners.told_by(one.owner)[0])
+    return (one for ahead, one in enumerate(line) if ahead < locks.told_by(one.owner)[0])
 
 
 CUTS: dict[str, Any] = {"kinds": ("isolate", "halves")}
@@ -106,7 +106,7 @@ MUTANTS = (
         live=Live("a barrier counts its last party twice", "barriers", "none", ("passed-early",)),
     ),
     Mutant("party-in-two-rounds", "barriers", ((barriers, "waiting_in", with_those_who_passed),)),
-    Mutant("reader-beside-a-writer", "sharing", ((owners, "holding", by_own_slots),)),
+    Mutant("reader-beside-a-writer", "sharing", ((locks, "holding", by_own_slots),)),
     Mutant(
         "lease-kept-beyond-its-end",
         NO_SUBJECT,

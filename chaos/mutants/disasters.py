@@ -8,7 +8,7 @@ from typing import Any
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual import backups
-from quorate.consistency.replica.vouching import Vouching
+from quorate.consistency.replica.identity import Vouching
 from quorate.core.raft.entries import pack_configuration
 from quorate.core.raft.leader import LeaderRules
 from quorate.core.raft.members import Configuration

@@ -19,8 +19,7 @@ from quorate.chaos.mutants.mutant import (
 )
 from quorate.core.machine import machine, ops, txn
 from quorate.core.machine.kv import KvSpace
-from quorate.core.machine.line import Line
-from quorate.core.machine.locks import Queues
+from quorate.core.machine.locks import Line, Queues
 from quorate.core.machine.names import Names
 from quorate.core.machine.records import Registration
 from quorate.core.machine.results import Result

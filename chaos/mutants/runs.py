@@ -11,7 +11,7 @@ from quorate.chaos.mutants.mutant import (
 )
 from quorate.core.machine import commands
 from quorate.core.retry import Retry
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.agents.runs import execution, local_runs
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.rows import StepRow, stamped

@@ -18,14 +18,14 @@ from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.components import ReplicaParts
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.freshness import Freshness
-from quorate.consistency.replica.holding import Holding
+from quorate.consistency.replica.identity import Vouching
 from quorate.consistency.replica.incoming import Incoming
+from quorate.consistency.replica.large_updates import Holding
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import Outgoing
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import Vector
-from quorate.consistency.replica.vouching import Vouching
 from quorate.consistency.store.forward import Forward
 from quorate.consistency.store.tokens import Past
 from quorate.hosts.datadir import folder

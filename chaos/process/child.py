@@ -24,7 +24,7 @@ from typing import Any
 from quorate.chaos.process import lines
 from quorate.chaos.process.environment import child_environment
 from quorate.chaos.process.errors import ChildFailed
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 
 START_S = 30.0
 COMMAND_S = 30.0

@@ -10,11 +10,11 @@ from typing import TypeVar
 from quorate.chaos.virtual.storage.disk_model import DiskModel
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
 from quorate.core.errors import Unavailable
-from quorate.core.shielding import shield
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.state_store import StateStore
+from quorate.core.tasks import shield
 from quorate.hosts.backup.copies import Copies, Copy, OpenStores
-from quorate.hosts.backup.new_stores import NO_LOOP
+from quorate.hosts.backup.restore import NO_LOOP
 from quorate.hosts.datadir.folder import DataFolder
 
 T = TypeVar("T")

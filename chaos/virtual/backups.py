@@ -25,7 +25,7 @@ from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.info import Recovery
 from quorate.hosts.backup.reader import BackupFile
 from quorate.hosts.backup.recover import go_alone, plan_for, read_survivor
-from quorate.hosts.backup.restoring import Restored, Restoring
+from quorate.hosts.backup.restore import Restored, Restoring
 from quorate.hosts.datadir.folder import LOG, STORES
 from quorate.hosts.host import Host
 

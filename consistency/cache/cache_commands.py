@@ -28,7 +28,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 
 FLIGHT_ID_BYTES = 12
 RELEASE_TIMEOUT_S = 2.0

@@ -33,13 +33,12 @@ from quorate.consistency.cache.records import (
     failure_of,
 )
 from quorate.core import codec
-from quorate.core.endings import end_tasks
 from quorate.core.errors import Timeout
 from quorate.core.group.group import Group
 from quorate.core.group.idempotency import Change
 from quorate.core.group.leases import Leases
 from quorate.core.machine import commands
-from quorate.core.shielding import shield
+from quorate.core.tasks import end_tasks, shield
 from quorate.core.typed import results
 
 T = TypeVar("T")

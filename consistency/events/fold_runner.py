@@ -12,7 +12,7 @@ from quorate.consistency.events import folds
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
 from quorate.consistency.events.folds import FoldFunction, Pace, Snapshot, Target
 from quorate.consistency.events.port import LogPort
-from quorate.consistency.events.reading import How, Reading
+from quorate.consistency.events.reader import How, Reading
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Unreadable
 

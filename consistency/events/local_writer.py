@@ -12,9 +12,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any, NamedTuple
 
-from quorate.consistency.events.copies import INDEXED, Copies
 from quorate.consistency.events.event import Event, Keys, from_row, to_row
 from quorate.consistency.events.port import Kept, LogPort
+from quorate.consistency.events.reader import INDEXED, Copies
 from quorate.core.errors import QuorateError
 
 QUICK_OPTIONS = frozenset(("consistency", "timeout", "session"))

@@ -7,14 +7,13 @@ from contextlib import aclosing
 from typing import Any, Literal, NamedTuple
 
 from quorate.consistency.events import event as named
-from quorate.consistency.events.copies import Copies, Shown
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
 from quorate.consistency.events.fold_runner import Rebuilding
 from quorate.consistency.events.folds import FoldFunction, Target
 from quorate.consistency.events.local_writer import OwnStrand
 from quorate.consistency.events.notifier import Notifier
 from quorate.consistency.events.port import LogPort
-from quorate.consistency.events.reading import How, Reading
+from quorate.consistency.events.reader import Copies, How, Reading, Shown
 from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing

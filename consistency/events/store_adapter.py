@@ -8,11 +8,11 @@ from typing import Any
 from quorate.consistency.events.event import STRONG, Event, decoded
 from quorate.consistency.events.port import Kept
 from quorate.consistency.replica.local_writes import Update
-from quorate.consistency.store.first_update import wait_for_actor
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.options import check_session
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past
+from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import codec
 from quorate.core.errors import Unreadable
 from quorate.core.group.group import Group

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.consistency.replica.definitions import ReplicaConfig
-from quorate.consistency.replica.holding import Holding
 from quorate.consistency.replica.identity import Identity
 from quorate.consistency.replica.key_owners import KeyOwners
+from quorate.consistency.replica.large_updates import Holding
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.outgoing import Send, message
 from quorate.consistency.replica.progress import Knowledge

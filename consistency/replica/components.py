@@ -19,12 +19,12 @@ from quorate.consistency.replica.definitions import (
 from quorate.consistency.replica.exchange_states import ExchangeStates
 from quorate.consistency.replica.flusher import Done, Flusher, Mark
 from quorate.consistency.replica.freshness import Freshness
-from quorate.consistency.replica.holding import Holding
 from quorate.consistency.replica.hooks import ReplicaHooks
-from quorate.consistency.replica.identity import Identity
+from quorate.consistency.replica.identity import Identity, Vouching
 from quorate.consistency.replica.incoming import Incoming
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates
+from quorate.consistency.replica.large_updates import Holding
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, Outgoing, Send, message
@@ -34,7 +34,6 @@ from quorate.consistency.replica.recovery import Recovery
 from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
 from quorate.consistency.replica.rescans import Rescans
 from quorate.consistency.replica.states import Vector
-from quorate.consistency.replica.vouching import Vouching
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.versions.hlc import HybridClock
 from quorate.core.clock import Clock, Scheduler, Timer

@@ -18,12 +18,12 @@ from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.import_export import seen_by
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates
+from quorate.consistency.replica.large_updates import Staging
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.progress import Knowledge
 from quorate.consistency.replica.quarantine import Unread
 from quorate.consistency.replica.redo_log import RedoLog
-from quorate.consistency.replica.staging import Staging
 from quorate.consistency.replica.states import (
     KeyState,
     Vector,

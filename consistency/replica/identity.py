@@ -2,20 +2,30 @@
 
 A dot must never be assigned twice. A new folder therefore gets a new random actor. So does a folder
 that may have lost updates that other hosts know: after a crash with non-durable updates, a copy of
-the folder, or a disk rollback. An actor is stored no later than its first dot. `vouching.py`
-handles older copies that cannot be detected locally.
+the folder, or a disk rollback. An actor is stored no later than its first dot. A check with the
+peers handles older copies that cannot be detected locally.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
 
-from quorate.consistency.replica.redo_log import META, RedoLog
+from quorate.consistency.replica.hooks import ReplicaHooks
+from quorate.consistency.replica.key_owners import KeyOwners
+from quorate.consistency.replica.key_states import META
+from quorate.consistency.replica.local_writes import Writer
+from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.redo_log import RedoLog
+from quorate.consistency.replica.states import Vector, vector_from
 from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.storage.engine import LogEngine
+from quorate.core.storage.state_store import StateStore
+
+# --------------------------------------------------------------------------------------------------
+# The current and former actors (writer IDs) of a data folder.
 
 IDENTITY = b"identity"
 MARK = b"mark"
@@ -101,3 +111,170 @@ class Identity:
             if writer is not None:
                 writer.put(META, IDENTITY, self._encode())
                 self._engine.commit_blocking()
+
+
+# --------------------------------------------------------------------------------------------------
+# Chooses the actor under which a restarted replica numbers its updates.
+#
+# A data folder may be an older copy that nothing on disk gives away, such as a volume snapshot. Its
+# next sequence numbers would then name updates that other hosts already hold, and those hosts would
+# drop the new updates as duplicates. A replica therefore starts under a provisional actor. It
+# resumes its previous actor once every other member has vouched for the folder, by reporting no
+# update of that actor beyond what the folder has. If it makes an update before then, the
+# provisional actor becomes permanent.
+#
+# Invariants: An unused provisional actor is neither stored nor announced, so a restart adds an
+# entry to version vectors only if the host writes while a member has not vouched. Every member must
+# vouch, because an update may have reached a single host.
+
+ACTOR = b"actor"
+"""Key, beside the key states, of the newest actor that this replica took."""
+AHEAD = b"ahead"
+"""Key, beside the key states, of `Knowledge.ahead`."""
+
+
+class Previous(NamedTuple):
+    """The actor found on disk, its last sequence number, and the last one in the log."""
+
+    actor: int
+    head: int
+    logged: int
+
+
+class Vouching:
+    """Decides between the previous actor and a new one.
+
+    `on_new_actor()` is called after a new actor was taken, so that the other hosts can be told.
+    `wait_until` is the monotonic time until which updates should wait for the decision.
+    """
+
+    def __init__(
+        self,
+        *,
+        host_id: str,
+        identity: Identity,
+        knowledge: Knowledge,
+        writer: Writer,
+        log: RedoLog,
+        states: StateStore,
+        key_owners: KeyOwners,
+        hooks: ReplicaHooks,
+        wait_until: float,
+        on_new_actor: Callable[[], None],
+    ) -> None:
+        self._host_id = host_id
+        self._identity = identity
+        self._knowledge = knowledge
+        self._writer = writer
+        self._log = log
+        self._states = states
+        self._key_owners = key_owners
+        self._hooks = hooks
+        self._on_new_actor = on_new_actor
+        self.wait_until = wait_until
+        self._previous = Previous(0, 0, 0)
+        self._vouched: dict[str, frozenset[str]] = {}
+        """For each host that vouched, the members that it knows."""
+        self._rollback_reported = False
+
+    @property
+    def pending(self) -> bool:
+        """Whether the writer's actor is still provisional."""
+        return self._writer.before_first_update is not None
+
+    @property
+    def head(self) -> int:
+        """The last sequence number of the actor that the disk names."""
+        return self._previous.head if self.pending else self._writer.head
+
+    def begin(self, head: int, logged: int) -> None:
+        """Give the writer its first actor, after recovery found `head` and `logged` on disk."""
+        identity = self._identity
+        self._previous = Previous(identity.actor, head, logged)
+        if (stored := self._states.get(META, AHEAD)) is not None:
+            self._knowledge.saw_ahead(vector_from(codec.loads(stored)))
+        if identity.is_new:
+            self._writer.begin(*self._previous)
+            self._states.put(META, ACTOR, codec.dumps(identity.actor))
+            return
+        self._writer.begin(identity.draw(), 0, 0)
+        self._writer.before_first_update = self._keep_provisional
+
+    def save(self) -> None:
+        """Add to the running flush what this host needs in order to vouch for others."""
+        ahead = self._knowledge.still_ahead()
+        if ahead or self._states.get(META, AHEAD) is not None:
+            self._states.put(META, AHEAD, codec.dumps(ahead))
+
+    def on_hello(self, peer: str, has: Vector, members: Iterable[str]) -> None:
+        """Take a peer's report of the highest sequence numbers and the members that it knows."""
+        previous, writer = self._previous, self._writer
+        if writer.actor != previous.actor and has.get(previous.actor, 0) > previous.head:
+            self._report_rollback(peer)
+            if self.pending:
+                self._keep_provisional()
+        elif has.get(writer.actor, 0) > writer.head:
+            self._report_rollback(peer)
+            writer.close_batch()
+            writer.begin(self._identity.draw(), 0, 0)
+            self._take_writers_actor()
+        elif self.pending:
+            self._vouched[peer] = frozenset(members)
+            self.check()
+        # Peers wait for these updates until this host declares them lost (`Knowledge.buried`).
+        self._knowledge.saw_ahead({actor: has.get(actor, 0) for actor in self._identity.retired})
+
+    def check(self) -> None:
+        """Resume the previous actor if every member has vouched for this folder."""
+        if not self.pending or not self._all_vouched():
+            return
+        if self._is_consistent():
+            self._writer.before_first_update = None
+            self._writer.begin(*self._previous)
+            self._hooks.on_fresh()
+        else:
+            self._keep_provisional()
+
+    def _all_vouched(self) -> bool:
+        owners = self._key_owners
+        if not owners.members and owners.ring is None:
+            return False
+        # An older copy does not know the members that joined later, but its peers do.
+        members = set(owners.others()).union(*self._vouched.values())
+        return members - {self._host_id} <= self._vouched.keys()
+
+    def _is_consistent(self) -> bool:
+        """Whether nothing on this host is ahead of the previous actor's last sequence number."""
+        actor, head, _ = self._previous
+        stored = self._states.get(META, ACTOR)
+        return (
+            self._knowledge.highest().get(actor, 0) <= head
+            and (stored is None or codec.loads(stored) in self._identity.own)
+            and all(record.upto <= head for record in self._log.own if record.actor == actor)
+        )
+
+    def _keep_provisional(self) -> None:
+        actor, head, logged = self._previous
+        self._writer.before_first_update = None
+        if head > logged:
+            # A crash left key states ahead of the log. No later batch of this actor will span
+            # their numbers, and a session that reads them would wait for ever.
+            self._writer.log_empty_batch(actor, logged, head)
+            self._knowledge.saw(actor, head, self._log.group)
+        self._take_writers_actor()
+        self._hooks.on_fresh()
+
+    def _take_writers_actor(self) -> None:
+        actor = self._writer.actor
+        self._identity.renew(actor)
+        self._states.put(META, ACTOR, codec.dumps(actor))
+        self._knowledge.actors[actor] = self._host_id
+        self._on_new_actor()
+
+    def _report_rollback(self, peer: str) -> None:
+        if not self._rollback_reported:
+            self._rollback_reported = True
+            self._hooks.on_problem(
+                f"host {peer!r} has updates from this host that its own disk lost (the data "
+                "folder is an older copy, or the disk ignores fsync); continuing as a new actor"
+            )

@@ -30,16 +30,15 @@ from quorate.consistency.replica.announcements import Announcements
 from quorate.consistency.replica.clock_agreement import ClockAgreement
 from quorate.consistency.replica.flusher import Flusher
 from quorate.consistency.replica.freshness import Freshness
-from quorate.consistency.replica.holding import Holding
 from quorate.consistency.replica.hooks import ReplicaHooks
-from quorate.consistency.replica.identity import Identity
+from quorate.consistency.replica.identity import Identity, Vouching
+from quorate.consistency.replica.large_updates import Holding
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import Outgoing, Send, message
 from quorate.consistency.replica.progress import Knowledge, Report
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.rescans import Rescans
 from quorate.consistency.replica.states import Vector, joined, vector_from
-from quorate.consistency.replica.vouching import Vouching
 from quorate.core.clock import Scheduler
 from quorate.core.codec import Malformed
 from quorate.core.errors import UsageError

@@ -17,9 +17,9 @@ from quorate.consistency.replica.definitions import (
     check_key,
 )
 from quorate.consistency.replica.key_states import KeyStates, StoreStates
+from quorate.consistency.replica.large_updates import update_parts
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.redo_log import RedoLog
-from quorate.consistency.replica.splitting import update_parts
 from quorate.consistency.replica.states import (
     BESIDE_LOGS,
     GROUP,
@@ -112,7 +112,7 @@ class Writer:
         it.
         """
         self.before_first_update: Callable[[], None] | None = None
-        """Set while `actor` is provisional; makes it permanent (see `vouching.py`)."""
+        """Set while `actor` is provisional; makes it permanent (see `identity.py`)."""
         self.closed: QuorateError | None = None
         self.clock_error: QuorateError | None = None
         self.leaving: QuorateError | None = None

@@ -13,7 +13,7 @@ from typing import Any
 from quorate.consistency.crdt import Crdt
 from quorate.consistency.merkle.ports import Absorbed, BucketRows, Place
 from quorate.consistency.merkle.tree import BucketTree
-from quorate.consistency.replica import splitting
+from quorate.consistency.replica import large_updates
 from quorate.consistency.replica.components import ReplicaParts
 from quorate.consistency.replica.definitions import (
     Conflict,
@@ -377,19 +377,19 @@ class StoreReplica(ReplicaParts):
 
     def is_long(self, store: str, key: str, bytes_max: int) -> bool:
         state = self.key_states.store(store).load(key)
-        return state is not None and splitting.is_long(state, bytes_max)
+        return state is not None and large_updates.is_long(state, bytes_max)
 
     def known(self, store: str, key: str) -> Any | None:
         self.exchange.join_parts_of(store, key)
         state = self.key_states.store(store).load(key)
-        return None if state is None else splitting.seen_of(state)
+        return None if state is None else large_updates.seen_of(state)
 
     def part(
         self, store: str, key: str, bytes_max: int, after: Place, seen: Any | None
     ) -> tuple[Any, Place | None] | None:
         """A part of a long state, see `merkle.ports.Data`. Raises `Malformed`."""
         state = self.key_states.store(store).load(key)
-        return None if state is None else splitting.part_of(state, bytes_max, after, seen)
+        return None if state is None else large_updates.part_of(state, bytes_max, after, seen)
 
     def absorb(self, entries: list[list[Any]], done: Callable[[Absorbed], None]) -> None:
         """Join states from an exchange; see `merkle.ports.Data`."""

@@ -13,7 +13,6 @@ from quorate.consistency.events.port import LogPort
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
-from quorate.consistency.store.direct import OPTION_NAMES, DirectWrites
 from quorate.consistency.store.keyspace import Among, Keyspace, check_key
 from quorate.consistency.store.levels import StartFrom, UpdateLevel, starts_from_newest
 from quorate.consistency.store.listing import Listing
@@ -31,7 +30,7 @@ from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.typed_keys import TypedKeys
 from quorate.consistency.store.views import siblings_error
-from quorate.consistency.store.writes import Writes
+from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.pagination import Pages, paged

@@ -19,11 +19,11 @@ from quorate.core.group.holders import Holder, holding, in_words
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.wait_queue import Kind, Place
-from quorate.core.machine import argument_checks, commands, owners, results
+from quorate.core.machine import argument_checks, commands, locks, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 
 RELEASE_WAIT_S = 2.0
 """How long the end of a block waits for the release, which then continues in the background."""
@@ -170,8 +170,8 @@ class Claim:
             raise RuntimeError(
                 f"this {self.kind} object is in use; create a new one for each holder"
             )
-        chance = self._group.rng.randbytes(owners.CHANCE_BYTES)
-        self._owner = owners.owner_of(chance, self._slots, self._group.clock.wall(), self._holder)
+        chance = self._group.rng.randbytes(locks.CHANCE_BYTES)
+        self._owner = locks.owner_of(chance, self._slots, self._group.clock.wall(), self._holder)
         self._taking = True
         try:
             with OutcomeTracker() as outcome:

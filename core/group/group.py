@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.clock import Clock, Scheduler
+from quorate.core.error_logging import LastingErrors
 from quorate.core.errors import (
     InvariantBroken,
     NotCommitted,
@@ -23,8 +24,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group import wait_queue
-from quorate.core.group.cluster_time import ASK_TIME, ClusterTime
-from quorate.core.group.cluster_timers import ClusterTimers
+from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
 from quorate.core.group.crash_isolation import Suspects
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.failure_rules import Ending
@@ -41,7 +41,6 @@ from quorate.core.group.subscriptions import Subscriptions
 from quorate.core.group.transport import KEEPALIVE, check_timeout
 from quorate.core.group.versions import CommandVersions
 from quorate.core.group.watch import Watch
-from quorate.core.lasting import LastingErrors
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from quorate.core.machine import owners
+from quorate.core.machine import locks
 from quorate.core.machine.records import Claimant, ElectionRecord, LockRecord
 
 NAMED_HOLDERS_MAX: Final = 5
@@ -31,8 +31,8 @@ def holding(record: LockRecord | ElectionRecord | None) -> dict[bytes, Holder]:
     is_lock = isinstance(record, LockRecord)
     token, behind = (record.token, record.waiters) if is_lock else (record.term, ())
     found: dict[bytes, Holder] = {}
-    for claimant in owners.holding((Claimant(record.lease, record.owner, b""), *behind)):
-        _, since, name = owners.told_by(claimant.owner)
+    for claimant in locks.holding((Claimant(record.lease, record.owner, b""), *behind)):
+        _, since, name = locks.told_by(claimant.owner)
         found[claimant.owner] = Holder(name, token, since)
     return found
 

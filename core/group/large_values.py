@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core import codec
 from quorate.core.clock import Clock
+from quorate.core.error_logging import LastingErrors
 from quorate.core.errors import (
     LimitExceeded,
     NotCommitted,
@@ -27,7 +28,6 @@ from quorate.core.errors import (
 )
 from quorate.core.group.idempotency import Named, Proposing
 from quorate.core.group.versions import CommandVersions
-from quorate.core.lasting import LastingErrors
 from quorate.core.machine import commands, limits, ops, results
 from quorate.core.machine.commands import LARGE_VERSION, Command
 from quorate.core.machine.large_values import chunk_keys, is_reference, reference_to, size_of

@@ -28,7 +28,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker, Retry
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 
 THING: Final = "lease"
 """The scope of a grant's request ID."""

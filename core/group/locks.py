@@ -13,7 +13,7 @@ from quorate.core.errors import LockLost
 from quorate.core.group.claims import Claim
 from quorate.core.group.holders import Holder
 from quorate.core.group.kv import Level
-from quorate.core.machine import argument_checks, owners
+from quorate.core.machine import argument_checks, locks
 
 SLOTS_MAX: Final = 1000
 """Limited because the holders are also entries in the lock's queue."""
@@ -21,7 +21,7 @@ SLOTS_MAX: Final = 1000
 
 def slots_of_lock(shared: bool) -> int:
     """Return the maximum number of simultaneous holders."""
-    return owners.ANY if shared else 1
+    return locks.ANY if shared else 1
 
 
 def check_slots(slots: int) -> int:

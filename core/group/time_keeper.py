@@ -11,22 +11,80 @@ reports a new era only after the tick that begins it is committed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, cast
+from typing import Any, Final, NamedTuple, cast
 
 from quorate.core.clock import Timer
 from quorate.core.errors import NotLeader, QuorateError
-from quorate.core.group import wall_clocks
 from quorate.core.group.cluster_time import ASK_TIME
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import ANSWERING_REQUESTS_MAX, Reply
-from quorate.core.group.wall_clocks import Span
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import TIME_VERSION
+from quorate.core.machine.timekeeping import TimeRecord
 from quorate.core.version import COMMAND_VERSION
+
+# --------------------------------------------------------------------------------------------------
+# Decides what the voters' wall clocks say together, and how long the cluster was down.
+
+AGREEMENT_MS: Final = 5000
+"""Wall clocks agree if they differ by no more than this."""
+OFFSET_PRECISION_MS: Final = 100
+"""A smaller change of the wall clocks is not worth a log entry."""
+
+
+class Span(NamedTuple):
+    """Bounds of a wall clock reading, in Unix milliseconds."""
+
+    low_ms: int
+    high_ms: int
+
+
+def agreed(readings: Collection[Span], quorum: int) -> Span | None:
+    """Return the time by a majority's clocks, or None if no majority agrees.
+
+    A majority has reached the lower bound, and a majority has not passed the upper one.
+    """
+    lows = sorted(one.low_ms for one in readings)
+    highs = sorted(one.high_ms for one in readings)
+    if all(last - first > AGREEMENT_MS for first, last in zip(lows, lows[quorum - 1 :])):  # noqa: B905
+        return None
+    return Span(lows[-quorum], highs[quorum - 1])
+
+
+def resume(record: TimeRecord, readings: Collection[Span], quorum: int) -> tuple[int, bool]:
+    """Choose the time when no host is counting: at bootstrap, or after all hosts were down.
+
+    Returns:
+        The time, and whether it continues the era of `record`.
+    """
+    wall = agreed(readings, quorum)
+    if not record.era:
+        # Deadlines that earlier releases stored are Unix times: in doubt, be late for them.
+        return max(1, (min(readings) if wall is None else wall).low_ms), False
+    if wall is not None and record.wall_offset_ms is not None:
+        ms = wall.low_ms - record.wall_offset_ms
+        if ms >= record.ms - AGREEMENT_MS:
+            return max(ms, record.ms), True
+    # Drop the downtime permanently: added later, it would shorten durations started since.
+    return record.ms, False
+
+
+def wall_offset_ms(stored_ms: int | None, wall: Span | None, now_ms: int) -> int | None:
+    """Return the offset of Unix time from cluster time that the group should store."""
+    if wall is None:
+        return stored_ms
+    low_ms, high_ms = wall.low_ms - now_ms, wall.high_ms - now_ms
+    if low_ms - OFFSET_PRECISION_MS <= (stored_ms or 0) <= high_ms + OFFSET_PRECISION_MS:
+        return stored_ms or 0
+    return high_ms  # the upper bound, so that a downtime is never overestimated
+
+
+# --------------------------------------------------------------------------------------------------
+# The leader's side of cluster time: it reports the time, records it, and expires keys.
 
 REPORT: Final = "time.report"
 WORK: Final = "recording cluster time and expiring keys"
@@ -195,7 +253,7 @@ class TimeKeeper:
                     round_.walls.append(Span(wall_ms - now_ms, wall_ms - asked_ms))
                 if era and era == group.machine.time.era:
                     round_.counts_ms.append(ms - now_ms)
-        is_urgent = not group.time.era and wall_clocks.agreed(round_.walls, round_.quorum)
+        is_urgent = not group.time.era and agreed(round_.walls, round_.quorum)
         if round_ is self._round and (is_urgent or not round_.waiting):
             self._conclude(round_)
 
@@ -206,21 +264,21 @@ class TimeKeeper:
         if self._is_ticking:
             return
         walls = [Span(low + at_ms, high + at_ms) for low, high in round_.walls]
-        wall = wall_clocks.agreed(walls, round_.quorum)
+        wall = agreed(walls, round_.quorum)
         if not time.era:
             if round_.counts_ms:
                 ms, continues = max(round_.counts_ms) + at_ms, True
             elif len(walls) >= round_.quorum and not self._awaits_upgrade():
-                ms, continues = wall_clocks.resume(record, walls, round_.quorum)
+                ms, continues = resume(record, walls, round_.quorum)
             else:
                 return
             if not continues:
-                self._tick(self._term, ms, wall_clocks.wall_offset_ms(None, wall, ms))
+                self._tick(self._term, ms, wall_offset_ms(None, wall, ms))
                 return
             time.follow(record.era, ms)
             self._plan_round(0, self._begin_round)
         now_ms = time.now_ms()
-        offset_ms = wall_clocks.wall_offset_ms(record.wall_offset_ms, wall, now_ms)
+        offset_ms = wall_offset_ms(record.wall_offset_ms, wall, now_ms)
         # Without agreeing wall clocks, a restart loses the time since the last tick.
         is_idle = wall is not None and group.applied_index == self._tick_index
         is_old = now_ms - record.ms >= (IDLE_TICK_MS if is_idle else BUSY_TICK_MS)

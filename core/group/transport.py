@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.clock import Clock, Scheduler
+from quorate.core.error_logging import LastingErrors
 from quorate.core.errors import UsageError
 from quorate.core.group.idempotency import Named
 from quorate.core.group.large_values import Large
@@ -18,7 +19,6 @@ from quorate.core.group.loop_guard import OwnLoop
 from quorate.core.group.submitter import Applied
 from quorate.core.group.wait_queue import Losable, Place
 from quorate.core.group.watch import Watch
-from quorate.core.lasting import LastingErrors
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple, Protocol
 
 from quorate.core.errors import Stopped
 from quorate.core.group.watch import Watched
-from quorate.core.machine import owners
+from quorate.core.machine import locks
 from quorate.core.machine.records import ElectionRecord
 
 Kind = Literal["lock", "election"]
@@ -58,7 +58,7 @@ async def _notification(group: Watched, place: Place, lease: Losable) -> None:
     No event names a sharer that is granted along with the head of the queue, so sharers subscribe
     to the whole lock.
     """
-    waits, alone = group.subscriptions, owners.told_by(place.owner)[0] == 1
+    waits, alone = group.subscriptions, locks.told_by(place.owner)[0] == 1
     with (
         waits.of_owner(place.owner)
         if alone

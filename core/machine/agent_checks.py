@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
-from quorate.core.machine.agent_owners import AGENT_PREFIX, LEASE_PREFIX
+from quorate.core.machine.agent_ownership import AGENT_PREFIX, LEASE_PREFIX
 from quorate.core.machine.agent_rows import ORPHANS
 from quorate.core.machine.argument_checks import integer, name, namespace, octets, text
 

@@ -6,8 +6,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from quorate.core import codec
-from quorate.core.machine.agent_links import AgentLinks
-from quorate.core.machine.agent_owners import AgentOwners
+from quorate.core.machine.agent_ownership import AgentLinks, AgentOwners
 from quorate.core.machine.agent_rows import (
     DOWN,
     LINK,

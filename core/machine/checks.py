@@ -19,7 +19,7 @@ from quorate.core.machine.argument_checks import name as _name
 from quorate.core.machine.argument_checks import namespace as _namespace
 from quorate.core.machine.argument_checks import octets as _bytes
 from quorate.core.machine.argument_checks import text as _text
-from quorate.core.machine.job_checks import JOB_CHECKS, check_id, check_queue
+from quorate.core.machine.job_commands import JOB_CHECKS, check_id, check_queue
 from quorate.core.machine.large_values import is_reference
 
 Check = Callable[[Sequence[Any]], None]

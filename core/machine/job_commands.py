@@ -5,10 +5,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple, cast
 
+from quorate.core import codec
+from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
+from quorate.core.machine.argument_checks import integer, octets, text
+from quorate.core.machine.job_rows import PRIORITIES, RESULTS, STATUSES
+from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
+from quorate.core.value_checks import fits
+
+# --------------------------------------------------------------------------------------------------
+# Builds the commands for job queues, which exist from version 6. `jobs.py` applies them.
 
 Command = tuple[Any, ...]
 
@@ -140,3 +149,212 @@ def sweep(now_ms: int) -> Command:
 def expire_takes(now_ms: int, takes: Sequence[tuple[str, str, int]]) -> Command:
     """End the takes, each (queue, ID, revision), whose jobs still have that revision."""
     return (ops.JOBS_EXPIRE, now_ms, takes)
+
+
+# --------------------------------------------------------------------------------------------------
+# Stateless validation of the job commands. See `checks.py`.
+
+_ID_BYTES_MAX: Final = limits.JOB_ID_BYTES_MAX
+_VALUE_BYTES_MAX: Final = limits.VALUE_BYTES_MAX
+_WAIT_MS_MAX: Final = limits.JOB_WAIT_MS_MAX
+_REASON_VERBS: Final = ("fail", "give up", "decline")
+
+
+def check_queue(queue: Any) -> None:
+    text("name of a queue", queue, limits.JOB_QUEUE_BYTES_MAX)
+    if "*" in queue:
+        raise UsageError("the name of a queue must not contain a star")
+
+
+def check_id(id_: Any) -> None:
+    text("ID of a job", id_, _ID_BYTES_MAX)
+
+
+def check_carried(carried: Any) -> None:
+    if not fits(carried, limits.JOB_CARRIED_DEPTH_MAX):
+        raise UsageError("the trace context of a job must be a plain value")
+    octets("trace context", codec.dumps(carried), limits.JOB_CARRIED_BYTES_MAX)
+
+
+def check_rules(given: Any) -> None:
+    if type(given) is not dict:
+        raise UsageError("the options of a queue must be a dict")
+    for name, value in cast("dict[Any, Any]", given).items():
+        if name in ("tries", "jobs_max", "key_limit"):
+            integer(name, value, int(name != "key_limit"), limits.JOB_TRIES_OR_JOBS_MAX)
+        elif name in ("delay_s", "delay_max_s", "ttl_s"):
+            _seconds(name, value)
+        elif name == "on":
+            text("list of exception classes", value, limits.JOB_CLASSES_BYTES_MAX, 0)
+        elif name == "stages_on":
+            for on in _list("stages", value, limits.JOB_STAGES_MAX):
+                check_rules({"on": on})
+        elif name == "stages":
+            for own in _list("stages", value, limits.JOB_STAGES_MAX):
+                if own is not None:
+                    tries, delay_s, delay_max_s = _list("retry options", own)
+                    check_rules({"tries": tries, "delay_s": delay_s, "delay_max_s": delay_max_s})
+        else:
+            raise Unsupported(f"{NO_QUEUE_OPTION} {name!r:.60}")
+
+
+def _list(what: str, value: Any, most: int = limits.JOBS_PER_COMMAND_MAX) -> Sequence[Any]:
+    if not isinstance(value, list | tuple):
+        raise UsageError(f"the {what} must be a list, not {type(value).__name__}")
+    items = cast("Sequence[Any]", value)
+    if len(items) > most:
+        raise LimitExceeded(f"the command has {len(items)} {what}, {most} at most")
+    return items
+
+
+def _seconds(what: str, value: Any) -> None:
+    if type(value) not in (int, float) or not 0 <= value <= _WAIT_MS_MAX / 1000:
+        raise UsageError(f"{what} must be a number of seconds up to ten years, not {value!r:.60}")
+
+
+def _time(now_ms: Any) -> None:
+    integer("time", now_ms, 0, limits.JOB_TIME_MS_MAX)
+
+
+def _total(size_bytes: int) -> None:
+    if size_bytes > limits.JOB_COMMAND_BYTES_MAX:
+        raise LimitExceeded(
+            f"the values of the command have {size_bytes} bytes, "
+            f"{limits.JOB_COMMAND_BYTES_MAX} at most: split it"
+        )
+
+
+def _put(command: Sequence[Any]) -> None:
+    *rest, declared = command
+    _deliver(rest)
+    if declared is not None:
+        check_rules(declared)
+
+
+def _deliver(command: Sequence[Any]) -> None:
+    _, _, queue, now_ms, jobs = command
+    check_queue(queue)
+    _time(now_ms)
+    size_bytes = 0
+    for id_, value, options in _list("jobs", jobs):
+        if type(id_) is not str or not id_.isascii() or not 0 < len(id_) <= _ID_BYTES_MAX:
+            check_id(id_)
+        if type(value) is not bytes or len(value) > _VALUE_BYTES_MAX:
+            octets("value", value, _VALUE_BYTES_MAX)
+        size_bytes += len(value)
+        if options is not None:
+            priority, delay_ms, expires_in_ms, key, carried = options
+            integer("priority", priority, 0, len(PRIORITIES) - 1)
+            integer("delay in ms", delay_ms, 0, _WAIT_MS_MAX)
+            integer("time until expiry in ms", expires_in_ms, 0, _WAIT_MS_MAX)
+            text("key of a job", key, limits.JOB_KEY_BYTES_MAX, 0)
+            if carried is not None:
+                check_carried(carried)
+    _total(size_bytes)
+
+
+def _exchange(command: Sequence[Any]) -> None:
+    queue, now_ms, reports, take = command[2:6]
+    if len(command) > 6:
+        (host,) = command[6:]
+        text("host", host, _ID_BYTES_MAX)
+    check_queue(queue)
+    _time(now_ms)
+    size_bytes = 0
+    for id_, token, verb, said in _list("reports", reports):
+        if type(id_) is not str or not id_.isascii() or not 0 < len(id_) <= _ID_BYTES_MAX:
+            check_id(id_)
+        if type(token) is not int:
+            integer("token", token)
+        if verb in RESULTS:
+            if type(said) is not bytes or len(said) > _VALUE_BYTES_MAX:
+                octets("result", said, _VALUE_BYTES_MAX)
+            size_bytes += len(said)
+        elif verb in _REASON_VERBS:
+            text("reason", said, _VALUE_BYTES_MAX, 0)
+        elif verb == "release":
+            _seconds("the delay", said or 0)
+        elif verb != "extend":
+            raise UsageError(f"{verb!r:.60} is not a report on a job")
+    _total(size_bytes)
+    if take is not None:
+        _take(take)
+
+
+def _take(take: Any) -> None:
+    stage, count, ttl_ms, taker, process, waiter, confirm, mode, id_, revision, declared = take
+    if declared is not None:
+        check_rules(declared)
+    integer("stage", stage, 0, limits.JOB_STAGES_MAX - 1)
+    integer("number of jobs", count, 0, limits.JOBS_PER_COMMAND_MAX)
+    integer("ttl in ms", ttl_ms, 1, _WAIT_MS_MAX)
+    integer("taker", taker, 1)
+    integer("process", process)
+    integer("waiter", waiter)
+    integer("confirmation", confirm, 0, CONFIRM_ALL)
+    integer("mode", mode, 0, REPEATED)
+    integer("revision", revision)
+    if id_ != "":
+        check_id(id_)
+
+
+def _retry(command: Sequence[Any]) -> None:
+    sequence, op, queue, now_ms, id_, request_id = command
+    _cancel((sequence, op, queue, now_ms, id_))
+    text("request ID", request_id, limits.JOB_REQUEST_BYTES_MAX, 0)
+
+
+def _cancel(command: Sequence[Any]) -> None:
+    _, _, queue, now_ms, id_ = command
+    check_queue(queue)
+    _time(now_ms)
+    check_id(id_)
+
+
+def _rules(command: Sequence[Any]) -> None:
+    _, _, queue, given = command
+    check_queue(queue)
+    check_rules(given)
+
+
+def _purge(command: Sequence[Any]) -> None:
+    _, _, queue, now_ms, statuses, after, delete = command
+    check_queue(queue)
+    _time(now_ms)
+    if after != "":
+        revision, until_us, last_id, seen_id = _list("cursor", after)
+        integer("revision", revision)
+        integer("time", until_us)
+        text("cursor", last_id, _ID_BYTES_MAX, 0)
+        text("cursor", seen_id, _ID_BYTES_MAX, 0)
+    if not all(status in STATUSES for status in _list("statuses", statuses, len(STATUSES))):
+        raise UsageError(f"the status of a job is one of {', '.join(STATUSES)}")
+    if type(delete) is not bool:
+        raise UsageError("delete must be True or False")
+
+
+def _sweep(command: Sequence[Any]) -> None:
+    _, _, now_ms = command
+    _time(now_ms)
+
+
+def _expire(command: Sequence[Any]) -> None:
+    _, _, now_ms, takes = command
+    _time(now_ms)
+    for queue, id_, revision in _list("takes", takes):
+        check_queue(queue)
+        check_id(id_)
+        integer("revision", revision)
+
+
+JOB_CHECKS: Final[dict[int, Callable[[Sequence[Any]], None]]] = {
+    ops.JOBS_PUT: _put,
+    ops.JOBS_DELIVER: _deliver,
+    ops.JOBS_EXCHANGE: _exchange,
+    ops.JOB_RETRY: _retry,
+    ops.JOB_CANCEL: _cancel,
+    ops.JOBS_RULES: _rules,
+    ops.JOBS_PURGE: _purge,
+    ops.JOBS_SWEEP: _sweep,
+    ops.JOBS_EXPIRE: _expire,
+}

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.machine import job_checks, job_records, limits
+from quorate.core.machine import job_commands, job_rows, limits
 from quorate.core.machine.argument_checks import integer, text
 from quorate.core.machine.job_rows import PRIORITIES, JobRow, Rules
 from quorate.core.machine.kv import KvSpace, stored_key
@@ -91,7 +91,7 @@ class OldJobs:
             return None
         try:
             rules = Rules(*codec.loads(record.value)[: len(Rules._fields)])
-            job_checks.check_rules(rules._asdict())
+            job_commands.check_rules(rules._asdict())
         except _ERRORS:
             return None
         return None if codec.dumps(list(rules)) == codec.dumps(list(Rules())) else rules
@@ -133,12 +133,12 @@ def _owner(ns: str, key: str) -> tuple[str, str]:
     parts = key.split("*")
     try:
         if ns == QUEUES:
-            job_checks.check_queue(key)
+            job_commands.check_queue(key)
             return key, ""
         if ns in (TAKEN, READY, LATER, JOBS):
             queue, id_ = parts[1 if ns == LATER else 0], parts[-1]
-            job_checks.check_queue(queue)
-            job_checks.check_id(id_)
+            job_commands.check_queue(queue)
+            job_commands.check_id(id_)
             return queue, id_
     except _ERRORS:
         pass  # no release has written this row
@@ -159,10 +159,10 @@ def _read_row(data: bytes, revision: int) -> JobRow:
             integer("token", token)
         if type(row.is_shared) is not bool or type(row.is_unconfirmed) is not bool:
             raise TypeError
-        job_checks.check_carried(row.carried)
+        job_commands.check_carried(row.carried)
         row = row._replace(errors=list(row.errors), accepted=list(row.accepted))
         if row.status == "failed":
             row = row._replace(due_ms=0)
-        return job_records.decode(job_records.encode(row, b""))
+        return job_rows.decode(job_rows.encode(row, b""))
     except _ERRORS:
         return JobRow(1, 0, status="failed", errors=[UNREADABLE], revision=revision)

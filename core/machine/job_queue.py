@@ -19,7 +19,7 @@ from math import log2
 from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
-from quorate.core.machine import job_records as records
+from quorate.core.machine import job_rows as records
 from quorate.core.machine.job_index import Index, Line
 from quorate.core.machine.job_rows import PRIORITIES, JobRow, Rules
 from quorate.core.machine.limits import JOB_WAITERS_MAX

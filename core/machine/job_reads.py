@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from quorate.core.machine import job_records as records
+from quorate.core.machine import job_rows as records
 from quorate.core.machine.job_commands import Cursor
 from quorate.core.machine.job_index import HEAD_READ_ROWS
 from quorate.core.machine.job_queue import Waiter

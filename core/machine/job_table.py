@@ -10,14 +10,21 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from quorate.core import codec
-from quorate.core.machine import job_records as records
+from quorate.core.machine import job_rows as records
 from quorate.core.machine.commands import KEY_ORDER_VERSION
 from quorate.core.machine.job_commands import Cursor
 from quorate.core.machine.job_index import Index, Line
 from quorate.core.machine.job_migration import OldJobs
 from quorate.core.machine.job_queue import Queue
-from quorate.core.machine.job_records import INLINE_BYTES_MAX, RECORD, decode, encode, inline_value
-from quorate.core.machine.job_rows import JobRow, Rules
+from quorate.core.machine.job_rows import (
+    INLINE_BYTES_MAX,
+    RECORD,
+    JobRow,
+    Rules,
+    decode,
+    encode,
+    inline_value,
+)
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX, SCAN_PAGE_RECORDS

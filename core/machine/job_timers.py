@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.core import codec
-from quorate.core.machine import job_records, limits
+from quorate.core.machine import job_rows, limits
 from quorate.core.machine.job_table import JobTable
 from quorate.core.machine.results import Result
 from quorate.core.machine.write_batch import Effects
@@ -50,7 +50,7 @@ class DueJobs:
 
     def _delete_finished(self, key: bytes, now_ms: int) -> int:
         table = self._table
-        name, ids = codec.loads(table.index.get(job_records.DUE + key) or b"")
+        name, ids = codec.loads(table.index.get(job_rows.DUE + key) or b"")
         table.due.remove(key)
         queue = table.open(name)
         for id_ in ids:

@@ -30,8 +30,15 @@ from quorate.core.machine.job_commands import (
     outbox_key,
 )
 from quorate.core.machine.job_queue import Queue, Waiter
-from quorate.core.machine.job_records import RECORD, decode, inline_value
-from quorate.core.machine.job_rows import RESULTS, JobRow, make_row, unset_options
+from quorate.core.machine.job_rows import (
+    RECORD,
+    RESULTS,
+    JobRow,
+    decode,
+    inline_value,
+    make_row,
+    unset_options,
+)
 from quorate.core.machine.job_table import Found, JobTable, refundable_prefix
 from quorate.core.machine.job_timers import DueJobs
 from quorate.core.machine.kv import KvSpace, stored_key

@@ -8,16 +8,159 @@ lease.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator
+from struct import Struct
+from typing import Any, Final
 
-from quorate.core.machine import owners
+from quorate.core import codec
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import LINES_KEPT, LINES_KEPT_WAITERS_MIN, QUEUE_WAITERS_MAX
-from quorate.core.machine.line import Line, decode
 from quorate.core.machine.records import Claimant
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, NOT_HOLDER, QUEUE_FULL, Result
 from quorate.core.machine.write_batch import Effects
+
+# --------------------------------------------------------------------------------------------------
+# One lock or election: its holder and its queue of waiters.
+#
+# Joining, leaving and advancing cost the same for any queue length. Waiters are indexed by
+# identity, leases are counted, and each waiter's encoding is cached.
+
+Who = tuple[int, bytes]
+"""(lease, owner), which is unique within a queue."""
+_THREE: Final = b"\x83"
+"""CBOR: a list of three."""
+
+
+class Line:
+    """A holder and its waiters. `token` is the revision at which the holder was granted."""
+
+    __slots__ = ("_encoded", "_leases", "_waiting", "holder", "token")
+
+    def __init__(self, token: int, holder: Claimant) -> None:
+        self.token = token
+        self.holder = holder
+        self._waiting: dict[Who, Claimant] = {}
+        self._encoded: dict[Who, bytes] = {}
+        self._leases: dict[int, int] = {}
+        """How many wait on each lease."""
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    @property
+    def waiters(self) -> tuple[Claimant, ...]:
+        """The waiters, in order of arrival."""
+        return tuple(self._waiting.values())
+
+    def claimants(self) -> Iterator[Claimant]:
+        """Yield the holder and then the waiters."""
+        yield self.holder
+        yield from self._waiting.values()
+
+    def is_held_by(self, lease: int, owner: bytes) -> bool:
+        return self.holder.lease == lease and self.holder.owner == owner
+
+    def waits(self, lease: int, owner: bytes) -> bool:
+        return (lease, owner) in self._waiting
+
+    def place_of(self, lease: int, owner: bytes) -> int:
+        """Return a waiter's position, starting at 1, or 0 if it is not waiting."""
+        who = (lease, owner)
+        return 1 + list(self._waiting).index(who) if who in self._waiting else 0
+
+    def stands_on(self, lease: int) -> bool:
+        """Return whether the holder or any waiter uses this lease."""
+        return lease in self._leases or self.holder.lease == lease
+
+    # --- changes ----------------------------------------------------------------------------------
+
+    def join(self, claimant: Claimant) -> None:
+        """Add a waiter at the end of the queue."""
+        who = (claimant.lease, claimant.owner)
+        self._waiting[who], self._encoded[who] = claimant, codec.dumps(claimant)
+        self._leases[claimant.lease] = self._leases.get(claimant.lease, 0) + 1
+
+    def leave(self, lease: int, owner: bytes) -> Claimant:
+        """Remove and return a waiter."""
+        del self._encoded[lease, owner]
+        left = self._leases[lease] - 1
+        if left:
+            self._leases[lease] = left
+        else:
+            del self._leases[lease]
+        return self._waiting.pop((lease, owner))
+
+    def leave_all(self, lease: int) -> list[Claimant]:
+        """Remove all waiters with this lease, and return them in order."""
+        if lease not in self._leases:
+            return []
+        return [self.leave(*who) for who in list(self._waiting) if who[0] == lease]
+
+    def advance(self, token: int) -> bool:
+        """Make the first waiter the holder. Return False if there are no waiters."""
+        first = next(iter(self._waiting), None)
+        if first is None:
+            return False
+        self.token, self.holder = token, self.leave(*first)
+        return True
+
+    # --- encoding ---------------------------------------------------------------------------------
+
+    def encode(self) -> bytes:
+        """`[token, holder, [waiter, ...]]`"""
+        waiting = codec.list_of(self._encoded.values())
+        return b"".join((_THREE, codec.dumps(self.token), codec.dumps(self.holder), waiting))
+
+
+def decode(data: bytes) -> Line:
+    token, holder, waiters = codec.loads(data)
+    line = Line(token, Claimant(*holder))
+    for waiter in waiters:
+        line.join(Claimant(*waiter))
+    return line
+
+
+# --------------------------------------------------------------------------------------------------
+# Encodes the owner of a claim, and determines the holders of shared locks and semaphores.
+#
+# Commands treat an owner as opaque bytes. Readers and semaphore users wait in the lock's one queue.
+# The first few in the queue hold the lock together, as many as each of them allows. A holder
+# therefore keeps the lock until it leaves. An exclusive claim of any release holds only at the head
+# of the queue and allows no other holder, so it excludes all of them.
+
+CHANCE_BYTES: Final = 12
+"""The random part of an owner. In the first release, this is the whole owner."""
+ANY: Final = 0xFFFF
+"""The slot count of a shared (reader) claim."""
+_MARK: Final = b"\xff\x01"
+_HEAD: Final = Struct(f">2s{CHANCE_BYTES}sHd")
+
+
+def owner_of(chance: bytes, slots: int, since: float, name: str) -> bytes:
+    """Encode an owner. `slots` is the maximum number of holders, including this one."""
+    return _HEAD.pack(_MARK, chance, slots, since) + name.encode()
+
+
+def told_by(owner: bytes) -> tuple[int, float, str]:
+    """Decode an owner into (slots, since, name)."""
+    if len(owner) < _HEAD.size or not owner.startswith(_MARK):
+        return 1, 0.0, ""
+    _, _, slots, since = _HEAD.unpack_from(owner)
+    return slots, since, owner[_HEAD.size :].decode(errors="replace")
+
+
+def holding(line: Iterable[Claimant]) -> Iterator[Claimant]:
+    """Yield the claimants that hold the lock, given its queue from the head."""
+    slots = ANY
+    for ahead, claimant in enumerate(line):
+        slots = min(slots, told_by(claimant.owner)[0])
+        if ahead and ahead >= slots:
+            return
+        yield claimant
+
+
+# --------------------------------------------------------------------------------------------------
+# The state machine's locks and elections: one holder with a token, and a FIFO queue of waiters.
 
 
 class Queues:
@@ -171,7 +314,7 @@ class Queues:
         line = self.get(name)
         if line is None:
             return None
-        if any(one[:2] == (lease, owner) for one in owners.holding(line.claimants())):
+        if any(one[:2] == (lease, owner) for one in holding(line.claimants())):
             return line.token
         return 0 if line.waits(lease, owner) else None
 

@@ -21,9 +21,7 @@ from quorate.core.errors import InvariantBroken
 from quorate.core.machine import lease_attachments as attached
 from quorate.core.machine import ops
 from quorate.core.machine.agent_commit import AgentCommit
-from quorate.core.machine.agent_deaths import AgentDeaths
-from quorate.core.machine.agent_links import AgentLinks
-from quorate.core.machine.agent_owners import AgentOwners
+from quorate.core.machine.agent_ownership import AgentDeaths, AgentLinks, AgentOwners
 from quorate.core.machine.agent_rows import AgentRows
 from quorate.core.machine.agents import Agents
 from quorate.core.machine.checks import CHECKS, plain_puts

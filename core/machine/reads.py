@@ -25,8 +25,7 @@ from quorate.core.machine.large_values import chunk_keys
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.leases import Leases
 from quorate.core.machine.limits import READ_RECORDS
-from quorate.core.machine.line import Line
-from quorate.core.machine.locks import Queues
+from quorate.core.machine.locks import Line, Queues
 from quorate.core.machine.names import Names
 from quorate.core.machine.records import (
     ElectionRecord,

@@ -34,7 +34,7 @@ BOOT_BYTES: Final = 16
 ID_CHARS_MAX: Final = 255
 REASON_CHARS_MAX: Final = 400
 ANYBODY: Final = "*"
-"""The target of a hello that only asks for the host's ID. See `asking.py`."""
+"""The target of a hello that only asks for the host's ID. See `outbound.py`."""
 
 
 class Code(StrEnum):

@@ -15,14 +15,14 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.core.retry import backoff_s
-from quorate.core.shielding import shield
-from quorate.core.wire import dial
-from quorate.core.wire.dialled import Dialled
+from quorate.core.tasks import shield
+from quorate.core.wire import outbound
 from quorate.core.wire.frames import Kind, ProtocolError, number_frame
 from quorate.core.wire.handshake import NONCE_BYTES, Code, Dialler, Established, Refusal
 from quorate.core.wire.limits import SOCKET_BYTES, Lane
 from quorate.core.wire.liveness import Reach
 from quorate.core.wire.mesh_state import Shared, write_if_open
+from quorate.core.wire.outbound import Dialled
 from quorate.core.wire.pacer import Pacer
 from quorate.core.wire.peer_metadata import About
 from quorate.core.wire.send_queues import Lanes
@@ -81,7 +81,7 @@ class Link:
         self._wake = asyncio.Event()
         self._writable: list[tuple[Lane, asyncio.Future[bool]]] = []
         self._task: asyncio.Task[None] | None = None
-        self._resolver = dial.Resolver(shared.loop)
+        self._resolver = outbound.Resolver(shared.loop)
 
     # --- sending ------------------------------------------------------------------------------
 
@@ -263,7 +263,7 @@ class Link:
         seconds = self._shared.limits.dial_deadline_s
         try:
             async with asyncio.timeout(seconds) as self._dialling:
-                await dial.connect(address, self._resolver, connection, self._shared)
+                await outbound.connect(address, self._resolver, connection, self._shared)
         except TimeoutError:
             raise TimeoutError(f"no connection to {address} within {seconds} s") from None
         except OSError as error:

@@ -16,7 +16,6 @@ from quorate.core.errors import ConfigError, UsageError
 from quorate.core.wire import address as addresses
 from quorate.core.wire import report
 from quorate.core.wire.accept import Listener, bind
-from quorate.core.wire.asking import who_is_at
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth
 from quorate.core.wire.certificates import Certificates
 from quorate.core.wire.handshake import BOOT_BYTES, ID_CHARS_MAX, Code, Me, Refusal
@@ -24,6 +23,7 @@ from quorate.core.wire.inbound import Hooks, Peer, Reception
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.link import Link
 from quorate.core.wire.mesh_state import Shared
+from quorate.core.wire.outbound import who_is_at
 from quorate.core.wire.peer_metadata import About, checked
 
 

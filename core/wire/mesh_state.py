@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 
 from quorate.core.clock import Clock
-from quorate.core.sparing import Lasting
+from quorate.core.error_logging import Lasting
 from quorate.core.wire.certificates import Certificates
 from quorate.core.wire.handshake import Me
 from quorate.core.wire.limits import WireLimits

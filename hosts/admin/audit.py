@@ -16,7 +16,7 @@ from typing import Any, Final
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
-from quorate.core.sparing import WINDOW_S, Sometimes
+from quorate.core.error_logging import WINDOW_S, Sometimes
 from quorate.core.wire.address import join
 
 log = logging.getLogger("quorate.admin")

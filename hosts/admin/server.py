@@ -20,11 +20,10 @@ from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.auth import ServerTls
 from quorate.core.wire.certificates import Certificates
-from quorate.hosts.admin import events, metrics, openapi, parsing
+from quorate.hosts.admin import metrics, openapi, parsing, streams
 from quorate.hosts.admin.audit import TRACE, Trace
 from quorate.hosts.admin.connections import ClientConnections
-from quorate.hosts.admin.fingerprints import Fingerprints
-from quorate.hosts.admin.idempotency import FINGERPRINTS
+from quorate.hosts.admin.idempotency import FINGERPRINTS, Fingerprints
 from quorate.hosts.admin.listener import Listener, bind, descriptors_for
 from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS, guard, is_loopback
 from quorate.hosts.admin.responses import name_server, ok
@@ -76,8 +75,8 @@ def application(
         **trace.statistics(),
         **{name: held.status() for name, held in files.items()},
     }
-    app[events.OPEN] = set()
-    app[events.WATCHES] = set()
+    app[streams.OPEN] = set()
+    app[streams.WATCHES] = set()
     app[endpoint.CLIENTS] = {}
     app[endpoint.HEARTBEATS] = Heartbeats(host)
     for operation in OPERATIONS:
@@ -134,7 +133,7 @@ class AdminServer:
                     "client calls are still open after %g s, and are being aborted", grace_s
                 )
                 return
-            for gone in self._app[events.WATCHES]:
+            for gone in self._app[streams.WATCHES]:
                 if not gone.done():
                     gone.set_result(None)
             await asyncio.sleep(DRAIN_POLL_S)
@@ -143,13 +142,13 @@ class AdminServer:
         """Stop listening, end the open watches, and shut down the server."""
         self._ticking.cancel()
         await self._listener.close()
-        for task in list(self._app[events.OPEN]):
+        for task in list(self._app[streams.OPEN]):
             task.cancel()
         await self._runner.cleanup()
         self._app[TRACE].close()
 
     def statistics(self) -> dict[str, object]:
-        return {"watches": len(self._app[events.OPEN]), **self._app[metrics.COUNTS]()}
+        return {"watches": len(self._app[streams.OPEN]), **self._app[metrics.COUNTS]()}
 
 
 def split_address(address: str) -> tuple[str, int]:

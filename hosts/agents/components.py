@@ -18,10 +18,10 @@ from quorate.hosts.agents.api.supervisor import Keeper
 from quorate.hosts.agents.directory.directory import Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import AgentHosts
-from quorate.hosts.agents.health.backups import Backups
 from quorate.hosts.agents.health.latency_targets import Goals
 from quorate.hosts.agents.health.monitor import Supervisor
 from quorate.hosts.agents.health.restarts import Restarts
+from quorate.hosts.agents.health.state_copies import Backups
 from quorate.hosts.agents.messaging.anonymous import Anonymous
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
@@ -43,10 +43,9 @@ from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.agents.runs.admitting import Admissions
-from quorate.hosts.agents.runs.collecting import RunCollector
 from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.local_runs import RunsHere
-from quorate.hosts.agents.runs.orphans import OrphanedRuns
+from quorate.hosts.agents.runs.retention import OrphanedRuns, RunCollector
 from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.agents.runs.schedules import Schedules
 from quorate.hosts.agents.state.states import AgentStates

@@ -298,7 +298,7 @@ _MESSAGE = "name method args* --text --consistency --request-id"
     needs_majority=False,
     statuses=(200, 202),
     tag="agent_calls",
-    http="agent_calls:call_agent",
+    http="streams:call_agent",
     events=PIECES,
 )
 async def call_agent(call: Call, request: CallAgent) -> Answer:

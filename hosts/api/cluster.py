@@ -187,7 +187,7 @@ async def overview(call: Call, request: Empty) -> Object:
 
     This is the dashboard's data: health, host reports, links, agent counts and events.
     """
-    from quorate.hosts.health.overview import overview_of
+    from quorate.hosts.health.diagnosis import overview_of
 
     host = call.host
     survey = await host.survey.find(call.timeout, details=True)

@@ -159,19 +159,20 @@ def _claimants(
 ) -> dict[str, Any]:
     """Return the field `claimants`, if it was requested."""
     from quorate.core.group.holders import holding
-    from quorate.core.machine import owners, records
+    from quorate.core.machine import records
+    from quorate.core.machine.locks import ANY, told_by
 
     if not request.claimants:
         return {}
 
     def described(one: Claimant, *, holds: bool) -> dict[str, Any]:
-        slots, since, name = owners.told_by(one.owner)
+        slots, since, name = told_by(one.owner)
         lease = call.host.machine.lease(one.lease)
         return {
             "name": name,
             "holds": holds,
             "since": since or None,
-            "slots": None if slots == owners.ANY else slots,
+            "slots": None if slots == ANY else slots,
             "lease": str(one.lease),
             "ttl": None if lease is None else lease.ttl_ms / 1000,
         }

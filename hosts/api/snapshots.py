@@ -85,7 +85,7 @@ backup = Operation(
         run="backup:backup",
     ),
     missing={"client": "A backup is a stream of any size, and a client call returns one frame."},
-    http="backup:make",
+    http="streams:send_backup",
     content_type=BINARY,
     stream=True,
     role="admin",

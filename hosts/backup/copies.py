@@ -18,11 +18,11 @@ from quorate.core.errors import StorageFull, Unavailable
 from quorate.core.machine.store import TABLES
 from quorate.core.raft.state import Done
 from quorate.core.raft.state_adapter import STATE_FORMAT
-from quorate.core.shielding import shield
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.folder import DATA_FILE, free_bytes, remove_tree
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.state_store import StateStore
+from quorate.core.tasks import shield
 from quorate.hosts.datadir.folder import COPIES, STORES_FORMAT, DataFolder, StoreFolder
 
 RESERVE_BYTES: Final = 64 << 20

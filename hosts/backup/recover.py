@@ -34,8 +34,7 @@ from quorate.core.storage.state_store import StateStore
 from quorate.hosts.backup import bootstrap_entry, revisions
 from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.info import Recovery
-from quorate.hosts.backup.new_stores import NO_LOOP
-from quorate.hosts.backup.restoring import write_log
+from quorate.hosts.backup.restore import NO_LOOP, write_log
 from quorate.hosts.datadir.diverged import overrule, verdict_on
 from quorate.hosts.datadir.folder import KEPT, LOG, LOG_FORMAT
 from quorate.hosts.settings.value_checks import checked_path

@@ -19,8 +19,8 @@ from quorate.hosts.backup.atomic_save import save
 from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.recover import recover as go_alone
 from quorate.hosts.backup.recover import survey
-from quorate.hosts.backup.restoring import Restored, hosts_of
-from quorate.hosts.backup.restoring import restore as make_folders
+from quorate.hosts.backup.restore import Restored, hosts_of
+from quorate.hosts.backup.restore import restore as make_folders
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.settings import peer
 

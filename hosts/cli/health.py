@@ -18,7 +18,7 @@ from quorate.hosts.api.formatting.terminal import say
 from quorate.hosts.cli.blocking import pause
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import segment
-from quorate.hosts.health.answer import LEVELS
+from quorate.hosts.health.diagnosis import LEVELS
 
 ASK_AGAIN_S = 0.5
 

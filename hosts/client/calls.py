@@ -19,14 +19,14 @@ from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
-from quorate.hosts.agents.messaging.acknowledging import (
+from quorate.hosts.agents.messaging.ask_retry import Repeats, Requested, is_repeated
+from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
+from quorate.hosts.agents.messaging.guaranteed import (
+    SENT,
     UNDELIVERED_FIRST_S,
     UNDELIVERED_MAX_S,
     Acknowledging,
 )
-from quorate.hosts.agents.messaging.ask_retry import Repeats, Requested, is_repeated
-from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
-from quorate.hosts.agents.messaging.guaranteed import SENT
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import (
     KNOWN,

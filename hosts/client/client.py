@@ -23,7 +23,7 @@ from quorate.core.group.leases import TTL_MIN_S, Leases
 from quorate.core.group.registry import Registry
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.retry import Retry
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.ask_retry import ALWAYS
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
@@ -40,7 +40,7 @@ from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.client.runs import RemoteRuns
 from quorate.hosts.client.stores import RemoteSession, RemoteStore, RemoteTypedStore
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.health.answer import Health, health_of
+from quorate.hosts.health.diagnosis import Health, health_of
 
 GIVE_UP_S: Final = 2.0
 """The time limit for revoking leases at shutdown. Leases that are not revoked expire."""

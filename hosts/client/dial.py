@@ -31,7 +31,7 @@ from quorate.core.forks import keep_from_children
 from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
-from quorate.core.wire.dial import prepare
+from quorate.core.wire.outbound import prepare
 from quorate.hosts.client import frames
 from quorate.hosts.client.rejected_hosts import Refusals
 from quorate.hosts.client.values import pack, unpack

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from quorate.core.typed import V
     from quorate.hosts.agents.api.agents import Agents
     from quorate.hosts.agents.runs.runs import Runs
-    from quorate.hosts.health.answer import Health
+    from quorate.hosts.health.diagnosis import Health
     from quorate.hosts.queues.handler_runner import Stage
     from quorate.hosts.queues.queue import Queue, QueueOptions, Work
     from quorate.hosts.topics.topic import Topic

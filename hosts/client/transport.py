@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 
 from quorate.core.clock import Clock, Scheduler, SystemClock
+from quorate.core.error_logging import LastingErrors
 from quorate.core.errors import UsageError
 from quorate.core.group.group import ID_BITS
 from quorate.core.group.idempotency import Change, Named
@@ -20,7 +21,6 @@ from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import check_timeout
 from quorate.core.group.wait_queue import Losable, Place
 from quorate.core.group.watch import Watch
-from quorate.core.lasting import LastingErrors
 from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord

@@ -12,8 +12,8 @@ from quorate.core.errors import Held, QuorateError, Stopped, Timeout
 from quorate.core.group.claims import Claims
 from quorate.core.group.locks import Lock
 from quorate.core.group.task_set import TaskSet
-from quorate.core.shielding import shield
 from quorate.core.storage.lmdb_engine import LmdbEngine
+from quorate.core.tasks import shield
 from quorate.hosts.datadir.folder import completion
 from quorate.hosts.datadir.free_pages import free_pages_bytes, is_wasteful
 from quorate.hosts.datadir.usage import DiskUsage

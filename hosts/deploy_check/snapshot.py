@@ -23,11 +23,11 @@ from quorate.hosts.agents.runs.rows import OVER, RUNS, RunRow, StepRow, agent_an
 from quorate.hosts.agents.runs.run import steps_of
 from quorate.hosts.agents.runs.schedules import SCHEDULES, read_schedule
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, scope_of
-from quorate.hosts.agents.state.reading import with_large_value
+from quorate.hosts.agents.state.reads import with_large_value
 from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.format import Part
-from quorate.hosts.backup.new_stores import NO_LOOP
 from quorate.hosts.backup.reader import BackupFile
+from quorate.hosts.backup.restore import NO_LOOP
 
 COMMIT_BYTES_MAX: Final = 16 << 20
 

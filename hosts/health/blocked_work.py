@@ -14,7 +14,7 @@ from quorate.core.group.group import Group
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.runs.index import Filter, RunIndex, id_of
 from quorate.hosts.agents.runs.rows import RUNS, read_run
-from quorate.hosts.health.census import KEPT_PER_PAGE_S, PAGE_AGENTS, WALKED_AGENTS_MAX
+from quorate.hosts.health.report import KEPT_PER_PAGE_S, PAGE_AGENTS, WALKED_AGENTS_MAX
 
 INDEX_SLICES_MAX: Final = 200
 """A request waits for this much of the index to be built, and then reports what it holds."""

@@ -16,14 +16,11 @@ from typing import Any, Final
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.health.blocked_work import StalledWork
-from quorate.hosts.health.census import Census
 from quorate.hosts.health.client_registry import Presence
-from quorate.hosts.health.details import Details
-from quorate.hosts.health.findings import Findings, Report
+from quorate.hosts.health.diagnosis import Findings, Report, evaluate
 from quorate.hosts.health.queues import QueueActivity
-from quorate.hosts.health.report import report_of
+from quorate.hosts.health.report import Census, Details, report_of
 from quorate.hosts.health.stop_check import ok_to_stop
-from quorate.hosts.health.verdict import evaluate
 from quorate.hosts.runtime.runtime import Runtime
 
 REPORT: Final = "health.report"

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.errors import NotFound
-from quorate.hosts.health.findings import Findings
-from quorate.hosts.health.verdict import BEHIND_ENTRIES, Found, of_the_asked
+from quorate.hosts.health.diagnosis import BEHIND_ENTRIES, Findings, Found, of_the_asked
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.stores.replica_coverage import find_shortage
 

@@ -12,7 +12,7 @@ from collections.abc import Hashable
 from typing import Any, Final, Literal
 
 from quorate.core.clock import Clock, Scheduler
-from quorate.core.sparing import Lasting, Sometimes
+from quorate.core.error_logging import Lasting, Sometimes
 
 log = logging.getLogger("quorate.cluster")
 

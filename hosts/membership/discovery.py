@@ -10,7 +10,7 @@ import asyncio
 from typing import Final
 
 from quorate.core.wire import address as addresses
-from quorate.core.wire.dial import Resolver
+from quorate.core.wire.outbound import Resolver
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.settings.config import HOST_ID
 

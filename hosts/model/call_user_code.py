@@ -19,8 +19,7 @@ from typing import Any, Final, TypeVar, cast
 from weakref import WeakKeyDictionary
 
 from quorate.core import platform
-from quorate.core.endings import close_coroutine
-from quorate.core.shielding import shield
+from quorate.core.tasks import close_coroutine, shield
 from quorate.hosts.model.loop_detection import needs_loop
 
 T = TypeVar("T")

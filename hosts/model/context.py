@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.consistency.cache.cached import Cache
 from quorate.consistency.store.stores import HostStores
+from quorate.core.error_logging import LastingErrors
 from quorate.core.group.group import Group
-from quorate.core.lasting import LastingErrors
 from quorate.core.wire.limits import Lane
 
 

@@ -28,7 +28,7 @@ from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.value_checks import are_simple, is_simple, writable
 from quorate.hosts.model.failures import text_of
-from quorate.hosts.model.own_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
+from quorate.hosts.model.remote_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
 
 TYPE: Final = "agents"
 """The type of the message that carries a batch, under `b`."""

@@ -9,8 +9,13 @@ from __future__ import annotations
 import traceback
 
 from quorate.core.errors import AgentError, QuorateError
-from quorate.hosts.model.error_classes import class_name
-from quorate.hosts.model.own_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
+from quorate.hosts.model.remote_errors import (
+    GROUP_DEPTH_MAX,
+    class_name,
+    details_of,
+    members_of,
+    rebuilt,
+)
 
 TRACEBACK_FRAMES_MAX = 50
 

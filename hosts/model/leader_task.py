@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Awaitable, Coroutine
 from typing import Any, TypeVar
 
+from quorate.core.error_logging import FAILING_ITEMS_MAX
 from quorate.core.errors import QuorateError
-from quorate.core.lasting import FAILING_ITEMS_MAX
 from quorate.hosts.model.context import AgentWorld
 
 T = TypeVar("T")

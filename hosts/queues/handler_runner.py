@@ -23,8 +23,8 @@ from quorate.core.retry import ErrorClasses, Retry, retry_of
 from quorate.core.typed.type_hints import call_signature, function_hints
 from quorate.hosts.model.call_user_code import abandoned_threads, call_function
 from quorate.hosts.model.durable import request_id
-from quorate.hosts.model.error_classes import class_name
 from quorate.hosts.model.failures import text_of
+from quorate.hosts.model.remote_errors import class_name
 from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Home, Job

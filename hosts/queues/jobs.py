@@ -15,8 +15,15 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 from quorate.core.errors import JobLost, NotCommitted, NotFound, QuorateError, Refused, UsageError
 from quorate.core.machine import job_commands
 from quorate.core.machine.commands import JOBS_VERSION
-from quorate.core.machine.job_checks import check_carried
-from quorate.core.machine.job_commands import OUTBOX, Cursor, NewJob, Options, Take, outbox_key
+from quorate.core.machine.job_commands import (
+    OUTBOX,
+    Cursor,
+    NewJob,
+    Options,
+    Take,
+    check_carried,
+    outbox_key,
+)
 from quorate.core.machine.job_queue import Waiter
 from quorate.core.machine.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
@@ -24,8 +31,8 @@ from quorate.core.pagination import Budget
 from quorate.hosts.model.validation import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.batches import Batches
+from quorate.hosts.queues.legacy import JobsMoved, OldWrites
 from quorate.hosts.queues.legacy_workers import OldWorkers
-from quorate.hosts.queues.old_writes import JobsMoved, OldWrites
 from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, size_of
 from quorate.hosts.queues.retries import with_retries
 from quorate.hosts.queues.waits import Waits

@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 from quorate.core.group.group import Group
 from quorate.core.machine.job_commands import CONFIRM_NONE, Take
 from quorate.core.machine.large_values import is_reference
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.queues.reports import Shown
 from quorate.hosts.queues.workers import Workers
 

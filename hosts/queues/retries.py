@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
+from quorate.core.error_logging import LastingErrors
 from quorate.core.errors import RemovedFromCluster, Stopped, StorageFailed, Unavailable
-from quorate.core.lasting import LastingErrors
 from quorate.core.retry import OutcomeTracker
 
 T = TypeVar("T")

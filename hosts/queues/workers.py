@@ -16,7 +16,7 @@ from quorate.core.group.crash_isolation import Suspects
 from quorate.core.machine import job_commands
 from quorate.core.machine.job_commands import Take
 from quorate.core.machine.job_rows import Verb, unset_options
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.queues import checks, sigterm
 from quorate.hosts.queues.consumers import Roster
 from quorate.hosts.queues.fetcher import Feed

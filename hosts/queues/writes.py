@@ -1,6 +1,6 @@
 """Changes jobs through the job commands of the state machine.
 
-During a rolling upgrade, `old_writes.py` provides the same methods.
+During a rolling upgrade, `legacy.py` provides the same methods.
 """
 
 from __future__ import annotations

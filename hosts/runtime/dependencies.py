@@ -17,7 +17,7 @@ from quorate.core.clock import Clock, SystemClock, fresh_random
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.wire.links import OpenLinks
 from quorate.core.wire.mesh import Mesh
-from quorate.hosts.agents.placement.probe import SystemProbe
+from quorate.hosts.agents.placement.load import SystemProbe
 from quorate.hosts.backup.copies import Copies, OpenStores
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.model.context import Probe

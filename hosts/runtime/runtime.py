@@ -15,7 +15,7 @@ from quorate.consistency.cache.caches import Caches
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.errors import InvariantBroken, QuorateError, UsageError
 from quorate.core.group.claims import Claims
-from quorate.core.group.digest_exchange import DIGEST, DigestExchange
+from quorate.core.group.divergence import DIGEST, DigestExchange
 from quorate.core.group.group import Group
 from quorate.core.group.guards.guards import Guards
 from quorate.core.group.kv import KV

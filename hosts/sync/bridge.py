@@ -19,7 +19,7 @@ from copy import copy
 from typing import Any, Final, TypeVar
 
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.sync.threads import start_loop
 
 T = TypeVar("T")

@@ -22,7 +22,7 @@ from quorate.core.errors import Timeout, UsageError
 from quorate.core.group.guards.limit import Budget
 from quorate.core.group.mirror import Followed
 from quorate.core.pagination import Page
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.proxy import knows
 from quorate.hosts.queues import sigterm

@@ -13,13 +13,13 @@ from typing import Any, Final
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import options as store_options
-from quorate.consistency.store.first_update import wait_for_actor
 from quorate.consistency.store.keyspace import Wanted
 from quorate.consistency.store.members import check_session, needs_check
 from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.store import Parts
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.tokens import Past
+from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import tracing
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
 from quorate.core.group.signal import Advance

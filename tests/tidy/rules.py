@@ -32,7 +32,7 @@ RANKS = {
     "hosts/topics": 14.7,  # its consumer groups stop as the workers of queues do
     "hosts/queues": 14.5,  # it uses runs, and the API of agents hands it out
     "core/platform": -1,
-    "core/shielding": 0,
+    "core/tasks": 0,
     "core/context_manager_errors": 0,
     "core/clock": 0,
     "core/codec": 0,
@@ -43,11 +43,10 @@ RANKS = {
     "core/pagination": 0,
     "core/prefix_index": 0,
     "core/old_releases": 0.5,
-    "core/lasting": 0.5,
+    "core/error_logging": 0.5,
     "core/retry": 0.5,  # the links use its backoff
     "core/retry_policy": 1,
     "core/sorted_names": 0,
-    "core/sparing": 0,
     "core/typed": 0,
     "core/machine": 1,
     "core/storage": 1,
@@ -154,10 +153,9 @@ SHELLS: dict[str, str] = {
     "core/group/crash_isolation.py": "its callers wait on the event loop",
     "core/clock.py": "the one place that reads the clocks and seeds a generator",
     "core/platform.py": "what differs between operating systems",
-    "core/shielding.py": "futures that outlive a cancelled caller",
+    "core/tasks.py": "futures that outlive a cancelled caller",
     "core/group/task_set.py": "creates and cancels background tasks",
     "core/group/versions.py": "waits for the switch that an operator has asked for",
-    "core/endings.py": "tasks that ignore their end",
     "core/forks.py": "descriptors, and the epoll of the loop",
     "core/codec.py": "names uuid.UUID among the values it carries",
     "core/retry.py": "waits between the tries of a caller, and rolls dice for a program's own",
@@ -208,8 +206,8 @@ SHELLS: dict[str, str] = {
     **{
         f"core/wire/{name}.py": _SOCKETS
         for name in (
-            *("accept", "certificates", "dial", "dialled", "link", "mesh", "ports", "inbound"),
-            *("asking", "mesh_state", "tls"),
+            *("accept", "certificates", "outbound", "link", "mesh", "ports", "inbound"),
+            *("mesh_state", "tls"),
         )
     },
     **{
@@ -236,7 +234,7 @@ DECIDERS: tuple[str, ...] = (
     *(f"hosts/api/formatting/{name}.py" for name in ("tables", "store_tables")),
     *(f"chaos/demo/{name}.py" for name in ("write_record", "level_record", "agent_record")),
     "chaos/process/lines.py",
-    *(f"hosts/health/{name}.py" for name in ("answer", "findings", "overview", "verdict")),
+    "hosts/health/diagnosis.py",
     "hosts/settings/config.py",
     "hosts/partition/view.py",
     "hosts/partition/reconciliation.py",
@@ -249,7 +247,7 @@ DECIDERS: tuple[str, ...] = (
     *(
         f"hosts/agents/state/{name}.py"
         for name in (
-            *("apply", "buffer", "drafts", "keys", "local_commit", "markers", "memory"),
+            *("apply", "buffer", "keys", "local_commit", "markers", "memory"),
             *("options", "position", "progress", "receipts", "reports"),
         )
     ),

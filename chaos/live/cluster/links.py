@@ -16,7 +16,7 @@ from typing import Final, Literal
 from quorate.chaos.live.toxiproxy.api import Proxy, Toxic, ToxiproxyError, ToxiproxyHung
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.core.errors import UsageError
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.core.wire.ports import free_ports
 
 Pair = tuple[str, str]

@@ -16,7 +16,7 @@ from quorate.chaos.live.faults import partitions
 from quorate.chaos.live.faults.fault import ActiveFault, Fault, Look, Scene, Shown
 from quorate.chaos.live.faults.picture import Picture
 from quorate.chaos.process.errors import LabError
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 
 SETTLE_S = 0.1
 """The time for bytes in flight to arrive after a link is cut."""

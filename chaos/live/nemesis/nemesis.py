@@ -22,7 +22,7 @@ from quorate.chaos.live.faults.catalogue import fault_of
 from quorate.chaos.live.faults.fault import ClusterApi, Fault, Scene, Shown
 from quorate.chaos.live.nemesis.schedule import Pace, Plan, check_plan
 from quorate.chaos.process.errors import LabError
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 
 OnFault = Callable[[dict[str, Any]], object]
 LEAST_HOLD_S = 2.5

@@ -16,7 +16,7 @@ from quorate.chaos.live.runner.progress import Say
 from quorate.chaos.live.runner.runner import Run
 from quorate.chaos.live.runner.suite import Outcome
 from quorate.core.errors import QuorateError
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.cli.loop import run as run_loop
 
 LINE_BYTES_MAX = 1 << 20

@@ -17,12 +17,12 @@ from aiohttp import WSMsgType, web
 
 from quorate.core.errors import Forbidden, Overloaded, QuorateError, Stopped, UsageError
 from quorate.core.wire.address import join
-from quorate.core.wire.dial import prepare
-from quorate.hosts.admin import events
+from quorate.core.wire.outbound import prepare
 from quorate.hosts.admin.audit import TRACE
 from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS
 from quorate.hosts.admin.rpc.connection import CallHandler
 from quorate.hosts.admin.rpc.heartbeats import Heartbeats
+from quorate.hosts.admin.streams import OF_A_CLIENT, OPEN
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
 from quorate.hosts.client import frames
@@ -51,7 +51,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             "this endpoint is for quorate.connect(): it needs a WebSocket with the "
             f"subprotocol {frames.PROTOCOL}"
         )
-    streams, trace = request.app[events.OPEN], request.app[TRACE]
+    streams, trace = request.app[OPEN], request.app[TRACE]
     if request.app[CLIENT_CONNECTIONS].is_closing:
         raise Stopped("this host is stopping: connect to another")
     if len(streams) >= request.app[CLIENT_CONNECTIONS].watches_max:
@@ -76,7 +76,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
     if frames.NOTICES_HEADER in request.headers and (transport := request.transport):
         info = transport.get_extra_info
         request_handler.enable_notices(frames.route_of(info("peername"), info("sockname")))
-    task.set_name(events.OF_A_CLIENT)
+    task.set_name(OF_A_CLIENT)
     streams.add(task)
     request.app[CLIENTS][task] = redirect
     is_open = False

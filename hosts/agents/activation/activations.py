@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.admission import LineStatistics
 from quorate.core.clock import SystemClock
-from quorate.core.endings import end_tasks
 from quorate.core.errors import (
     AgentNotFound,
     Fenced,
@@ -24,6 +23,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
+from quorate.core.tasks import end_tasks
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.agents.activation.pools import Pools

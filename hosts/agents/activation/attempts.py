@@ -12,7 +12,7 @@ from quorate.core.errors import (
     UnknownClass,
     UsageError,
 )
-from quorate.hosts.agents.state.reading import out_of_reach
+from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.model.turn import Turn
 
 GUARANTEED: Final = "guaranteed"

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError
 from quorate.hosts.agents.activation.cpu_meter import Meter
-from quorate.hosts.agents.health.backups import Backups, Corrupt
 from quorate.hosts.agents.health.memory import weigh
 from quorate.hosts.agents.health.restarts import Restarts
 from quorate.hosts.agents.health.rules import (
@@ -24,6 +23,7 @@ from quorate.hosts.agents.health.rules import (
     Track,
     evaluate,
 )
+from quorate.hosts.agents.health.state_copies import Backups, Corrupt
 from quorate.hosts.agents.reminders.retries import said
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import Status

@@ -1,6 +1,6 @@
 """Restarts failing agents with backoff, and marks them as failed at the limit.
 
-`restart_policy.py` decides the timing. A running agent gets a new epoch before its restart, which
+A running agent gets a new epoch before its restart, which
 fences its old instance. Its messages wait meanwhile. An agent that exceeds the limit stays `failed`
 in the Raft group until it is retried, and keeps its name, owners and state.
 """
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -27,8 +27,8 @@ from quorate.core.errors import (
 )
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.task_set import TaskSet
+from quorate.core.retry import backoff_s
 from quorate.core.retry_policy import retry_after_s
-from quorate.hosts.agents.health import restart_policy
 from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.retries import said
 from quorate.hosts.model import failed_starts
@@ -37,6 +37,40 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.model.context import AgentWorld
     from quorate.hosts.model.message import Work
+
+
+# --------------------------------------------------------------------------------------------------
+# The restart policy of failing agents. Times are monotonic seconds.
+#
+# The first restart is immediate, and later ones back off. The number of restarts in a sliding
+# window is limited.
+
+DELAY_FIRST_S: Final = 0.2
+DELAY_LONGEST_S: Final = 15.0
+
+
+def recent(times: Sequence[float], now: float, window_s: float) -> list[float]:
+    """Return the restarts that are still within the window."""
+    return [at for at in times if now - at < window_s]
+
+
+def delay_s(times: Sequence[float], now: float, restarts_max: int, window_s: float) -> float | None:
+    """Return the backoff before the next restart, or None if the limit is reached."""
+    count = len(recent(times, now, window_s))
+    if count >= restarts_max:
+        return None
+    if not count:
+        return 0.0
+    return backoff_s(count, DELAY_FIRST_S, DELAY_LONGEST_S)
+
+
+def trouble_s(times: int) -> float:
+    """Return the backoff after `times` consecutive infrastructure failures (at least 1)."""
+    return backoff_s(times, DELAY_FIRST_S, DELAY_LONGEST_S)
+
+
+# --------------------------------------------------------------------------------------------------
+# Restarts failing agents with backoff, and marks them as failed at the limit.
 
 CALL_TIMEOUT_S: Final = 5.0
 AGAIN_S: Final = 0.2
@@ -137,8 +171,8 @@ class Restarts:
         """Count a restart and return its backoff, or None if the limit is reached."""
         cls, now = activation.cls.cls, self._now()
         life = (activation.name, activation.life)
-        times = restart_policy.recent(self._times.get(life, ()), now, cls.restart_window_s)
-        wait_s = restart_policy.delay_s(times, now, cls.restarts_max, cls.restart_window_s)
+        times = recent(self._times.get(life, ()), now, cls.restart_window_s)
+        wait_s = delay_s(times, now, cls.restarts_max, cls.restart_window_s)
         self._times.pop(life, None)
         if wait_s is not None:
             self._times[life] = [*times, now]
@@ -152,7 +186,7 @@ class Restarts:
         times = self._troubles[life] = self._troubles.get(life, 0) + 1
         while len(self._troubles) > BROKEN_AGENTS_KEPT:
             del self._troubles[next(iter(self._troubles))]
-        return restart_policy.trouble_s(times)
+        return trouble_s(times)
 
     # --- restarting -------------------------------------------------------------------------------
 

@@ -33,8 +33,8 @@ from quorate.hosts.agents.messaging.giving_up import GivingUp, end_asks, nobody_
 from quorate.hosts.agents.messaging.guaranteed import Guaranteed
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, MethodsHere, taken_out
-from quorate.hosts.agents.messaging.reader import StreamAsk
 from quorate.hosts.agents.messaging.routing import Finder
+from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Sender
 from quorate.hosts.model.turn import current_turn

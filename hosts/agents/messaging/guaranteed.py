@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -21,20 +21,27 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from quorate.core import codec, tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
+    AgentNotFound,
     NoQuorum,
+    OutcomeUnknown,
     Overloaded,
     QuorateError,
+    RunStarted,
     Stopped,
+    UnknownClass,
 )
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import TOLD
-from quorate.core.retry import Retry
-from quorate.hosts.agents.messaging.acknowledging import Acknowledging
+from quorate.core.retry import Retry, backoff_s
+from quorate.core.retry_policy import after_failure
+from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT, was_attempt
+from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, DeadLetters, letter_id
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known, Starts, taken_out
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.durable_message import (
     DEAD,
+    NOBODY_S,
     RETRY,
     DurableMessage,
     dead_key,
@@ -47,9 +54,141 @@ from quorate.hosts.model.names import home_of
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
+    from quorate.core.error_logging import LastingErrors
+    from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.messaging.ask_retry import Ask, Requested
+    from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.message import Message
+
+
+# --------------------------------------------------------------------------------------------------
+# Sends one guaranteed tell of a host or a client until it is acknowledged or has failed.
+
+UNDELIVERED_FIRST_S: Final = 0.05
+UNDELIVERED_MAX_S: Final = 5.0
+ANSWER_MAX_S: Final = 600.0
+"""The longest wait for a host of an earlier release, which does not extend deadlines."""
+
+
+class Acknowledging(NamedTuple):
+    """The retry loop of one host or client."""
+
+    now: Callable[[], float]
+    jitter: Callable[[], float]
+    stopped: Callable[[], bool]
+    lasting: LastingErrors
+    timeout_s: float
+
+    async def deliver(
+        self,
+        send: Callable[[dict[str, Any]], Requested],
+        target: str,
+        options: dict[str, Any],
+        retry: Retry,
+        told_at: float,
+    ) -> QuorateError | None:
+        """Deliver a message.
+
+        Args:
+            send: Sends the message once, as an ask with the given options.
+            target: The name of the agent.
+            options: The options of each ask.
+            retry: The policy for errors of the method.
+            told_at: When the program sent the message, by `now`.
+
+        Returns:
+            The error that makes the message a dead letter. None if it was handled, or if the
+            sender is stopping.
+        """
+        what = f"the delivery of messages to agent {target!r}"
+        options = {**options, GUARANTEED: 1}
+        failures = undelivered = 0
+        while not self.stopped():
+            sent_at = self.now()
+            try:
+                answer = send(options).future
+                assert answer is not None
+                with suppress(RunStarted):  # it has arrived
+                    await answer
+                break
+            except QuorateError as error:
+                is_missing = isinstance(error, AgentNotFound | UnknownClass)
+                if was_attempt(error):
+                    self.lasting.succeeded(what)
+                    undelivered = 0
+                    failures, wait_s = after_failure(error, failures, retry, self.jitter())
+                elif is_missing and self.now() - told_at >= NOBODY_S:
+                    wait_s = None
+                else:
+                    self.lasting.ended(what, error)
+                    undelivered += 1
+                    wait_s = backoff_s(undelivered, UNDELIVERED_FIRST_S, UNDELIVERED_MAX_S)
+                    waited_s = self.now() - sent_at
+                    if isinstance(error, OutcomeUnknown):
+                        options = self._with_more_time(options, waited_s)
+                        if RESENT not in options:
+                            options = {**options, RESENT: self.jitter().hex()}
+                if wait_s is None:
+                    self.lasting.succeeded(what)
+                    return error
+            await asyncio.sleep(wait_s)
+        self.lasting.succeeded(what)
+        return None
+
+    def _with_more_time(self, options: dict[str, Any], waited_s: float) -> dict[str, Any]:
+        """If the deadline passed, the method may be slow and run on a host without keepalives."""
+        if not 0.9 * options.get("timeout", self.timeout_s) <= waited_s < ANSWER_MAX_S:
+            return options
+        return {**options, "timeout": min(ANSWER_MAX_S, 2 * waited_s)}
+
+
+# --------------------------------------------------------------------------------------------------
+# Extends the deadline of a guaranteed tell while its agent's host still has the message.
+#
+# The sender's deadline then passes only when the message or its acknowledgement was lost. A long
+# wait in the mailbox or a slow method causes no second delivery.
+
+FIRST_S: Final = 0.5
+"""A message that is handled sooner costs no traffic."""
+EVERY_S: Final = 10.0
+EXTENSION_S: Final = 30.0
+
+
+class Keepalive:
+    """Extends deadlines for the guaranteed tells that one host receives."""
+
+    def __init__(self, world: AgentWorld, outbox: Outbox) -> None:
+        self._now = world.group.clock.monotonic
+        self._scheduler = world.group.scheduler
+        self._outbox = outbox
+
+    def watch(self, activation: Activation, message: Message) -> None:
+        """Keep the sender of a message waiting until it ends or leaves this activation."""
+        if isinstance(message, Sent) or message.deadline - self._now() < 4 * FIRST_S:
+            self._extend(message)
+        self._scheduler.call_later(FIRST_S, partial(self._check, activation, message))
+
+    def _check(self, activation: Activation, message: Message) -> None:
+        if message.ended or not activation.alive:
+            return
+        if activation.turn_of(message) is not None or message in iter(activation.queue):
+            self._extend(message)
+            self._scheduler.call_later(EVERY_S, partial(self._check, activation, message))
+
+    def _extend(self, message: Message) -> None:
+        wait_s = max(EXTENSION_S, message.deadline - self._now())
+        if isinstance(message, Sent):
+            message.allow(wait_s)
+        elif message.origin is not None:
+            message.deadline = self._now() + wait_s
+            terms = [wire.TERMS, message.id, int(wait_s * 1000), message.stops]
+            self._outbox.add(message.origin.host, terms)
+
+
+# --------------------------------------------------------------------------------------------------
+# Tells with at-least-once or exactly-once delivery.
 
 SENT: Final = ("consistency", "priority", "timeout")
 """The options that are sent with each attempt."""

@@ -24,7 +24,7 @@ from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.attempts import was_attempt
 from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.forwarding import Forwards
-from quorate.hosts.agents.messaging.packing import unpacked
+from quorate.hosts.agents.messaging.outbox import unpacked
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Sender
 from quorate.hosts.model.names import home_of

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
-from quorate.hosts.agents.messaging.reader import Stream
+from quorate.hosts.agents.messaging.streams import Stream
 from quorate.hosts.model.generators import STREAM
 
 if TYPE_CHECKING:

@@ -33,8 +33,8 @@ from quorate.hosts.agents.messaging.call import Sent
 from quorate.hosts.agents.messaging.flushes import Flushes
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy_types import started
-from quorate.hosts.agents.messaging.reader import StreamAsk
 from quorate.hosts.agents.messaging.routes import Hold, Route
+from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Sender
 from quorate.hosts.model.names import home_of

@@ -6,20 +6,414 @@ any caller with that ID can resume it, even after a move, until `KEPT_S` after i
 
 from __future__ import annotations
 
+import asyncio
+from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, UsageError
+from quorate.core import codec
+from quorate.core.errors import (
+    Cancelled,
+    Compacted,
+    OutcomeUnknown,
+    QuorateError,
+    Timeout,
+    Unavailable,
+    UsageError,
+)
 from quorate.core.group.rpc import Reply
-from quorate.hosts.agents.messaging.pieces import Pieces
+from quorate.core.retry import OutcomeTracker
+from quorate.hosts.agents.messaging.call import Caller, Sent
+from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import Message
+from quorate.hosts.model.message import Message, Origin
+from quorate.hosts.model.signatures import Signature
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.model.classes import Method
     from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.turn import Turn
+
+
+# --------------------------------------------------------------------------------------------------
+# The caller's end of a stream: delivers the items in order, and then the outcome.
+#
+# Invariants: each item is delivered once and in order. The reader reports its progress, and the
+# sender stays at most one window ahead. The outcome carries the item count, so a missing item is
+# detected. With a request ID, a broken stream resumes after the last item read.
+
+WINDOW_PIECES: Final = 64
+"""The maximum number of items that are in flight or unread."""
+WINDOW_BYTES: Final = 256 * 1024
+"""The maximum size of those items. One item may exceed it."""
+AGAIN_S: Final = 0.05
+
+
+class StreamAsk(Sent):
+    """An ask with a streamed reply. `cursor` is the number of items read from the whole stream."""
+
+    __slots__ = (
+        "_came",
+        "_pieces",
+        "_read_bytes",
+        "_told",
+        "_wake",
+        "cursor",
+        "signature",
+        "wait_s",
+    )
+
+    def __init__(
+        self, caller: Caller, target: str, kind: str, method: str, options: dict[str, Any] | None
+    ) -> None:
+        super().__init__(caller, target, kind, method, options)
+        self.stops = True
+        after: int = (self.options or {})["stream"]
+        self.cursor = self._came = self._told = after
+        self._pieces: deque[bytes] = deque()
+        self._read_bytes = 0
+        """The bytes read since the last progress report."""
+        self._wake: asyncio.Future[None] | None = None
+        self.signature: Signature | None = None
+        """Converts the items, if the caller knows their type."""
+        self.wait_s = 0.0
+        """How long to wait for the next item."""
+
+    # --- receiving --------------------------------------------------------------------------------
+
+    def take(self, number: int, body: bytes) -> None:
+        """Accept the next item. An item after a gap is dropped, because `Pieces` resends it."""
+        if number == self._came + 1 and not self.ended:
+            self._came = number
+            self._pieces.append(body)
+            self._on_notification()
+
+    def end(self, ok: bool, value: object) -> None:
+        """See `Message.end`."""
+        super().end(ok, value)
+        self._on_notification()
+
+    def _on_notification(self) -> None:
+        if self._wake is not None and not self._wake.done():
+            self._wake.set_result(None)
+
+    def allow(self, timeout_s: float) -> None:
+        """Set the time between items to the timeout that the method declares."""
+        self.wait_s = timeout_s
+        super().allow(timeout_s)
+
+    def on_deadline(self, now: float) -> None:
+        """Time out only if the reader is currently waiting for an item."""
+        if self._wake is not None:
+            super().on_deadline(now)
+        else:
+            self.bucket = None
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    async def next(self) -> Any:
+        """Return the next item. Raises `StopAsyncIteration` at the end, or the stream's error."""
+        while not self._pieces:
+            assert self.future is not None
+            if self.future.done():
+                self._check_complete(self.future.result())
+                raise StopAsyncIteration
+            self.caller.put_off(self, self.wait_s)
+            self._wake = self.future.get_loop().create_future()
+            try:
+                await self._wake
+            finally:
+                self._wake = None
+        body = self._pieces.popleft()
+        self.cursor += 1
+        self._read_bytes += len(body)
+        if (
+            self.cursor - self._told >= WINDOW_PIECES // 2 or self._read_bytes >= WINDOW_BYTES // 2
+        ) and not self.ended:
+            self._told, self._read_bytes = self.cursor, 0
+            self.caller.tell_host_of(self, [wire.READ, self.id, self.cursor])
+        piece = codec.decode_value(body)
+        return piece if self.signature is None else self.signature.made(piece)
+
+    def _check_complete(self, count: object) -> None:
+        if count != self.cursor:
+            raise Compacted(
+                f"{self._what}: the stream had {count} items, but those after {self.cursor} are "
+                "no longer kept"
+            )
+
+    def leave(self, why: str) -> None:
+        """Stop the stream because its reader has left."""
+        if not self.ended:
+            self.caller.stop_turn(self, why)
+
+    @property
+    def _what(self) -> str:
+        return f"agent {self.target!r}, {self.method}"
+
+
+class Stream:
+    """A stream that may span several asks. `ask(after)` requests the items after the first
+    `after`.
+    """
+
+    __slots__ = ("_again", "_ask", "_message", "_outcome")
+
+    def __init__(self, ask: Callable[[int], StreamAsk], *, after: int, again: bool) -> None:
+        """`again` is true if the stream has a request ID, and so can be resumed."""
+        self._ask = ask
+        self._again = again
+        self._message = ask(after)
+        self._outcome = OutcomeTracker(converts=True)
+
+    @property
+    def cursor(self) -> int:
+        """The number of items read from the whole stream."""
+        return self._message.cursor
+
+    async def next(self) -> Any:
+        """Return the next item. Raises `StopAsyncIteration` at the end."""
+        now = asyncio.get_running_loop().time
+        broke, until = None, 0.0
+        with self._outcome:
+            while True:
+                message = self._message
+                try:
+                    return await message.next()
+                except Compacted as error:  # the agent's new host does not have the items
+                    raise broke or error from None
+                except Unavailable as error:
+                    if broke is None:
+                        broke, until = error, now() + message.wait_s
+                    if not self._again or isinstance(error, Timeout) or now() >= until:
+                        raise
+                    self._outcome.record(error)
+                    await asyncio.sleep(AGAIN_S)
+                    self._message = self._ask(message.cursor)
+                except asyncio.CancelledError:
+                    await self.close()
+                    raise
+
+    async def close(self) -> None:
+        """Stop reading, and wait up to a second for the turn to end."""
+        message = self._message
+        if not message.ended:
+            message.leave("its reader left")
+            assert message.future is not None
+            await asyncio.wait([message.future])
+
+    def drop(self) -> None:
+        """Stop a stream that is no longer referenced. Safe to call from any thread."""
+        message = self._message
+        if message.ended or message.future is None:
+            return
+        loop = message.future.get_loop()
+        here = None
+        with suppress(RuntimeError):  # no loop runs on this thread
+            here = asyncio.get_running_loop()
+        with suppress(RuntimeError):  # the loop is closed
+            later = loop.call_soon if here is loop else loop.call_soon_threadsafe
+            later(message.leave, "its reader left")
+
+
+# --------------------------------------------------------------------------------------------------
+# The agent's end of a stream: buffers items and sends them to the reader with flow control.
+#
+# Invariants: an item is kept until it has been read, and the generator waits while the window is
+# full. With a request ID the buffer is larger, and keeps read items while there is room, so that a
+# reader can resume. The outcome is sent after the last item.
+
+KEPT_BYTES_MAX: Final = 1024 * 1024
+"""The buffer limit of a stream with a request ID."""
+RESEND_S: Final = 0.05
+PIECE_BYTES: Final = 64
+"""The approximate overhead of one item."""
+
+
+class Pieces:
+    """The stream of one ask. As the message's `origin`, it sits between the turn and the caller."""
+
+    def __init__(
+        self, world: AgentWorld, outbox: Outbox, message: Message, *, limit_s: float, kept: bool
+    ) -> None:
+        """`limit_s` bounds the wait for the next item, and for the reader. 0 means no limit."""
+        self._clock = world.group.clock.monotonic
+        self._deadlines = world.group.deadlines
+        self._loop = world.loop
+        self._outbox = outbox
+        self.message = message
+        self.limit_s = limit_s
+        self.kept = kept
+        self._reader: Origin | None = None
+        self._reader_id = 0
+        self._rows: deque[bytes] = deque()
+        self._bytes = 0
+        self.count = 0
+        """The number of items produced so far."""
+        self._sent = 0
+        self._read = 0
+        self._again = False
+        """Whether a resend of unsent items is scheduled."""
+        self._room: asyncio.Future[None] | None = None
+        self.end: tuple[bool, object, bool] | None = None
+        """(ok, the answer or error, degraded), once the turn has ended."""
+        self.until = 0.0
+        """When the finished stream expires."""
+
+    # --- the turn ---------------------------------------------------------------------------------
+
+    async def put(self, piece: object, turn: Turn) -> None:
+        """See `model.generators.Pieces`."""
+        what = f"{turn.activation.name!r}, {turn.message.method}"
+        body = wire.encode_answer(piece, what, wire.ORDINARY_BODY_BYTES_MAX)
+        self.count += 1
+        self._rows.append(body)
+        self._bytes += len(body) + PIECE_BYTES
+        self._send()
+        if self.count % WINDOW_PIECES == 0:
+            await asyncio.sleep(0)  # yield to other work
+        self._forget_read()
+        turn.until = 0.0
+        while self._is_full:
+            await self._wait_read()
+        if self.limit_s:
+            turn.until = self._clock() + self.limit_s
+
+    @property
+    def _is_full(self) -> bool:
+        if self.kept:
+            return self._bytes > KEPT_BYTES_MAX
+        return len(self._rows) >= WINDOW_PIECES or self._bytes >= WINDOW_BYTES
+
+    async def _wait_read(self) -> None:
+        room = self._room = self._loop.create_future()
+        bucket = None
+        if self.limit_s:
+            bucket = self._deadlines.add(self._clock() + self.limit_s, self)
+        try:
+            await room
+        finally:
+            self._room = None
+            if bucket is not None:
+                bucket.pop(self, None)
+
+    def on_deadline(self, now: float) -> None:
+        """Fail the stream because the reader did not make room in time."""
+        if self._room is not None and not self._room.done():
+            text = f"{self.message.method}: nobody read its stream for {self.limit_s:g} s"
+            self._room.set_exception(Timeout(f"{text}; rolled back"))
+
+    def answer(self, id_: int, ok: bool, value: object, degraded: bool) -> None:
+        """Record the outcome of the turn, and send it after the last item. See `message.Origin`."""
+        self.end = ok, value, degraded
+        self._send()
+
+    @property
+    def host(self) -> str:
+        """The host of the reader; see `message.Origin`."""
+        return "" if self._reader is None else self._reader.host
+
+    # --- the reader -------------------------------------------------------------------------------
+
+    def attach(self, reader: Origin, id_: int, after: int) -> None:
+        """Replace the reader, which resumes after `after` items. Raises `Compacted`."""
+        first = self.count - len(self._rows) + 1
+        if not first <= after + 1 <= self.count + 1:
+            raise Compacted(
+                f"{self.message.method}: cannot resume the stream after item {after}; only items "
+                f"{first} to {self.count} are kept",
+                first - 1,
+            )
+        if self._reader is not None:
+            self._reader.answer(
+                self._reader_id,
+                False,
+                Cancelled("another reader has taken over this stream"),
+                False,
+            )
+        self._reader, self._reader_id = reader, id_
+        self.message.id = id_
+        self._sent = self._read = after
+        self._send()
+
+    def detach(self, error: QuorateError | None = None) -> None:
+        """Disconnect the reader with `error`, or as cancelled. It may resume later."""
+        reader, self._reader = self._reader, None
+        if reader is not None:
+            gone = Cancelled(f"{self.message.method}: its reader left; the stream continues")
+            reader.answer(self._reader_id, False, error or gone, False)
+
+    def is_read_by(self, host: str, id_: int) -> bool:
+        """Return whether this ask is still waiting for items or for the outcome."""
+        return self._reader is not None and (self._reader.host, self._reader_id) == (host, id_)
+
+    def on_read(self, upto: int) -> None:
+        """Record that the reader has read `upto` items."""
+        self._read = max(self._read, min(upto, self._sent))
+        self._forget_read()
+        self._send()
+        if self._room is not None and not self._room.done() and not self._is_full:
+            self._room.set_result(None)
+
+    def _forget_read(self) -> None:
+        rows = self._rows
+        while rows and self.count - len(rows) < self._read and (not self.kept or self._is_full):
+            self._bytes -= len(rows.popleft()) + PIECE_BYTES
+
+    def _send(self) -> None:
+        """Send the items that fit in the window, and the outcome after the last item."""
+        reader = self._reader
+        if reader is None:
+            return
+        while self._sent < self.count and self._sent < self._read + WINDOW_PIECES:
+            body = self._rows[self._sent - self.count]
+            self._sent += 1
+            piece = [wire.PIECE, self._reader_id, self._sent, body]
+            self._outbox.add(reader.host, piece, partial(self._on_unsent, self._sent))
+        if self.end is not None and self._sent == self.count:
+            self._loop.call_soon(self._send_end)  # after it is known whether the items were sent
+
+    def _on_unsent(self, number: int) -> None:
+        """Schedule a resend, because the connection is full. If it broke, the reader leaves
+        soon.
+        """
+        if number > self._sent:
+            return  # already rewound for an earlier item
+        self._sent = number - 1
+        if not self._again:
+            self._again = True
+            self._loop.call_later(RESEND_S, self._send_again)
+
+    def _send_again(self) -> None:
+        self._again = False
+        self._send()
+
+    def _send_end(self) -> None:
+        reader = self._reader
+        if reader is not None and self.end is not None and self._sent == self.count:
+            self._reader = None
+            reader.answer(self._reader_id, *self.end)
+
+    # --- moving -----------------------------------------------------------------------------------
+
+    def row(self) -> list[Any]:
+        """Export a finished stream as plain values."""
+        return [self.message.method, self.count, list(self._rows)]
+
+    def restore(self, count: int, rows: list[bytes]) -> None:
+        """Import a stream that `row` exported on another host."""
+        self.count = count
+        self._rows.extend(rows)
+        self._bytes = sum(len(row) + PIECE_BYTES for row in rows)
+        self.end = True, count, False
+
+
+# --------------------------------------------------------------------------------------------------
+# Tracks the streams of this host's agents and their readers.
 
 KEPT_S: Final = 60.0
 KEPT_STREAMS_MAX: Final = 64

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from quorate.core.errors import AgentNotFound, OutcomeUnknown, UsageError
 from quorate.hosts.agents.activation.attempts import GUARANTEED
 from quorate.hosts.agents.messaging.call import Sent
-from quorate.hosts.agents.messaging.keepalive import Keepalive
+from quorate.hosts.agents.messaging.guaranteed import Keepalive
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
 

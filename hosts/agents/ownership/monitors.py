@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Generator, Iterable
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.errors import QuorateError, Stopped
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.model.names import check_name
 
 if TYPE_CHECKING:

@@ -19,10 +19,10 @@ from quorate.core.errors import OwnerDead, QuorateError, Timeout
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
-from quorate.core.machine.agent_owners import lease_owner
+from quorate.core.machine.agent_ownership import lease_owner
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.agents.ownership import reasons
 from quorate.hosts.agents.ownership.owner_links import lose_agent, run_link
 

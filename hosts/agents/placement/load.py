@@ -10,14 +10,23 @@ is stale after `STALE_S`. Missing reports only make placement less even.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+import psutil
+
+from quorate.core import platform
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.placement.host_views import STALE_S, Load
 from quorate.hosts.model.context import Probe, Reading, Send
+
+# --------------------------------------------------------------------------------------------------
+# Measures this host's load, and exchanges load reports with the other hosts.
 
 TYPE: Final = "agents.load"
 TELL_S: Final = 1.0
@@ -188,3 +197,139 @@ class LoadMeter:
             "hosts_known": known,
             **{f"{name}_total": count for name, count in self._counts.items()},
         }
+
+
+# --------------------------------------------------------------------------------------------------
+# Reads the CPU and memory limits that Linux control groups (v1 or v2) put on this process.
+#
+# The tightest limit of the process's own group and its ancestors applies. An unreadable limit is
+# ignored.
+
+MEMORY_FILES: Final = {
+    "": ("memory.max", "memory.current", ""),
+    "memory": ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
+}
+"""Controller (empty in v2) -> (limit file, usage file, prefix of the rows in `memory.stat`)."""
+CPU_FILES: Final = {"": ("cpu.max",), "cpu": ("cpu.cfs_quota_us", "cpu.cfs_period_us")}
+
+
+class ControlGroups:
+    """The limits of this process. `root` is the mount point, and the file `own` lists its
+    groups.
+    """
+
+    def __init__(self, root: Path, own: Path) -> None:
+        self._root = root
+        self._paths: dict[str, str] = {}
+        with suppress(OSError, ValueError):
+            for row in own.read_text().splitlines():
+                _, controllers, path = row.split(":", 2)
+                self._paths |= dict.fromkeys(controllers.split(","), path.lstrip("/"))
+        self._memory = [
+            (folder / bound, folder / use, prefix)
+            for controller, (bound, use, prefix) in MEMORY_FILES.items()
+            for folder in self._having(controller, bound)
+        ]
+
+    def _having(self, controller: str, file: str) -> Iterator[Path]:
+        own = Path(self._paths.get(controller, ""))
+        for path in (own, *own.parents):
+            with suppress(OSError):
+                if (self._root / controller / path / file).exists():
+                    yield self._root / controller / path
+
+    def cores(self, there: int) -> int:
+        """Return how many of the `there` cores the process may use, rounded up."""
+        for controller, files in CPU_FILES.items():
+            for folder in self._having(controller, files[0]):
+                with suppress(OSError, ValueError):
+                    text = " ".join((folder / file).read_text() for file in files)
+                    quota, period = map(int, text.split())
+                    if quota > 0 and period > 0:
+                        there = min(there, math.ceil(quota / period))
+        return there
+
+    def memory(self, there_bytes: int) -> tuple[int, float]:
+        """Return (the bytes allowed, the usage ratio of the fullest group).
+
+        The page cache does not count, because the kernel can reclaim it.
+        """
+        allowed_bytes, full = there_bytes, 0.0
+        for bound, use, prefix in self._memory:
+            with suppress(OSError, ValueError):
+                if 0 < (bound_bytes := _number_in(bound)) < there_bytes:
+                    allowed_bytes = min(allowed_bytes, bound_bytes)
+                    used_bytes = _number_in(use) - _cache_bytes(use.parent, prefix)
+                    full = max(full, used_bytes / bound_bytes)
+        return allowed_bytes, full
+
+
+def _number_in(path: Path) -> int:
+    """Read a number without a file object, which takes three system calls instead of nine."""
+    file = os.open(path, os.O_RDONLY)
+    try:
+        return int(os.read(file, 64))
+    finally:
+        os.close(file)
+
+
+def _cache_bytes(folder: Path, prefix: str) -> int:
+    with suppress(OSError, ValueError):
+        rows = dict(row.split() for row in (folder / "memory.stat").read_text().splitlines())
+        return sum(int(rows.get(f"{prefix}{kind}_file", 0)) for kind in ("active", "inactive"))
+    return 0
+
+
+# --------------------------------------------------------------------------------------------------
+# Measures the CPU and memory use of this process and its machine with psutil.
+#
+# A measurement takes well under a millisecond and never blocks. CPU figures cover the time since
+# the previous measurement, so the first ones are not meaningful.
+
+MEGABYTE: Final = 1024 * 1024
+_LIMIT: Final = Path("/sys/fs/cgroup/memory.max")
+"""A file in the root of the visible control group hierarchy."""
+_OWN: Final = Path("/proc/self/cgroup")
+
+
+class SystemProbe:
+    """Takes load measurements of this machine."""
+
+    def __init__(self) -> None:
+        self._process = psutil.Process()
+        self._groups = ControlGroups(_LIMIT.parent, _OWN)
+        self._cores = self._groups.cores(platform.usable_cpus())
+        self._process.cpu_percent()
+        self._times = _times()
+
+    def __call__(self) -> Reading:
+        memory = psutil.virtual_memory()
+        allowed_bytes, full = self._groups.memory(memory.total)
+        return Reading(
+            cpu_machine=self._cpu_machine(),
+            cpu_process=_part(self._process.cpu_percent() / 100),
+            memory=_part(max(memory.percent / 100, full)),
+            memory_mb=allowed_bytes / MEGABYTE,
+            process_mb=self._process.memory_info().rss / MEGABYTE,
+            cores=self._cores,
+        )
+
+    def _cpu_machine(self) -> float:
+        """Compute CPU use from own samples. psutil keeps one per process, which may run several
+        hosts.
+        """
+        then, self._times = self._times, _times()
+        busy_s, all_s = self._times[0] - then[0], self._times[1] - then[1]
+        return _part(busy_s / all_s) if all_s > 0 else 0.0
+
+
+def _times() -> tuple[float, float]:
+    """Return the (busy, total) seconds of all cores since the machine started."""
+    times = psutil.cpu_times()
+    idle_s = times.idle + getattr(times, "iowait", 0.0)
+    busy_s = times.user + times.system + getattr(times, "nice", 0.0) + getattr(times, "steal", 0.0)
+    return busy_s, busy_s + idle_s
+
+
+def _part(value: float) -> float:
+    return min(1.0, max(0.0, value))

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 from quorate.core import tracing
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.machine import commands, results
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.agents.runs import child_links
 from quorate.hosts.agents.runs.child_links import Link
-from quorate.hosts.agents.runs.collecting import is_being_deleted
+from quorate.hosts.agents.runs.retention import is_being_deleted
 from quorate.hosts.agents.runs.retry_plan import retry_writes, steps_of
 from quorate.hosts.agents.runs.rows import (
     FOREVER_MS,

@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from functools import partial
 from typing import TYPE_CHECKING
 
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.rows import CONTINUE, RunRow, StepRow

@@ -20,7 +20,7 @@ from quorate.core.errors import (
     Stopped,
     TooManyCrashes,
 )
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.agents.reminders.retries import said
 from quorate.hosts.agents.runs.child_links import open_children
 from quorate.hosts.agents.runs.compensation import steps_to_undo, undo_steps

@@ -23,9 +23,9 @@ from quorate.core.tracing import capture
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.runs import keys
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
-from quorate.hosts.agents.runs.collecting import closing
 from quorate.hosts.agents.runs.execution import Running
 from quorate.hosts.agents.runs.journal import Journal
+from quorate.hosts.agents.runs.retention import closing
 from quorate.hosts.agents.runs.rows import (
     MAIL,
     OVER,

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.core.shielding import shield
+from quorate.core.tasks import shield
 from quorate.hosts.agents.runs.rows import (
     OWN,
     PIECES,

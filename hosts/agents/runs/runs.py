@@ -19,7 +19,7 @@ from quorate.core.pagination import LocalPages, Page, Pages, paged
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known, taken_out
-from quorate.hosts.agents.runs import collecting
+from quorate.hosts.agents.runs import retention
 from quorate.hosts.agents.runs.keys import check_key
 from quorate.hosts.agents.runs.listing import Listing, Order, Query
 from quorate.hosts.agents.runs.run import Run
@@ -92,7 +92,7 @@ def _check_limit(limit: object) -> None:
 
 def check_retention(seconds: float) -> float:
     """Return the retention as a float. Raises `UsageError`."""
-    low, high = collecting.RETENTION_MIN_S, collecting.RETENTION_MAX_S
+    low, high = retention.RETENTION_MIN_S, retention.RETENTION_MAX_S
     return float(check_number("the retention of runs in seconds", seconds, low, high))
 
 
@@ -343,7 +343,7 @@ class Runs:
         Raises:
             Unavailable: The cluster did not answer in time.
         """
-        return collecting.retention_s(await self._group.read_point("linearizable", timeout))
+        return retention.retention_s(await self._group.read_point("linearizable", timeout))
 
     async def set_retention(self, seconds: float, **change: Unpack[Change]) -> None:
         """Set how long the cluster keeps a run after it has ended.
@@ -360,13 +360,13 @@ class Runs:
                 fixed retention.
         """
         group, value = self._group, codec.dumps(check_retention(seconds))
-        if remedy := group.versions.why_not(collecting.RETENTION_VERSION):
+        if remedy := group.versions.why_not(retention.RETENTION_VERSION):
             raise NotCommitted(
                 f"the retention of runs needs a release that supports it on every member: {remedy}"
             )
-        put = commands.put(collecting.RETENTION_KEY, value, ns=collecting.SETTINGS)
+        put = commands.put(retention.RETENTION_KEY, value, ns=retention.SETTINGS)
         options = change.get("timeout"), change.get("request_id"), change.get("retry")
-        _, _, answer = await group.once.propose(collecting.SETTINGS, put, len(value), *options)
+        _, _, answer = await group.once.propose(retention.SETTINGS, put, len(value), *options)
         results.raise_for(answer, "set the retention of runs")
 
     def get(self, id: str) -> Run[Any]:

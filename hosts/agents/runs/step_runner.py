@@ -25,7 +25,7 @@ from quorate.hosts.agents.runs.output import Pieces, Voice
 from quorate.hosts.agents.runs.rows import NOT_RECORDED, STEPS, UNDO, StepRow, step_key
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
-from quorate.hosts.agents.state.reading import out_of_reach
+from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.model.call_user_code import Outcome, call_in_task, call_in_thread, call_on_loop
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.envelope import error_parts, shortened_trace, writable

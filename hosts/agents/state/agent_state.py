@@ -23,7 +23,6 @@ from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cache import AgentCache
 from quorate.hosts.agents.state.commit import Committer
 from quorate.hosts.agents.state.event_logs import AgentLogs, Turns
-from quorate.hosts.agents.state.listing import StateListing
 from quorate.hosts.agents.state.memory import AgentMemory, Undo
 from quorate.hosts.agents.state.options import (
     ReadOptions,
@@ -33,7 +32,7 @@ from quorate.hosts.agents.state.options import (
     read_level,
 )
 from quorate.hosts.agents.state.progress import Progress
-from quorate.hosts.agents.state.reading import StateReads, decoded
+from quorate.hosts.agents.state.reads import StateListing, StateReads, decoded
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.shared import token_of
 from quorate.hosts.agents.state.unknown_commits import Settling

@@ -15,8 +15,7 @@ from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import CrdtState, RegisterState
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.core.errors import WrongType
-from quorate.hosts.agents.state.buffer import TurnBuffer
-from quorate.hosts.agents.state.drafts import BY_STATE
+from quorate.hosts.agents.state.buffer import BY_STATE, TurnBuffer
 from quorate.hosts.agents.state.markers import Joined, Put, Redo, TurnMark
 
 

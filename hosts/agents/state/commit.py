@@ -23,8 +23,8 @@ from typing import Any, Final
 
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import GROUP
-from quorate.consistency.store.first_update import wait_for_actor
 from quorate.consistency.store.tokens import Past
+from quorate.consistency.store.writes import wait_for_actor
 from quorate.core.errors import (
     Fenced,
     NoQuorum,
@@ -40,14 +40,13 @@ from quorate.core.machine.write_batch import TOLD
 from quorate.hosts.agents.state import apply, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.backup_barrier import Pause
-from quorate.hosts.agents.state.buffer import Row, TurnBuffer
+from quorate.hosts.agents.state.buffer import Dots, Row, TurnBuffer
 from quorate.hosts.agents.state.deduplication import Once, Request, Requests
-from quorate.hosts.agents.state.drafts import Dots
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.local_commit import apply_quickly
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
 from quorate.hosts.agents.state.progress import Mark, Progress, Write
-from quorate.hosts.agents.state.reading import out_of_reach
+from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.redo import plan_redo
 from quorate.hosts.agents.state.unknown_commits import Settling

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from quorate.consistency.events.copies import Copies
 from quorate.consistency.events.event import (
     STRONG,
     Event,
@@ -25,15 +24,16 @@ from quorate.consistency.events.event import (
 from quorate.consistency.events.local_writer import Written
 from quorate.consistency.events.log import EventLog, LogParts
 from quorate.consistency.events.port import Kept
+from quorate.consistency.events.reader import Copies
 from quorate.consistency.events.strong import Appended
-from quorate.consistency.store.first_update import wait_for_actor
+from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.group.group import Group
 from quorate.hosts.agents.state.keys import STORE, base36
 from quorate.hosts.agents.state.options import Requested, asked
 from quorate.hosts.agents.state.progress import Progress
-from quorate.hosts.agents.state.reading import StateReads
+from quorate.hosts.agents.state.reads import StateReads
 from quorate.hosts.agents.state.unknown_commits import Settling
 
 if TYPE_CHECKING:

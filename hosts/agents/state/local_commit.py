@@ -9,8 +9,7 @@ from __future__ import annotations
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import RegisterState
 from quorate.hosts.agents.state import deleted_values
-from quorate.hosts.agents.state.buffer import TurnBuffer
-from quorate.hosts.agents.state.drafts import BY_STATE
+from quorate.hosts.agents.state.buffer import BY_STATE, TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 
 

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.consistency.merkle.ports import START, Place
+from quorate.consistency.replica.large_updates import is_long, part_of
 from quorate.consistency.replica.replica import StoreReplica
-from quorate.consistency.replica.splitting import is_long, part_of
 from quorate.consistency.replica.states import (
     GROUP,
     KeyState,

@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING, Final
 from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.backup_barrier import Pause
-from quorate.hosts.agents.state.cleanup import Cleanup
+from quorate.hosts.agents.state.cleanup import Cleanup, Sweeping
 from quorate.hosts.agents.state.keys import STORE, Keys, scope_of
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery import Recovery
 from quorate.hosts.agents.state.reports import RecoveryReport
 from quorate.hosts.agents.state.shared import SharedState
-from quorate.hosts.agents.state.sweeping import Sweeping
 from quorate.hosts.agents.state.unknown_commits import Settling
 from quorate.hosts.model.activation_protocol import Holder
 

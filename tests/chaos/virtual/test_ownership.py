@@ -12,7 +12,7 @@ from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.hosts.agents.activation import attempts
-from quorate.hosts.agents.state.reading import StateReads
+from quorate.hosts.agents.state.reads import StateReads
 from tests.chaos.virtual.owners import KEYS, collect_tombstones, increment, stall_replication
 from tests.consistency.store.sides import isolate, key_owned, rejoin, running
 from tests.scenarios import FAST, run_scenario

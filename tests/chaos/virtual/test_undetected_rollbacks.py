@@ -3,8 +3,8 @@
 import pytest
 
 import quorate
-from quorate.consistency.replica.vouching import Vouching
-from quorate.consistency.store import first_update
+from quorate.consistency.replica.identity import Vouching
+from quorate.consistency.store import writes
 from tests.chaos.virtual.rollbacks import Hosts
 
 SETTLE_S = 40
@@ -155,7 +155,7 @@ def test_restarts_add_no_actors(groups):
 
 
 def test_restarts_add_actors_if_updates_do_not_wait(monkeypatch):
-    monkeypatch.setattr(first_update, "WAIT_SHARE_RATIO", 0)
+    monkeypatch.setattr(writes, "WAIT_SHARE_RATIO", 0)
     with Hosts(3) as hosts:
         assert min(sizes_after_restarts(hosts, ["abc"], 2)) > 3
 

@@ -7,7 +7,7 @@ import pytest
 import quorate
 from quorate.core.group.cluster_time import ClusterTime
 from quorate.core.group.group import Group
-from quorate.hosts.agents.runs import collecting, waits
+from quorate.hosts.agents.runs import retention, waits
 from quorate.hosts.agents.runs.rows import RUNS, STEPS
 from tests.combined.timers.hosts import DAY_S, FAULTS, SkewedCluster
 from tests.hosts.agents.runs.hosts import pause
@@ -46,7 +46,7 @@ class Waiter(quorate.Agent):
 
 @pytest.fixture(autouse=True)
 def fresh(monkeypatch):
-    monkeypatch.setattr(collecting, "KEPT_S", DURATION_S)
+    monkeypatch.setattr(retention, "KEPT_S", DURATION_S)
     ENDED.clear()
     FIRED.clear()
 
@@ -147,16 +147,16 @@ def test_runs_that_an_earlier_release_ended_expire_too():
             await cluster.register(Waiter)
             host = cluster.hosts["a"]
             waiter = await host.agents.start(Waiter, "one")
-            for _ in range(collecting.DELETES_AT_ONCE + 5):
+            for _ in range(retention.DELETES_AT_ONCE + 5):
                 await (await host.runs.start(waiter.nap("old", 0)))
             await pause(1)
-            for row in host.machine.kv_rows("", collecting.ENDED):
-                delete = collecting.commands.delete(row.key, collecting.ENDED)
+            for row in host.machine.kv_rows("", retention.ENDED):
+                delete = retention.commands.delete(row.key, retention.ENDED)
                 await host.group.propose(delete, 100, 5)
             await cluster.restart_all()
             await pause(DURATION_S + LATE_S)
             machine = cluster.hosts["a"].machine
-            assert not any(machine.kv_range(ns=ns) for ns in (RUNS, STEPS, collecting.ENDED))
+            assert not any(machine.kv_range(ns=ns) for ns in (RUNS, STEPS, retention.ENDED))
 
     run_scenario(scenario())
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from quorate.consistency.events import local_writer as own_module
-from quorate.consistency.events.copies import Copies, Shown
 from quorate.consistency.events.event import STRONG
+from quorate.consistency.events.reader import Copies, Shown
 from quorate.core.errors import OutcomeUnknown, StorageFull, UsageError
 from tests.consistency.events.world import World, begin, told, values
 

@@ -8,8 +8,8 @@ from itertools import product
 import pytest
 
 import quorate
-from quorate.consistency.events.copies import Copies, Shown
 from quorate.consistency.events.event import Event, Keys, to_row
+from quorate.consistency.events.reader import Copies, Shown
 from tests.consistency.events.world import values
 from tests.consistency.store.sides import isolate, pass_time, rejoin, running
 from tests.scenarios import run_scenario

@@ -4,8 +4,8 @@ from copy import deepcopy
 
 import pytest
 
+from quorate.consistency.replica.identity import Vouching
 from quorate.consistency.replica.progress import Knowledge
-from quorate.consistency.replica.vouching import Vouching
 from quorate.consistency.ring.placement import Ring
 from tests.consistency.replica.replica_tools import Town
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from quorate.bench.guard.virtual_loop import LoopClock
 from quorate.core.group.claims import Claims
-from quorate.core.group.digest_exchange import DIGEST, DigestExchange
+from quorate.core.group.divergence import DIGEST, DigestExchange
 from quorate.core.group.elections import Election
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.core.group.digest_watch import DigestWatch, Report
+from quorate.core.group.divergence import DigestWatch, Report
 
 THREE = ("a", "b", "c")
 

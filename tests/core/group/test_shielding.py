@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from quorate.core import shielding
+from quorate.core import tasks
 
-both = pytest.mark.parametrize("shield", [shielding.shield, shielding.shield_without_logging])
+both = pytest.mark.parametrize("shield", [tasks.shield, tasks.shield_without_logging])
 
 
 @both

@@ -10,7 +10,7 @@ from zlib import crc32
 import pytest
 
 from quorate.core.machine.agent_commit import AgentCommit
-from quorate.core.machine.agent_deaths import AgentDeaths
+from quorate.core.machine.agent_ownership import AgentDeaths
 from quorate.core.machine.agent_rows import CHILD, HEADER, AgentRows
 from quorate.core.machine.agents import Agents
 from quorate.core.machine.lease_attachments import Attachments

@@ -9,7 +9,7 @@ from quorate.core import codec
 from quorate.core.machine import commands as c
 from quorate.core.machine import locks as queues
 from quorate.core.machine.commands import Command
-from quorate.core.machine.line import Line, decode
+from quorate.core.machine.locks import Line, decode
 from quorate.core.machine.records import Claimant
 from tests.core.machine.harness import World
 

@@ -11,8 +11,7 @@ import pytest
 from quorate.core import codec
 from quorate.core.machine import lease_attachments, write_batch
 from quorate.core.machine.events import EventLog
-from quorate.core.machine.line import Line
-from quorate.core.machine.locks import Queues
+from quorate.core.machine.locks import Line, Queues
 from quorate.core.machine.machine import Applied, Machine
 from tests.core.machine import properties
 from tests.core.machine.test_model import check_model

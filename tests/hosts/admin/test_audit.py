@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 
 from quorate import Host
-from quorate.core.sparing import LINES_MAX
+from quorate.core.error_logging import LINES_MAX
 from tests.hosts.admin.served import (
     admin_log,
     hang,

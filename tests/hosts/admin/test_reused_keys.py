@@ -49,7 +49,7 @@ def with_cluster(count, scenario):
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_a_different_body_is_refused_by_every_host(count, monkeypatch):
-    monkeypatch.setattr("quorate.hosts.admin.fingerprints.OPTIONAL_WAIT_S", 10.0)
+    monkeypatch.setattr("quorate.hosts.admin.idempotency.OPTIONAL_WAIT_S", 10.0)
 
     async def scenario(cluster, ask):
         last = "abc"[count - 1]
@@ -116,7 +116,7 @@ def test_an_invalid_request_does_not_use_up_its_key():
 def test_eventual_writes_are_served_and_checked_without_a_majority(monkeypatch):
     async def scenario(cluster, ask):
         with monkeypatch.context() as patch:
-            patch.setattr("quorate.hosts.admin.fingerprints.OPTIONAL_WAIT_S", 10.0)
+            patch.setattr("quorate.hosts.admin.idempotency.OPTIONAL_WAIT_S", 10.0)
             assert (await ask("b", "PUT", "stores/carts/keys/before", 1))[0] == 200
         await cluster.hosts["a"].kv.get("caught up")
         await cluster.kill("b")

@@ -105,7 +105,7 @@ async def test_who_saw_no_event_misses_none_and_who_goes_frees_its_place(
     async def next_id(answer: aiohttp.ClientResponse) -> str:
         return (await answer.content.readuntil(b"\n\n")).decode().partition("id: ")[2].strip()
 
-    monkeypatch.setattr("quorate.hosts.admin.events.KEEPALIVE_S", 3600)
+    monkeypatch.setattr("quorate.hosts.admin.streams.KEEPALIVE_S", 3600)
     patch_global(monkeypatch, "QUIET_S", 0.05)
     async with served() as (host, http):
         async with http.get("/v1/watch?prefix=a") as answer:

@@ -12,7 +12,7 @@ import pytest
 from quorate import Host
 from quorate.core.errors import UsageError
 from quorate.core.group import txn
-from quorate.hosts.admin.watch import resume_point
+from quorate.hosts.admin.streams import resume_point
 from tests.hosts.admin.served import (
     forget_history,
     run,

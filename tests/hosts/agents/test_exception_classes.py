@@ -16,7 +16,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import codec
-from quorate.hosts.model import own_errors
+from quorate.hosts.model import remote_errors
 from quorate.hosts.model.envelope import error_of, error_parts
 from quorate.hosts.model.failures import as_agent_error
 from tests.hosts.agents.runs.hosts import pause
@@ -251,9 +251,9 @@ def test_through_a_call_a_step_a_replay_and_a_run(hosts):
 
 
 def test_injected_bug_private_attributes_are_dropped(monkeypatch):
-    every = own_errors.attributes_of
+    every = remote_errors.attributes_of
     monkeypatch.setattr(
-        own_errors, "attributes_of", lambda error, skip: every(error, skip=(*skip, "_amount"))
+        remote_errors, "attributes_of", lambda error, skip: every(error, skip=(*skip, "_amount"))
     )
     with pytest.raises(AssertionError, match="None"):
         run_scenario(buy_on(1))

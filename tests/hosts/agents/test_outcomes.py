@@ -11,9 +11,9 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.error_logging import LastingErrors
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.coordination_rows import Rows
-from quorate.core.lasting import LastingErrors
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.queues.retries import with_retries

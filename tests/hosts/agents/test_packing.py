@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from quorate.hosts.agents.messaging.packing import packed, unpacked
+from quorate.hosts.agents.messaging.outbox import packed, unpacked
 from tests.hosts.agents.conftest import World
 from tests.hosts.agents.people import Keeper
 

@@ -13,8 +13,7 @@ import pytest
 from quorate.core.errors import AgentError, Cancelled, Compacted, NotCommitted, Timeout, UsageError
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.messaging.invocation import Invocation
-from quorate.hosts.agents.messaging.pieces import KEPT_BYTES_MAX
-from quorate.hosts.agents.messaging.reader import WINDOW_PIECES
+from quorate.hosts.agents.messaging.streams import KEPT_BYTES_MAX, WINDOW_PIECES
 from quorate.hosts.model import envelope as wire
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Day, Writer

@@ -76,7 +76,7 @@ def test_no_host_starts_from_a_folder_that_was_not_finished_and_it_can_be_made_a
     with monkeypatch.context() as patched:  # as if the process ended there: nothing is cleaned up
         patched.setattr("quorate.hosts.backup.environment.Disks.finish", killed)
         patched.setattr("quorate.hosts.backup.environment.Disks.empty", lambda *_: None)
-        patched.setattr("quorate.hosts.backup.restoring.remove_tree", lambda _: None)
+        patched.setattr("quorate.hosts.backup.restore.remove_tree", lambda _: None)
         with pytest.raises(Killed):
             quorate.restore(file, [tmp_path / "a"])
 

@@ -9,7 +9,7 @@ from quorate.core.raft.entries import pack_configuration
 from quorate.core.raft.leader import LeaderRules
 from quorate.core.raft.members import Configuration, Member
 from quorate.hosts.backup import recover
-from quorate.hosts.backup.restoring import write_log
+from quorate.hosts.backup.restore import write_log
 from tests.hosts.client.world import until
 from tests.scenarios import FAST, run_real
 

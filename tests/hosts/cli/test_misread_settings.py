@@ -13,7 +13,7 @@ from quorate.bench.__main__ import main as bench
 from quorate.chaos.cli.main import main as chaos
 from quorate.core.errors import ConfigError
 from quorate.hosts.backup.recover import survey
-from quorate.hosts.backup.restoring import hosts_of, restore
+from quorate.hosts.backup.restore import hosts_of, restore
 from quorate.hosts.cli.main import main
 from quorate.hosts.cli.parser import parse
 from quorate.hosts.cli.settings import gather

@@ -3,7 +3,7 @@
 import pytest
 
 import quorate
-from quorate.hosts.agents.runs.orphans import NOBODY_S
+from quorate.hosts.agents.runs.retention import NOBODY_S
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.deploy_check.clusters import deploy, running
 from tests.scenarios import run_scenario

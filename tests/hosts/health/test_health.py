@@ -8,9 +8,9 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.agent_commands import Bindings
-from quorate.hosts.health import census, collect
-from quorate.hosts.health.overview import overview_of
-from quorate.hosts.health.verdict import evaluate
+from quorate.hosts.health import collect
+from quorate.hosts.health import report as census
+from quorate.hosts.health.diagnosis import evaluate, overview_of
 from quorate.hosts.partition.view import links_of
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario

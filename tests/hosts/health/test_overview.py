@@ -4,7 +4,7 @@ import asyncio
 
 import quorate
 from quorate.hosts.health import collect
-from quorate.hosts.health.overview import overview_of
+from quorate.hosts.health.diagnosis import overview_of
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 

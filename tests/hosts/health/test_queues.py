@@ -41,7 +41,7 @@ async def only_own_consumers(self, queues, timeout_s):
 BUGS = {
     "workers of other hosts are missed": ("client_registry.Presence.consumers", only_own_consumers),
     "new jobs are reported": ("queues.UNSERVED_AFTER_S", 0),
-    "nothing is reported": ("verdict._of_queues", lambda _: ()),
+    "nothing is reported": ("diagnosis._of_queues", lambda _: ()),
 }
 
 

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.sparing import QUIET_S, WINDOW_S, Lasting
+from quorate.core.error_logging import QUIET_S, WINDOW_S, Lasting
 from quorate.hosts.cli.logs import JsonLines
 from quorate.hosts.logs.host_log import EVENTS_KEPT, FAMILY_EVENTS_MAX, TEXT_CHARS_MAX
 from tests.hosts.agents.runs.hosts import one_on_b, pause

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.lasting import FAILING_ITEMS_MAX, FORGET_AFTER_S, LASTING_S, LastingErrors
+from quorate.core.error_logging import FAILING_ITEMS_MAX, FORGET_AFTER_S, LASTING_S, LastingErrors
 from quorate.hosts.admin.metric_names import current
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import run_scenario

@@ -7,8 +7,7 @@ import pytest
 
 from quorate.core.errors import InvariantBroken
 from quorate.core.raft import pysyncobj_pin
-from quorate.hosts.agents.placement.control_groups import ControlGroups
-from quorate.hosts.agents.placement.probe import SystemProbe
+from quorate.hosts.agents.placement.load import ControlGroups, SystemProbe
 
 CONTAINER = {
     "own": "0::/",

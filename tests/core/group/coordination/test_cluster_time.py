@@ -9,7 +9,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.time import EPOCH_S
 from quorate.core.clock import SystemClock
-from quorate.core.group import request_id_expiry, wall_clocks
+from quorate.core.group import request_id_expiry, time_keeper
 from quorate.core.group.cluster_time import ClusterTime
 from quorate.core.group.versions import COMMANDS
 from quorate.core.machine.timekeeping import TimeRecord
@@ -140,7 +140,7 @@ def test_one_wrong_clock_changes_nothing(wrong, seconds, moment):
 
 
 def test_trusting_the_fastest_clock_is_caught(monkeypatch):
-    monkeypatch.setattr(wall_clocks, "agreed", lambda readings, quorum: max(readings))
+    monkeypatch.setattr(time_keeper, "agreed", lambda readings, quorum: max(readings))
     with pytest.raises(AssertionError, match="expired early"):
         one_wrong_clock("a", YEAR_S, "restart")
 

@@ -6,8 +6,7 @@ from itertools import count
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.core.group.cluster_time import ClusterTime
-from quorate.core.group.cluster_timers import CALLS_AT_ONCE, ClusterTimers
+from quorate.core.group.cluster_time import CALLS_AT_ONCE, ClusterTime, ClusterTimers
 from quorate.core.machine.timekeeping import TimeRecord
 
 

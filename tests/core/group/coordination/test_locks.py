@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.core.machine import commands, owners
+from quorate.core.machine import commands, locks
 from tests.core.group.guards.hosts import cut_off, scenario
 from tests.hosts.agents.runs.hosts import pause
 
@@ -61,7 +61,7 @@ async def test_a_lock_as_the_first_release_takes_it_excludes_readers(a, b):
 
 @scenario
 async def test_a_semaphore_fills_its_slots_and_a_release_wakes_few(a, b, c):
-    inside, seen, looks, holding = set(), [], [], owners.holding
+    inside, seen, looks, holding = set(), [], [], locks.holding
 
     async def work(host):
         async with host.semaphore("gpu", 5, timeout=60) as slot:
@@ -71,7 +71,7 @@ async def test_a_semaphore_fills_its_slots_and_a_release_wakes_few(a, b, c):
             inside.remove(slot)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(owners, "holding", lambda line: looks.append(1) or holding(line))
+        patch.setattr(locks, "holding", lambda line: looks.append(1) or holding(line))
         await asyncio.gather(*map(work, (a, b, c) * 30))
     assert (max(seen), len(seen), await names(a.lock("gpu"))) == (5, 90, [])
     assert len(looks) < 6 * 90
@@ -139,13 +139,13 @@ async def test_the_fewest_slots_count_and_mistakes_are_refused(a):
     ids=["readers", "slots"],
 )
 def test_one_holder_too_many_is_found(test, monkeypatch):
-    holding = owners.holding
+    holding = locks.holding
 
     def one_more(line):
         line = list(line)
         return line[: len(list(holding(line))) + 1]
 
-    monkeypatch.setattr(owners, "holding", one_more)
+    monkeypatch.setattr(locks, "holding", one_more)
     with pytest.raises(AssertionError):
         test()
 

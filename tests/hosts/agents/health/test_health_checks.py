@@ -9,8 +9,7 @@ import pytest
 
 from quorate.core.errors import CorruptStorage
 from quorate.hosts.agents.activation.cpu_meter import Meter
-from quorate.hosts.agents.health import backup, restart_policy
-from quorate.hosts.agents.health.backup import Backup, Row
+from quorate.hosts.agents.health import restarts, state_copies
 from quorate.hosts.agents.health.memory import OBJECTS_MAX, weigh
 from quorate.hosts.agents.health.rules import (
     CLEAN_AGAIN_S,
@@ -21,6 +20,7 @@ from quorate.hosts.agents.health.rules import (
     Track,
     evaluate,
 )
+from quorate.hosts.agents.health.state_copies import Backup, Row
 
 MB = 1024 * 1024
 
@@ -166,14 +166,14 @@ def test_restarts_come_later_and_later_and_end() -> None:
     times: list[float] = []
     waits: list[float] = []
     now = 0.0
-    while (wait := restart_policy.delay_s(times, now, 5, 60.0)) is not None:
+    while (wait := restarts.delay_s(times, now, 5, 60.0)) is not None:
         waits.append(wait)
         times.append(now)
         now += wait + 0.01
     assert [round(wait, 1) for wait in waits] == [0.0, 0.2, 0.4, 0.8, 1.6]
-    assert restart_policy.delay_s(times, 61.0, 5, 60.0) is not None  # the window slid on
-    assert restart_policy.delay_s([], 0.0, 1, 60.0) == 0.0
-    assert [restart_policy.trouble_s(n) for n in (1, 2, 3, 100)] == [0.2, 0.4, 0.8, 15.0]
+    assert restarts.delay_s(times, 61.0, 5, 60.0) is not None  # the window slid on
+    assert restarts.delay_s([], 0.0, 1, 60.0) == 0.0
+    assert [restarts.trouble_s(n) for n in (1, 2, 3, 100)] == [0.2, 0.4, 0.8, 15.0]
 
 
 # --- weights --------------------------------------------------------------------------------------
@@ -272,26 +272,26 @@ def made(number: int) -> Backup:
 
 
 def test_a_backup_comes_back_as_it_was() -> None:
-    assert backup.unpack(backup.pack(made(3))) == made(3)
+    assert state_copies.unpack(state_copies.pack(made(3))) == made(3)
 
 
 def test_one_wrong_bit_anywhere_is_noticed() -> None:
-    data = backup.pack(made(3))
+    data = state_copies.pack(made(3))
     for at in range(len(data)):
         for bit in (1, 128):
             wrong = bytearray(data)
             wrong[at] ^= bit
             with pytest.raises(CorruptStorage):
-                backup.unpack(bytes(wrong))
+                state_copies.unpack(bytes(wrong))
     for size in range(len(data)):
         with pytest.raises(CorruptStorage):
-            backup.unpack(data[:size])
+            state_copies.unpack(data[:size])
 
 
 def test_the_last_whole_one_counts() -> None:
-    old, new = backup.pack(made(4)), backup.pack(made(5))
-    assert backup.newest([old, new]) == made(5)
-    assert backup.newest([old, new[:-1]]) == made(4)
-    assert backup.newest([old[:-1], None]) is None
-    places = [backup.place_of(number) for number in range(4)]
+    old, new = state_copies.pack(made(4)), state_copies.pack(made(5))
+    assert state_copies.newest([old, new]) == made(5)
+    assert state_copies.newest([old, new[:-1]]) == made(4)
+    assert state_copies.newest([old[:-1], None]) is None
+    places = [state_copies.place_of(number) for number in range(4)]
     assert places[0] != places[1] and places[:2] == places[2:]

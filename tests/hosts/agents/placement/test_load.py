@@ -11,8 +11,7 @@ from quorate.bench.guard.virtual_loop import LoopClock
 from quorate.core import codec
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.placement.host_views import STALE_S
-from quorate.hosts.agents.placement.load import FIELDS, TYPE, LoadMeter
-from quorate.hosts.agents.placement.probe import SystemProbe
+from quorate.hosts.agents.placement.load import FIELDS, TYPE, LoadMeter, SystemProbe
 from quorate.hosts.model.context import Reading
 from tests.core.group.virtual import run_virtual
 from tests.hosts.agents.placement.world import IDLE, World, told

@@ -21,9 +21,9 @@ from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.agents.activation.yielding import TurnGate
 from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.agents.health.backups import Backups
 from quorate.hosts.agents.health.monitor import Supervisor
 from quorate.hosts.agents.health.restarts import Restarts
+from quorate.hosts.agents.health.state_copies import Backups
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.reminders import Reminders

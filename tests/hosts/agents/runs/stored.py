@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from quorate.core.machine import commands
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.write_batch import OPEN_RUNS
-from quorate.hosts.agents.runs import collecting, rows
+from quorate.hosts.agents.runs import retention, rows
 
 
 def writes_of(id_, status, at_ms, *, agent="nobody", due_ms=rows.FOREVER_MS, indexed=False):
@@ -16,7 +16,7 @@ def writes_of(id_, status, at_ms, *, agent="nobody", due_ms=rows.FOREVER_MS, ind
     run = run._replace(suspended="changed" if status == "suspended" else "")
     row, opened = rows.opening(id_, run, due_ms if status == "waiting" else 0)
     if indexed:
-        return [row, collecting.indexing(id_, run)]
+        return [row, retention.indexing(id_, run)]
     return [row, commands.delete(rows.open_key(agent, id_), OPEN_RUNS) if is_over else opened]
 
 

@@ -4,7 +4,7 @@ import pytest
 
 import quorate
 from quorate.core.machine import commands
-from quorate.hosts.agents.runs import collecting, orphans, rows
+from quorate.hosts.agents.runs import retention, rows
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, counted_reads, writes_of
 from tests.hosts.deploy_check.clusters import running
@@ -20,25 +20,25 @@ class Worker(quorate.Agent):
 
 
 def expired_ms(host):
-    return host.group.time.now_ms() - int(collecting.KEPT_S * 1000) - 1000
+    return host.group.time.now_ms() - int(retention.KEPT_S * 1000) - 1000
 
 
 def parts_of(id_, count):
-    spaces = collecting.PARTS
+    spaces = retention.PARTS
     return [[commands.put(f"{id_}*{n}", b"", ns=spaces[n % len(spaces)])] for n in range(count)]
 
 
 def owners(host):
     """Return the first part of each key that belongs to a run."""
-    spaces = (rows.RUNS, *collecting.PARTS)
+    spaces = (rows.RUNS, *retention.PARTS)
     return {row.key.partition("*")[0] for ns in spaces for row in host.machine.kv_rows("", ns)}
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
 def test_one_round_deletes_all_expired_runs_in_few_commands(monkeypatch, hosts):
-    proposed, propose = [], collecting.RunCollector._propose
+    proposed, propose = [], retention.RunCollector._propose
     monkeypatch.setattr(
-        collecting.RunCollector, "_propose", lambda *args: proposed.append(1) or propose(*args)
+        retention.RunCollector, "_propose", lambda *args: proposed.append(1) or propose(*args)
     )
 
     async def scenario():
@@ -51,7 +51,7 @@ def test_one_round_deletes_all_expired_runs_in_few_commands(monkeypatch, hosts):
             at_ms = expired_ms(host)
             await commit(host, (writes_of(id_, "done", at_ms, indexed=True) for id_ in sizes))
             await pause(ROUND_S + 1)
-            assert owners(host) == {"r"} and len(host.machine.kv_range(ns=collecting.ENDED)) == 1
+            assert owners(host) == {"r"} and len(host.machine.kv_range(ns=retention.ENDED)) == 1
             assert len(proposed) < 50
 
     run_scenario(scenario())
@@ -59,20 +59,20 @@ def test_one_round_deletes_all_expired_runs_in_few_commands(monkeypatch, hosts):
 
 async def retry_while_it_is_deleted(monkeypatch):
     async with running(hosts=1) as cluster:
-        host, propose = cluster.hosts["a"], collecting.RunCollector._propose
+        host, propose = cluster.hosts["a"], retention.RunCollector._propose
 
         async def retry_first(self, command):
             if host.runs.get("r3").status == "failed":
                 await commit(host, [writes_of("r3", "waiting", expired_ms(host))])
             return await propose(self, command)
 
-        monkeypatch.setattr(collecting.RunCollector, "_propose", retry_first)
+        monkeypatch.setattr(retention.RunCollector, "_propose", retry_first)
         await commit(host, parts_of("r3", 5))
         at_ms = expired_ms(host)
         await commit(host, (writes_of(f"r{n}", "failed", at_ms, indexed=True) for n in range(6)))
         await pause(ROUND_S + 1)
         assert owners(host) == {"r3"}, "the retried run stays"
-        assert sum(len(host.machine.kv_range(ns=ns)) for ns in collecting.PARTS) == 5
+        assert sum(len(host.machine.kv_range(ns=ns)) for ns in retention.PARTS) == 5
 
 
 def test_a_run_that_is_retried_meanwhile_stays_and_the_others_go(monkeypatch):
@@ -88,7 +88,7 @@ def test_a_deletion_without_comparisons_is_noticed(monkeypatch):
 
 @pytest.mark.parametrize("hosts", [1, 3])
 def test_the_runs_of_a_dead_agent_fail_in_time_among_many_others(monkeypatch, hosts):
-    monkeypatch.setattr(orphans, "REVIEW_ROWS", 5)
+    monkeypatch.setattr(retention, "REVIEW_ROWS", 5)
 
     async def scenario():
         async with running(Worker, hosts=hosts) as cluster:
@@ -104,14 +104,14 @@ def test_the_runs_of_a_dead_agent_fail_in_time_among_many_others(monkeypatch, ho
             assert reads.total < 50
             await host.agents.stop("dead")
             await host.agents.stop("back")
-            await pause(orphans.NOBODY_S - 2)
+            await pause(retention.NOBODY_S - 2)
             await host.agents.start(Worker, "back")
             await commit(host, [writes_of("late", "waiting", now_ms, agent="dead")])
             assert (await host.runs.count())["failed"] == 0
             await pause(3 * ROUND_S)
             assert (await host.runs.count(agent="dead"))["failed"] == 120
             assert (await host.runs.count())["waiting"] == 603
-            await pause(orphans.NOBODY_S)
+            await pause(retention.NOBODY_S)
             with pytest.raises(quorate.AgentNotFound):
                 await host.runs.get("late")
 
@@ -126,7 +126,7 @@ def test_a_new_leader_finds_the_runs_of_agents_that_died_before():
             await commit(old, (writes_of(one, "waiting", now_ms, agent=one) for one in names))
             await pause(1)
             await cluster.kill(old.id)
-            await pause(orphans.NOBODY_S + 4 * ROUND_S)
+            await pause(retention.NOBODY_S + 4 * ROUND_S)
             assert (await (await cluster.leader()).runs.count())["failed"] == len(names)
 
     run_scenario(scenario())

@@ -15,7 +15,7 @@ from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.messaging import outbox
-from quorate.hosts.agents.runs import collecting, journal
+from quorate.hosts.agents.runs import journal, retention
 from quorate.hosts.agents.state import buffer
 from quorate.hosts.model import envelope
 from tests.hosts.agents.runs.hosts import one_on_b, pause
@@ -112,7 +112,7 @@ def test_a_run_keeps_its_values_until_it_expires(hosts, monkeypatch):
             assert shown["args_cut"] and shown["answer_cut"] and len(repr(shown)) < 3000
             assert shown["entries"][0]["value"] == "a large value of 1,050,005 bytes"
             assert await uploads_left(cluster, 1) == {4}
-            monkeypatch.setattr(collecting, "KEPT_S", 1)
+            monkeypatch.setattr(retention, "KEPT_S", 1)
             assert await uploads_left(cluster, 70) == {0}
 
     run_scenario(scenario())

@@ -8,7 +8,7 @@ import quorate
 from quorate.core.errors import NotCommitted, NotFound, OutcomeUnknown, Refused, UsageError
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.versions import CommandVersions
-from quorate.hosts.agents.runs import collecting, keys, rows
+from quorate.hosts.agents.runs import keys, retention, rows
 from quorate.hosts.agents.runs.run import Run
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, writes_of
@@ -30,7 +30,7 @@ class Echo(quorate.Agent):
 
 
 def is_empty(host):
-    spaces = (collecting.ENDED, keys.PLACES, keys.SLOTS)
+    spaces = (retention.ENDED, keys.PLACES, keys.SLOTS)
     return not owners(host) and not any(host.machine.kv_range(ns=ns) for ns in spaces)
 
 
@@ -76,7 +76,7 @@ def test_an_invalid_or_unsupported_retention_is_refused(monkeypatch):
             monkeypatch.setattr(CommandVersions, "why_not", lambda *_: "start or upgrade b")
             with pytest.raises(NotCommitted, match="upgrade b"):
                 await runs.set_retention(60)
-            assert await runs.retention() == collecting.KEPT_S
+            assert await runs.retention() == retention.KEPT_S
 
     run_scenario(scenario())
 

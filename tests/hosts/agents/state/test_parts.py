@@ -14,7 +14,8 @@ from quorate.consistency.replica.states import BESIDE_LOGS, CrdtState
 from quorate.consistency.ring.placement import point
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded, UsageError
-from quorate.hosts.agents.state.drafts import Dots, Draft, copied
+from quorate.hosts.agents.state.buffer import Dots, Draft, copied
+from quorate.hosts.agents.state.cleanup import is_left
 from quorate.hosts.agents.state.keys import STORE, Keys, Usage, base36, life_of, scope_of
 from quorate.hosts.agents.state.markers import (
     DOTS_MAX,
@@ -30,7 +31,6 @@ from quorate.hosts.agents.state.markers import (
     turn_mark,
 )
 from quorate.hosts.agents.state.memory import AgentMemory
-from quorate.hosts.agents.state.sweeping import is_left
 
 
 @given(st.integers(0, 1 << 62))

@@ -1,0 +1,228 @@
+"""Reads an event log in order, with each event ID once."""
+
+from __future__ import annotations
+
+import heapq
+from collections import OrderedDict
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from quorate.consistency.events.event import STRONG, Event, Keys, Version, from_row
+from quorate.consistency.events.folds import Target
+from quorate.consistency.events.port import LogPort
+from quorate.consistency.events.strong import StrongStrand
+from quorate.core.errors import Unavailable
+
+# --------------------------------------------------------------------------------------------------
+# Finds the copies of an event ID, so that a reader sees each ID once.
+#
+# Appends that could not see each other each store a copy: in the strong strand, or in a host's own.
+#
+# Invariant: a reader is shown the first copy that it passes. The decision follows from the reader's
+# version of the log, so it holds across pages, resumed watches and snapshots.
+
+Position = tuple[str, int]
+SHOWN_IDS_MAX = 10_000
+INDEXED = "0"
+"""Starts the second part of the name of a strand all of whose event IDs are in the sets. Earlier
+releases, and the logs of agents, write a number without a leading zero there."""
+
+
+def is_indexed(strand: str) -> bool:
+    """Return whether every copy in this strand can be found by its ID."""
+    number = strand.partition(".")[2]
+    return strand == STRONG or (number.startswith(INDEXED) and number != "0")
+
+
+class Shown:
+    """The IDs that one reader was shown last.
+
+    An event and its index entry have different owners, so the event can arrive first."""
+
+    def __init__(self) -> None:
+        self._ids: OrderedDict[str, None] = OrderedDict()
+
+    def admit(self, event: Event) -> bool:
+        """Record the event; return False if its ID was recorded before."""
+        if event.event_id is None:
+            return True
+        if event.event_id in self._ids:
+            return False
+        self._ids[event.event_id] = None
+        if len(self._ids) > SHOWN_IDS_MAX:
+            self._ids.popitem(last=False)
+        return True
+
+
+class Copies:
+    """The index of event IDs of one log.
+
+    A grow-only set lists the positions of all copies outside the strong strand. A register names
+    one of them, and is all that hosts of earlier releases read and write."""
+
+    def __init__(self, port: LogPort, keys: Keys, strong: StrongStrand) -> None:
+        self._port = port
+        self._keys = keys
+        self._strong = strong
+
+    async def find(self, event_id: str, session: Any, timeout: float | None) -> Event | None:
+        """Return the earliest copy that this host can find, or None.
+
+        Unreachable owners are not an error: readers skip a second copy."""
+        found = [self._strong.find(event_id)]
+        with suppress(Unavailable):
+            for position in await self._positions(event_id, session, timeout):
+                found += [await self._copy_at(position, event_id, session, timeout)]
+        return min(filter(None, found), key=lambda event: event.order, default=None)
+
+    async def is_first(
+        self, event: Event, passed: Mapping[str, int], session: Any, timeout: float | None
+    ) -> bool:
+        """Return whether a reader at version `passed` of the log has met no other copy."""
+        event_id = event.event_id
+        if event_id is None or (event.strand == STRONG and passed.keys() <= {STRONG}):
+            return True
+        strong = None if event.strand == STRONG else self._strong.find(event_id)
+        if strong is not None and strong.number <= passed.get(STRONG, 0):
+            return False
+        positions = await self._positions(event_id, session, timeout)
+        if not is_indexed(event.strand) and positions and event.position not in positions:
+            return False  # an earlier release wrote it, and its register entry was overwritten
+        for strand, number in positions:
+            if (strand, number) == event.position or number > passed.get(strand, 0):
+                continue
+            if await self._copy_at((strand, number), event_id, session, timeout) is not None:
+                return False
+        return True
+
+    async def _positions(
+        self, event_id: str, session: Any, timeout: float | None
+    ) -> list[Position]:
+        found: set[Position] = set()
+        for row in await self._port.siblings(self._keys.event_id(event_id), session, timeout):
+            match row:
+                case [str(strand), int(number)]:
+                    found.add((strand, number))
+                case _:
+                    pass
+        for text in await self._port.elements(self._keys.copies(event_id), session, timeout):
+            strand, _, digits = text.rpartition("/")
+            found.add((strand, int(digits)))
+        return sorted(found)
+
+    async def _copy_at(
+        self, position: Position, event_id: str, session: Any, timeout: float | None
+    ) -> Event | None:
+        """An append that failed leaves an index entry whose position another event takes."""
+        level = "local" if session is None else "session"
+        row = await self._port.fetch(self._keys.event(*position), level, session, timeout)
+        event = from_row(self._keys.log, *position, row)
+        return event if event is not None and event.event_id == event_id else None
+
+
+# --------------------------------------------------------------------------------------------------
+# Reads a log by merging its strands in (stamp, strand, number) order.
+#
+# Each strand is read up to its first gap. Later copies of an event ID are skipped. Each event costs
+# one look-up and one heap operation, and the start of a page is found by binary search.
+
+
+class How(NamedTuple):
+    """The level, session and timeout of a read."""
+
+    level: Any
+    session: Any
+    timeout: float | None
+
+    @property
+    def strong(self) -> bool:
+        return self.level == "linearizable"
+
+
+class Reading:
+    """Reads one log on one host."""
+
+    def __init__(self, port: LogPort, keys: Keys, strong: StrongStrand) -> None:
+        self._port = port
+        self._keys = keys
+        self._strong = strong
+        self._copies = Copies(port, keys, strong)
+
+    async def strands(self, how: How) -> list[str]:
+        """Wait for the read level, and return the names of the strands."""
+        if how.strong:
+            await self._port.group.read_point("linearizable", how.timeout)
+            return [STRONG]
+        await self._port.cover(how.level, how.session, how.timeout)
+        return [STRONG, *sorted(await self._port.elements(self._keys.strands, None, None))]
+
+    async def get(self, strand: str, number: int, how: How) -> Event | None:
+        """Return an event, or None if it is not available yet."""
+        if strand == STRONG:
+            return self._strong.get(number)
+        key = self._keys.event(strand, number)
+        if self._port.is_whole():
+            row = self._port.peek(key)
+        else:
+            row = await self._port.fetch(key, how.level, how.session, how.timeout)
+        return from_row(self._keys.log, strand, number, row)
+
+    async def walk(
+        self, after: Mapping[str, int], target: Target, how: How, shown: Shown | None = None
+    ) -> AsyncGenerator[tuple[Event, bool]]:
+        """Yield (event, is_first) in order, for the events after `after` and within `target`.
+
+        A duplicate has `is_first` False: it advances the version but must not be shown. `shown`
+        holds the IDs from the reader's earlier walks.
+        """
+        heap: list[tuple[tuple[int, str, int], Event]] = []
+        passed, shown = dict(after), shown or Shown()
+        for strand in await self.strands(how):
+            first = await self.get(strand, after.get(strand, 0) + 1, how)
+            if first is not None and target.takes(first):
+                heapq.heappush(heap, (first.order, first))
+        while heap:
+            _, event = heapq.heappop(heap)
+            following = await self.get(event.strand, event.number + 1, how)
+            if following is not None and target.takes(following):
+                heapq.heappush(heap, (following.order, following))
+            counts = how.strong or await self._copies.is_first(
+                event, passed, how.session, how.timeout
+            )
+            passed[event.strand] = event.number
+            yield event, counts and shown.admit(event)
+
+    async def following(self, version: Version, how: How) -> dict[str, tuple[int, str, int]]:
+        """Return, for each strand, the sort key of the first event after `version`."""
+        found: dict[str, tuple[int, str, int]] = {}
+        for strand in await self.strands(how):
+            event = await self.get(strand, version.get(strand, 0) + 1, how)
+            if event is not None:
+                found[strand] = event.order
+        return found
+
+    async def before_stamp(self, stamp: int, how: How) -> Version:
+        """The version of everything older than `stamp`."""
+        version: Version = {}
+        for strand in await self.strands(how):
+            number = await self._last_before(strand, stamp, how)
+            if number:
+                version[strand] = number
+        return version
+
+    async def _last_before(self, strand: str, stamp: int, how: How) -> int:
+        async def is_older(number: int) -> bool:
+            event = await self.get(strand, number, how)
+            return event is not None and event.stamp < stamp
+
+        low, high = 0, 1
+        while await is_older(high):
+            low, high = high, high * 2
+        while high - low > 1:
+            middle = (low + high) // 2
+            if await is_older(middle):
+                low = middle
+            else:
+                high = middle
+        return low

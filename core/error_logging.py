@@ -1,0 +1,199 @@
+"""Logs repeated and persistent errors without flooding the log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Hashable
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, Final, Generic, TypeVar
+
+from quorate.core.errors import QuorateError, Unavailable
+
+# --------------------------------------------------------------------------------------------------
+# Reports errors that keep a background loop from making progress.
+
+LASTING_S: Final = 10.0
+"""A failure that lasts longer is neither a leader change nor a moment of overload."""
+FORGET_AFTER_S: Final = 90.0
+"""Work that has not failed for this long has succeeded or moved to another host."""
+FAILING_ITEMS_MAX: Final = 1000
+ERROR_CHARS_MAX: Final = 300
+
+
+@dataclass(slots=True)
+class _Failing:
+    first_at: float
+    forget_at: float
+    error: str = ""
+    failures: int = 0
+    is_reported: bool = False
+
+
+class LastingErrors:
+    """The background work of one host that keeps failing.
+
+    Args:
+        now: The monotonic clock.
+        has_leader: Whether this host knows a leader.
+    """
+
+    def __init__(self, now: Callable[[], float], has_leader: Callable[[], bool]) -> None:
+        self._now = now
+        self._has_leader = has_leader
+        self.report: Callable[[str], object] = lambda text: None
+        """Logs a message. It is called once for each lasting error."""
+        self._failing: dict[str, _Failing] = {}
+        self.total = 0
+        """How many lasting errors were reported since the host started."""
+
+    def failed(self, what: str, error: BaseException, *, every_s: float = 0) -> None:
+        """Record that an attempt failed and will be retried.
+
+        Args:
+            what: Names the work as the subject of a sentence, such as "the schedule 'nightly'".
+            error: Why it failed.
+            every_s: The time between attempts, for work that is attempted only every few minutes.
+        """
+        now = self._now()
+        entry = self._failing.pop(what, None)
+        if entry is None or now > entry.forget_at:
+            entry = _Failing(now, now)
+        self._failing[what] = entry
+        text = f"{type(error).__name__}: {error}"[:ERROR_CHARS_MAX]
+        entry.forget_at = now + every_s + FORGET_AFTER_S
+        entry.error = text.encode(errors="backslashreplace").decode()
+        entry.failures += 1
+        if not entry.is_reported and now - entry.first_at >= LASTING_S:
+            entry.is_reported = True
+            self.total += 1
+            self.report(f"{what} keeps failing and will be retried: {entry.error}")
+        if len(self._failing) > FAILING_ITEMS_MAX:
+            del self._failing[next(iter(self._failing))]
+
+    def succeeded(self, what: str) -> None:
+        """Record that the work named `what` succeeded, or moved to another host."""
+        self._failing.pop(what, None)
+
+    def ended(self, what: str, error: BaseException | None, *, every_s: float = 0) -> None:
+        """Record the outcome of an attempt that needs the group: its error, or None.
+
+        `Unavailable` does not count while there is no leader, which is reported by itself.
+        """
+        if error is None:
+            self.succeeded(what)
+        elif self._has_leader() or not isinstance(error, Unavailable):
+            self.failed(what, error, every_s=every_s)
+
+    @contextmanager
+    def attempt(self, what: str, *, every_s: float = 0) -> Generator[None]:
+        """Suppress a `QuorateError` of the block, and record the outcome as `ended` does."""
+        try:
+            yield
+        except QuorateError as error:
+            self.ended(what, error, every_s=every_s)
+        else:
+            self.succeeded(what)
+
+    @contextmanager
+    def retries(self, what: str) -> Generator[Callable[[BaseException], None]]:
+        """Surround a retry loop, which passes each error to the yielded function.
+
+        The errors count as in `ended`, until the loop ends in any way. A loop that never failed
+        leaves the errors of other loops with the same name alone.
+        """
+        has_failed = False
+
+        def failed(error: BaseException) -> None:
+            nonlocal has_failed
+            has_failed = True
+            self.ended(what, error)
+
+        try:
+            yield failed
+        finally:
+            if has_failed:
+                self.succeeded(what)
+
+    def statistics(self) -> dict[str, int]:
+        """Return how many errors last now, and how many were ever reported."""
+        return {"errors": len(self.current()), "errors_total": self.total}
+
+    def current(self) -> list[dict[str, Any]]:
+        """Return what still fails: `what`, `error`, `failures` and `for_s` of each."""
+        now = self._now()
+        return [
+            {
+                "what": what,
+                "error": one.error,
+                "failures": one.failures,
+                "for_s": now - one.first_at,
+            }
+            for what, one in self._failing.items()
+            if one.is_reported and now <= one.forget_at
+        ]
+
+
+# --------------------------------------------------------------------------------------------------
+# Deduplicates and rate-limits log messages, in bounded memory.
+
+T = TypeVar("T")
+
+LINES_MAX: Final = 10
+"""The maximum number of lines of one kind within `WINDOW_S`."""
+WINDOW_S: Final = 60.0
+QUIET_S: Final = 300.0
+"""A condition that has not occurred for this long is reported again."""
+KNOWN_KEYS_MAX: Final = 1024
+
+
+class Lasting:
+    """Distinguishes a new condition from an ongoing one."""
+
+    def __init__(self) -> None:
+        self._seen_at: dict[int, float] = {}
+
+    def begins(self, what: Hashable, now: float) -> bool:
+        """Record an occurrence of `what`, and return whether it is new."""
+        key = hash(what)
+        last = self._seen_at.pop(key, None)
+        self._seen_at[key] = now
+        if len(self._seen_at) > KNOWN_KEYS_MAX:
+            del self._seen_at[next(iter(self._seen_at))]
+        return last is None or now - last > QUIET_S
+
+
+class Sometimes(Generic[T]):
+    """Logs up to `lines_max` lines in each window.
+
+    At the end of a window with more lines, it logs `rest(number omitted, last omitted line)`.
+    """
+
+    def __init__(
+        self,
+        say: Callable[[T], None],
+        rest: Callable[[int, T], T],
+        call_later: Callable[[float, Callable[[], None]], Any],
+        lines_max: int = LINES_MAX,
+    ) -> None:
+        self._say, self._rest, self._call_later = say, rest, call_later
+        self._lines_max = lines_max
+        self._lines = 0
+        self._left_out: T | None = None
+        self._end: Any = None
+
+    def line(self, line: T) -> None:
+        if self._end is None:
+            self._end = self._call_later(WINDOW_S, self.flush)
+        self._lines += 1
+        if self._lines <= self._lines_max:
+            self._say(line)
+        else:
+            self._left_out = line
+
+    def flush(self) -> None:
+        """Report the omitted lines and end the window."""
+        if self._end is not None:
+            self._end.cancel()
+        if self._left_out is not None:
+            self._say(self._rest(self._lines - self._lines_max, self._left_out))
+        self._end, self._lines, self._left_out = None, 0, None

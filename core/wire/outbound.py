@@ -1,0 +1,341 @@
+"""The connections that a host opens to other hosts."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final, Protocol, cast
+
+from quorate.core.forks import keep_from_children
+from quorate.core.tasks import shield
+from quorate.core.wire import address as addresses
+from quorate.core.wire.frames import FROM_ACCEPTOR, Decoder, Kind, ProtocolError, frame, number_of
+from quorate.core.wire.handshake import (
+    ANYBODY,
+    NONCE_BYTES,
+    PASSING,
+    Code,
+    Dialler,
+    Established,
+    Refusal,
+    Send,
+    decode_reason,
+    encode_reason,
+)
+from quorate.core.wire.mesh_state import Shared, write_if_open
+from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.tls import certified_ids
+
+# --------------------------------------------------------------------------------------------------
+# Opens outbound TCP connections.
+#
+# A hanging DNS lookup is not repeated until it returns, so a bad name cannot exhaust the event
+# loop's threads.
+
+NOT_SENT_BYTES: Final = 32 * 1024
+"""The limit on unsent bytes in the kernel, where urgent messages can no longer overtake them."""
+
+Target = tuple[int, str, int]
+"""(address family, numeric host, port)"""
+
+
+class Resolver:
+    """Resolves host names, one lookup at a time."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._asked: tuple[str, asyncio.Future[list[Any]]] | None = None
+
+    async def resolve(self, host: str, port: int) -> list[Target]:
+        """Every numeric address of `host`. Raises OSError when there is none."""
+        if addresses.is_numeric(host):
+            family = socket.AF_INET6 if ":" in host else socket.AF_INET
+            return [(family, host, port)]
+        if self._asked is None or self._asked[0] != host or self._asked[1].done():
+            question = self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            future = asyncio.ensure_future(question, loop=self._loop)
+            future.add_done_callback(lambda done: done.cancelled() or done.exception())
+            self._asked = (host, future)
+        try:
+            found = await shield(self._asked[1])
+        except (OSError, UnicodeError) as error:
+            raise OSError(f"the name {host!r} does not resolve: {error}") from error
+        return [(int(info[0]), str(info[4][0]), port) for info in found]
+
+    async def close(self) -> None:
+        """Cancel any pending lookup."""
+        if self._asked is not None:
+            self._asked[1].cancel()
+            await asyncio.gather(self._asked[1], return_exceptions=True)
+
+
+async def connect(
+    address: str, resolver: Resolver, protocol: asyncio.Protocol, shared: Shared
+) -> None:
+    """Connect `protocol` to the first address that answers. Raises OSError."""
+    host, port = addresses.parse(address)
+    targets = await resolver.resolve(host, port)
+    failure: OSError | None = None
+    for family, numeric, port in targets:
+        if shared.client_tls is None and not addresses.is_loopback(numeric):
+            failure = OSError(
+                "it is not a loopback address, and there is no TLS: give the host "
+                "tls=quorate.TlsFiles(…)"
+            )
+            continue
+        try:
+            await _connect_one((family, numeric, port), protocol, shared)
+        except OSError as error:
+            failure = error
+        else:
+            return
+    raise failure or OSError("the name does not resolve to any address")
+
+
+async def _connect_one(target: Target, protocol: asyncio.Protocol, shared: Shared) -> None:
+    family, numeric, port = target
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    keep_from_children(sock)
+    try:
+        sock.setblocking(False)
+        prepare(sock)
+        await shared.loop.sock_connect(sock, (numeric, port))
+        if sock.getsockname() == sock.getpeername():
+            raise OSError("nothing is listening there (the kernel connected the port to itself)")
+    except BaseException:
+        sock.close()
+        raise
+    # From here on the transport owns the socket.
+    tls: ssl.SSLContext | None = shared.client_tls
+    if tls is None:
+        await shared.loop.create_connection(lambda: protocol, sock=sock)
+    else:
+        await shared.loop.create_connection(
+            lambda: protocol,
+            sock=sock,
+            ssl=tls,
+            server_hostname="",
+            ssl_handshake_timeout=shared.limits.handshake_deadline_s,
+        )
+
+
+def prepare(sock: socket.socket) -> None:
+    """Disable Nagle's algorithm, and limit the unsent bytes in the kernel."""
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    with suppress(OSError, AttributeError):
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, NOT_SENT_BYTES)
+
+
+# --------------------------------------------------------------------------------------------------
+# The outbound connection of a link. After the handshake it reads only acks and notices.
+#
+# Its end is reported once, with the cause. Nothing that the acceptor sends reaches a message
+# handler.
+
+
+NOTICES_MAX: Final = 16
+
+
+class Owner(Protocol):
+    """The interface through which a connection calls its link."""
+
+    @property
+    def peer(self) -> str: ...
+    @property
+    def why_not(self) -> Callable[[str, About], str]: ...
+    def on_established(self, established: Established) -> None: ...
+    def on_ack(self, number: int) -> None: ...
+    def on_pause(self) -> None: ...
+    def on_resume(self) -> None: ...
+    def on_lost(self) -> None: ...
+    def on_trouble(self, text: str) -> None: ...
+
+
+class Dialled(asyncio.Protocol):
+    """One outbound connection."""
+
+    def __init__(self, link: Owner, handshake: Dialler, shared: Shared) -> None:
+        self._link = link
+        self._handshake = handshake
+        self._shared = shared
+        self._decoder = Decoder(shared.limits)
+        self._decoder.restrict(FROM_ACCEPTOR, shared.limits.handshake_frame_bytes_max)
+        self.transport: asyncio.Transport | None = None
+        self._established = False
+        self._over = False
+        self._tell = False
+        self._notices = 0
+        self.closed: asyncio.Future[None] = shared.loop.create_future()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+        if self._over:
+            self.transport.abort()
+            return
+        limits = self._shared.limits
+        # One more write can follow below this mark: half a chunk of small frames, and a chunk.
+        high = limits.transport_buffer_bytes_max - 3 * limits.chunk_bytes // 2
+        self.transport.set_write_buffer_limits(high=high, low=high // 4)
+        ssl_object: Any = self.transport.get_extra_info("ssl_object")
+        if ssl_object is not None:
+            self._handshake.certified = certified_ids(ssl_object)
+        self.write(frame(Kind.HANDSHAKE, self._handshake.start().payload))
+
+    def data_received(self, data: bytes) -> None:
+        if self._over:
+            return
+        try:
+            for kind, payload in self._decoder.feed(data):
+                if kind == Kind.HANDSHAKE:
+                    self._on_handshake(payload)
+                elif kind != Kind.CLOSE:
+                    self._after_welcome(kind, payload)
+                else:
+                    code, text = decode_reason(payload)
+                    self._tell = code not in PASSING
+                    self._shared.is_removed |= code == Code.REMOVED
+                    self.fail(f"{self._link.peer} refused the connection: {text} ({code})")
+                if self._over:
+                    return
+        except ProtocolError as error:
+            self._shared.counters.malformed += 1
+            self.close(Refusal(Code.MALFORMED, str(error)))
+
+    def _after_welcome(self, kind: int, payload: bytes | bytearray) -> None:
+        if not self._established:
+            raise ProtocolError("the peer sent a frame before it was authenticated")
+        if kind == Kind.ACK:
+            self._link.on_ack(number_of(payload))
+            return
+        self._notices += 1
+        if self._notices > NOTICES_MAX:
+            raise ProtocolError(f"more than {NOTICES_MAX} notices on one connection")
+        code, text = decode_reason(payload)
+        self._link.on_trouble(f"{self._link.peer} reports: {text} ({code})")
+
+    def _on_handshake(self, payload: bytes | bytearray) -> None:
+        for effect in self._handshake.on_payload(payload):
+            if isinstance(effect, Send):
+                self.write(frame(Kind.HANDSHAKE, effect.payload))
+            elif isinstance(effect, Refusal):
+                self._tell = True
+                self.close(effect)
+            elif why_not := self._link.why_not(self._link.peer, effect.about):
+                self._tell = True
+                self.close(Refusal(Code.CLUSTER, why_not))
+            else:
+                self._established = True
+                self._link.on_established(effect)
+
+    def on_deadline(self) -> None:
+        """Fail the connection if the handshake is not complete."""
+        if not self._established:
+            seconds = self._shared.limits.handshake_deadline_s
+            self.fail(f"the handshake timed out after {seconds} s")
+
+    def write(self, data: bytes) -> None:
+        write_if_open(self.transport, data)
+
+    def buffered(self) -> int:
+        return self.transport.get_write_buffer_size() if self.transport is not None else 0
+
+    def close(self, refusal: Refusal) -> None:
+        """Send the reason and close."""
+        if not self._over:
+            self.write(frame(Kind.CLOSE, encode_reason(refusal)))
+            self.fail(refusal.text, say_goodbye=True)
+
+    def fail(self, text: str, *, say_goodbye: bool = False) -> None:
+        """Close now, and report `text` as the link's problem."""
+        if self._over:
+            return
+        self._over = True
+        if self.transport is not None:
+            if say_goodbye:
+                self.transport.close()
+                self._shared.loop.call_later(1.0, self.transport.abort)
+            else:
+                self.transport.abort()
+        self._finish(ProtocolError(text))
+
+    def pause_writing(self) -> None:
+        self._link.on_pause()
+
+    def resume_writing(self) -> None:
+        if not self._over:
+            self._link.on_resume()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if not self._over:
+            self._over = True
+            when = "" if self._established else " during the handshake"
+            why = f": {exc}" if exc is not None else ""
+            self._finish(ProtocolError(f"the connection was lost{when}{why}"))
+
+    def _finish(self, error: ProtocolError) -> None:
+        if self._established:
+            self._link.on_lost()
+        if self._tell:
+            self._link.on_trouble(str(error))
+        if not self.closed.done():
+            self.closed.set_exception(error)
+            self.closed.exception()  # mark as retrieved, in case nothing awaits it
+
+
+# --------------------------------------------------------------------------------------------------
+# Discovers the ID of the host at an address, with a hello that the host rejects with its ID.
+#
+# The result is only a hint. The ID is authenticated when a link is dialled.
+
+
+class _Question(asyncio.Protocol):
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self._decoder = Decoder(shared.limits)
+        self._decoder.restrict(FROM_ACCEPTOR, shared.limits.handshake_frame_bytes_max)
+        self.transport: asyncio.Transport | None = None
+        self.over = asyncio.Event()
+        self.answer = (
+            "",
+            "it closed the connection: check that it is a host with a certificate of the same "
+            "authority",
+        )
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]
+        self.transport = transport
+        hello = Dialler(self._shared.me, to=ANYBODY, sequence=0, nonce=bytes(NONCE_BYTES)).start()
+        transport.write(frame(Kind.HANDSHAKE, hello.payload))
+
+    def data_received(self, data: bytes) -> None:
+        with suppress(ProtocolError):
+            frames = self._decoder.feed(data)
+            if not frames:
+                return
+            self.answer = decode_reason(frames[0][1])
+        self.over.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.over.set()
+
+
+async def who_is_at(address: str, shared: Shared) -> str:
+    """Return the ID that the host at this numeric address reports. Raises `OSError`."""
+    question = _Question(shared)
+    try:
+        async with asyncio.timeout(shared.limits.handshake_deadline_s):
+            await connect(address, Resolver(shared.loop), question, shared)
+            await question.over.wait()
+    finally:
+        if question.transport is not None:
+            question.transport.abort()
+    code, text = question.answer
+    if code == Code.WRONG_HOST:
+        raise OSError(
+            "its release does not support discovery by DNS name: give its id and address in peers"
+        )
+    if code != Code.HERE_IS:
+        raise OSError(text)
+    return text

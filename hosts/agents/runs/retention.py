@@ -1,0 +1,375 @@
+"""Cleans up after runs that have ended or have lost their agent."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.core import codec
+from quorate.core.errors import AgentNotFound
+from quorate.core.machine import commands, results
+from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.hosts.agents.runs.child_links import cancellation, open_children
+from quorate.hosts.agents.runs.rows import (
+    MAIL,
+    OVER,
+    PIECES,
+    RUNS,
+    STEPS,
+    RunRow,
+    agent_and_id,
+    open_key,
+    read_run,
+    stamped,
+)
+from quorate.hosts.model.envelope import error_parts
+from quorate.hosts.model.leader_task import LeaderTask
+
+if TYPE_CHECKING:
+    from quorate.core.machine.commands import Command
+    from quorate.core.machine.machine import Machine
+    from quorate.core.machine.records import KvRecord
+    from quorate.hosts.agents.directory.directory import Change
+    from quorate.hosts.model.context import AgentWorld
+
+
+# --------------------------------------------------------------------------------------------------
+# Deletes ended runs, by age or on request.
+#
+# The leader's host finds them through a replicated index by the cluster time of their end, and goes
+# on until none is due. A transaction deletes many runs, and nothing if one of them changed
+# meanwhile. A run's own row goes last, so a new run with its ID never finds the old steps.
+
+ENDED: Final = "quorate.runs.ended"
+"""The index of ended runs: `time of the end*id`."""
+PARTS: Final = (STEPS, MAIL, PIECES)
+"""The namespaces of the other rows of a run, whose keys start with `id*`."""
+KEPT_S: Final = 7 * 86_400.0
+"""How long an ended run is retained by default."""
+RETENTION_MIN_S: Final = 60.0
+"""Leaves a caller that waits for the result time to read it, even across an election."""
+RETENTION_MAX_S: Final = 100 * 365 * 86_400.0
+SETTINGS: Final = "quorate.runs.settings"
+RETENTION_KEY: Final = "retention"
+RETENTION_VERSION: Final = 8
+"""From this command version on, every possible leader reads the stored retention."""
+INDEX_AGAIN_S: Final = 86_400.0
+"""Hosts of earlier releases do not index the runs that they end, so a slow pass does."""
+INDEX_PAGES_MAX: Final = 50
+"""The pages of that pass in one round."""
+DELETES_AT_ONCE: Final = 100
+"""The writes of one transaction."""
+TRANSACTIONS_AT_ONCE: Final = 3
+"""They may share a log entry, which every host applies without a pause."""
+CALL_S: Final = 5.0
+
+
+def closing(machine: Machine, listed: KvRecord, run: RunRow | None) -> Command:
+    """Return the command that moves a run from the open runs to the index of ended runs.
+
+    It also wakes the run's parent, which may have been unloaded while it waited.
+
+    Args:
+        machine: This host's copy of the group's state.
+        listed: Its row among the open runs. The command does nothing if that has changed.
+        run: The ended run, or None if it was deleted.
+    """
+    same = [commands.compare(listed.key, "mod", "=", listed.mod_revision, ns=OPEN_RUNS)]
+    writes = [commands.delete(listed.key, OPEN_RUNS)]
+    writes += [] if run is None else [indexing(agent_and_id(listed.key)[1], run)]
+    key = open_key(run.parent[1], run.parent[0]) if run is not None and run.parent else ""
+    if key and machine.kv_get(key, OPEN_RUNS) is not None:
+        same.append(commands.compare(key, "exists", "=", True, ns=OPEN_RUNS))
+        writes.append(commands.put(key, codec.dumps(0), ns=OPEN_RUNS))
+    return commands.txn(same, writes)
+
+
+def _ended_key(ended_ms: int, id_: str) -> str:
+    return f"{max(0, ended_ms):014x}*{id_}"
+
+
+def indexing(id_: str, run: RunRow) -> Command:
+    """Return the write that adds an ended run to the index."""
+    return commands.put(_ended_key(run.changed_ms, id_), codec.dumps(None), ns=ENDED)
+
+
+def retention_s(machine: Machine) -> float:
+    """Return how long the cluster retains an ended run."""
+    row = machine.kv_get(RETENTION_KEY, SETTINGS)
+    return KEPT_S if row is None else codec.loads(row.value)
+
+
+def is_being_deleted(machine: Machine, id_: str) -> bool:
+    """Return whether `next_deletes` has deleted some rows of a run, but not yet all."""
+    return machine.kv_get(_ended_key(0, id_), ENDED) is not None
+
+
+def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
+    """Return the next transaction's writes for deleting the ended run that has this row.
+
+    A run that needs several transactions is first indexed under the time 0. The leader then
+    finishes an interrupted deletion, and `retry()` refuses the run.
+    """
+    id_, room = record.key, DELETES_AT_ONCE - 3
+    deletes = list(islice(_part_deletes(machine, id_), room))
+    if len(deletes) < room:
+        times_ms = (0, read_run(record.value).changed_ms)
+        unlist = [commands.delete(_ended_key(at_ms, id_), ENDED) for at_ms in times_ms]
+        return [*deletes, *unlist, commands.delete(id_, RUNS)]
+    if is_being_deleted(machine, id_):
+        return deletes
+    # Writing the run's row again makes a concurrent `retry()` fail its comparison.
+    mark = commands.put(_ended_key(0, id_), codec.dumps(None), ns=ENDED)
+    return [mark, commands.put(id_, stamped(read_run(record.value).encode()), ns=RUNS)]
+
+
+def _part_deletes(machine: Machine, id_: str) -> Iterator[Command]:
+    return (commands.delete(row.key, ns) for ns in PARTS for row in machine.kv_rows(f"{id_}*", ns))
+
+
+class RunCleanup(LeaderTask):
+    """The base of the leader tasks that clean up runs."""
+
+    async def _propose(self, command: Command, size_bytes: int = 30_000) -> bool:
+        """Return whether the command was applied, even if its comparisons failed."""
+
+        async def applied() -> bool:
+            _, _, answer = await self._group.propose(command, size_bytes, CALL_S)
+            results.raise_for(answer)
+            return True
+
+        return bool(await self._attempt("the cleanup of finished runs", applied()))
+
+
+class RunCollector(RunCleanup):
+    """The leader task that deletes expired runs."""
+
+    def __init__(self, world: AgentWorld) -> None:
+        super().__init__(world, "collect runs")
+        self._runs_from = ""
+        self._index_at = 0.0
+
+    async def _round(self) -> None:
+        for _ in range(INDEX_PAGES_MAX):
+            if self._group.clock.monotonic() < self._index_at or not await self._index_page():
+                break
+            await asyncio.sleep(0)
+        start = ""
+        while self._group.leads and not self._group.time.is_stale:
+            retention_ms = int(retention_s(self._group.machine) * 1000)
+            stop = _ended_key(max(1, self._group.time.now_ms() - retention_ms), "")
+            first = self._group.machine.kv_range(start=start, stop=stop, ns=ENDED, limit=1)
+            if not first:
+                return
+            start, ready = first[0].key, list["Command"]()
+            for command in islice(self._deletions(start, stop), TRANSACTIONS_AT_ONCE):
+                ready.append(command)
+                await asyncio.sleep(0)
+            if not all(await asyncio.gather(*map(self._propose, ready))):
+                return
+
+    async def _index_page(self) -> bool:
+        machine = self._group.machine
+        page = machine.kv_range(start=self._runs_from, ns=RUNS, limit=DELETES_AT_ONCE)
+        missing = [
+            indexing(row.key, run)
+            for row in page
+            if (run := read_run(row.value)).status in OVER
+            and machine.kv_get(_ended_key(run.changed_ms, row.key), ENDED) is None
+        ]
+        if missing and not await self._propose(commands.txn([], missing)):
+            return False
+        self._runs_from = page[-1].key + "\0" if len(page) == DELETES_AT_ONCE else ""
+        if not self._runs_from:
+            self._index_at = self._group.clock.monotonic() + INDEX_AGAIN_S
+        return True
+
+    def _deletions(self, start: str, stop: str) -> Iterator[Command]:
+        """Yield transactions for a range of the index. They can be applied in any order."""
+        compares: list[Any] = []
+        writes: list[Command] = []
+        for listed in self._group.machine.kv_rows("", ENDED, start=start):
+            if listed.key >= stop:
+                break
+            for same, deletes in self._forgetting(listed):
+                if len(writes) + len(deletes) > DELETES_AT_ONCE:
+                    yield commands.txn(compares, writes)
+                    compares, writes = [], []
+                compares.append(same)
+                writes += deletes
+        if writes:
+            yield commands.txn(compares, writes)
+
+    def _forgetting(self, listed: KvRecord) -> Iterator[tuple[Any, list[Command]]]:
+        """Yield (comparison, writes) for an expired row of the index.
+
+        A run with too many rows for one transaction keeps its own row and its index row until a
+        later pass finds the others gone.
+        """
+        machine, id_ = self._group.machine, listed.key.partition("*")[2]
+        row, unlist = machine.kv_get(id_, RUNS), commands.delete(listed.key, ENDED)
+        if row is None:
+            yield commands.compare(id_, "exists", "=", False, ns=RUNS), [unlist]
+            return
+        run = read_run(row.value)
+        same = commands.compare(id_, "mod", "=", row.mod_revision, ns=RUNS)
+        if run.status not in OVER:
+            yield same, [unlist]
+        elif listed.key not in (_ended_key(0, id_), _ended_key(run.changed_ms, id_)):
+            yield same, [unlist, indexing(id_, run)]  # it was retried, and ended again
+        else:
+            room = DELETES_AT_ONCE - 2
+            parts = _part_deletes(machine, id_)
+            deletes = list(islice(parts, room))
+            if len(deletes) < room:
+                yield same, [*deletes, commands.delete(id_, RUNS), unlist]
+                return
+            while deletes:
+                yield same, deletes
+                deletes = list(islice(parts, room))
+
+
+# --------------------------------------------------------------------------------------------------
+# Fails the open runs of agents that no longer exist.
+#
+# The leader's host follows the applied log for agents that die, and for runs that are started or
+# woken without their agent. A new leader looks once at each agent that has open runs. The runs of
+# an agent are found through the replicated index of open runs, which is sorted by agent.
+
+NOBODY_S: Final = 30.0
+"""A run fails if its agent has not existed for this long."""
+SLICE_ROWS: Final = 50
+"""The agents or runs that are handled in one iteration of the event loop."""
+REVIEW_ROWS: Final = 200
+"""The open runs that each round checks for having ended without being closed."""
+
+
+class OrphanedRuns(RunCleanup):
+    """The leader task that cleans up open runs."""
+
+    def __init__(self, world: AgentWorld) -> None:
+        super().__init__(world, "orphaned runs")
+        self._term = -1
+        """The term in which all agents with open runs were looked at."""
+        self._suspects: dict[str, None] = {}
+        """Agents to look at in the next round, in a repeatable order."""
+        self._gone: dict[str, float] = {}
+        """Missing agents that have open runs -> when that was first seen (monotonic)."""
+        self._revisions = deque[tuple[float, int]]()
+        """The time and revision of recent rounds. They tell the age of a run on this clock."""
+        self._review_from = ""
+
+    def on_applied(self, changes: Iterable[Change], keys: Sequence[str]) -> None:
+        """Note the agents that an applied log entry changed, and those whose runs it woke."""
+        if not self._group.leads:
+            return
+        for name, record, _ in changes:
+            if record is None:
+                self._suspects[name] = None
+            else:
+                self._gone.pop(name, None)
+        for key in keys:
+            self._suspects[agent_and_id(key)[0]] = None
+
+    def _on_not_leading(self) -> None:
+        super()._on_not_leading()
+        self._term = -1
+        self._suspects.clear()
+        self._gone.clear()
+
+    async def _round(self) -> None:
+        machine, now = self._group.machine, self._group.clock.monotonic()
+        self._revisions.append((now, machine.revision))
+        while len(self._revisions) > 1 and now - self._revisions[1][0] > NOBODY_S:
+            self._revisions.popleft()
+        if self._term != machine.applied_term:
+            self._term = machine.applied_term
+            self._gone.clear()
+            await self._look_at(self._agents_with_runs())
+        suspects, self._suspects = self._suspects, {}
+        await self._look_at(suspects)
+        await self._fail_runs([name for name, at in self._gone.items() if now - at > NOBODY_S])
+        await self._review()
+
+    def _agents_with_runs(self) -> Iterable[str]:
+        start = ""
+        while found := self._group.machine.kv_range(start=start, ns=OPEN_RUNS, limit=1):
+            name = agent_and_id(found[0].key)[0]
+            yield name
+            start = name + "+"  # the character after the star
+
+    def _has_orphans(self, name: str) -> bool:
+        machine = self._group.machine
+        return machine.agent(name) is None and bool(
+            machine.kv_range(prefix=f"{name}*", ns=OPEN_RUNS, limit=1)
+        )
+
+    async def _look_at(self, names: Iterable[str]) -> None:
+        for count, name in enumerate(names, 1):
+            if self._has_orphans(name):
+                self._gone.setdefault(name, self._group.clock.monotonic())
+            if count % SLICE_ROWS == 0:
+                await asyncio.sleep(0)
+
+    async def _fail_runs(self, names: list[str]) -> None:
+        """Fail the runs of these agents, except those that were opened within `NOBODY_S`."""
+        machine, ready = self._group.machine, list["KvRecord"]()
+        for name in names:
+            has_runs = False
+            for count, row in enumerate(machine.kv_rows(f"{name}*", OPEN_RUNS), 1):
+                has_runs = True
+                if row.create_revision <= self._revisions[0][1]:
+                    ready.append(row)
+                if len(ready) == SLICE_ROWS:
+                    if not all(await asyncio.gather(*map(self._fail, ready))):
+                        return
+                    ready.clear()
+                elif count % SLICE_ROWS == 0:
+                    await asyncio.sleep(0)
+            if not has_runs:
+                self._gone.pop(name, None)
+            await asyncio.sleep(0)
+        await asyncio.gather(*map(self._fail, ready))
+
+    async def _fail(self, listed: KvRecord) -> bool:
+        """Fail an open run, unless its agent is back. Returns False if the cluster is not ready."""
+        machine, (agent, id_) = self._group.machine, agent_and_id(listed.key)
+        record = machine.kv_get(id_, RUNS)
+        run = None if record is None else read_run(record.value)
+        if record is None or run is None or run.status in OVER:
+            return await self._propose(closing(machine, listed, run), 1000)
+        if not self._group.leads:
+            return False
+        if agent not in self._gone or run.agent != agent:
+            return True
+        for link in open_children(machine, id_).values():
+            while (cancel := cancellation(machine, link)) is not None:
+                if not await self._propose(*cancel):
+                    return False
+        why = error_parts(AgentNotFound(f"agent {agent!r} no longer exists"))
+        now_ms = self._group.time.now_ms()
+        failed = run._replace(status="failed", error=why, changed_ms=now_ms, suspended="")
+        command = commands.txn(
+            [commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)],
+            [commands.put(id_, stamped(failed.encode()), ns=RUNS)],
+        )
+        if not await self._propose(command, 1000 + len(record.value)):
+            return False
+        record = machine.kv_get(id_, RUNS)
+        if record is None or (run := read_run(record.value)).status not in OVER:
+            return True  # it changed meanwhile, so the next round looks again
+        return await self._propose(closing(machine, listed, run), 1000)
+
+    async def _review(self) -> None:
+        """Close the ended runs in one page of the open ones. Their host has failed to do so."""
+        machine = self._group.machine
+        page = machine.kv_range(start=self._review_from, ns=OPEN_RUNS, limit=REVIEW_ROWS)
+        self._review_from = page[-1].key + "\0" if len(page) == REVIEW_ROWS else ""
+        for row in page:
+            record = machine.kv_get(agent_and_id(row.key)[1], RUNS)
+            run = None if record is None else read_run(record.value)
+            if run is None or run.status in OVER:
+                await self._propose(closing(machine, row, run), 1000)

@@ -1,0 +1,298 @@
+"""Reads and lists an agent's state."""
+
+from __future__ import annotations
+
+import heapq
+from contextlib import suppress
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from quorate.consistency.replica.states import GROUP, CrdtState, RegisterState
+from quorate.consistency.store.levels import ReadLevel
+from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
+from quorate.consistency.store.reads import Reads, Seen
+from quorate.consistency.store.receipts import Version
+from quorate.consistency.store.session import Session
+from quorate.consistency.store.views import REGISTER, View, strong_view
+from quorate.consistency.strong_plane import StrongRecord
+from quorate.core import codec
+from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType
+from quorate.core.machine.large_values import is_reference
+from quorate.core.machine.machine import Machine
+from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.agents.state.progress import Progress
+from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.model.validation import loaded
+
+# --------------------------------------------------------------------------------------------------
+# Reads an agent's state: first the current turn's writes, and then the stored values.
+#
+# Invariants: the agent is the only writer. While the activation holds its binding, this host's copy
+# of the Raft group therefore has all its strong writes, and an owner of its keys has all its local
+# writes. Without the binding, a strong read asks the group. On a host that is not an owner, a read
+# asks an owner that has everything the agent wrote and saw. An unresolved commit is resolved first.
+
+out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
+"""Error -> the agent whose state was unreachable. Such an error is not the method's fault."""
+
+
+class StateReads:
+    """The reads of one activation. `until`: the deadline in monotonic seconds."""
+
+    __slots__ = ("_core", "_plane", "_progress", "_reads", "_settling")
+
+    def __init__(self, progress: Progress, settling: Settling, reads: Reads) -> None:
+        self._progress = progress
+        self._settling = settling
+        self._reads = reads
+        self._core = progress.core
+        self._plane = progress.plane
+
+    async def view(
+        self,
+        key: str,
+        level: ReadLevel,
+        buffer: TurnBuffer | None,
+        session: Session | None,
+        until: float,
+    ) -> View:
+        """Read a key at the given level. Raises `Unavailable` or a subclass."""
+        progress = self._progress
+        try:
+            if progress.in_doubt and not progress.holder.degraded:
+                await self._settling.settle(until)
+            if level == "linearizable":
+                found = await self._strong(key, buffer, until)
+            else:
+                found = await self._newest(key, buffer, until)
+            if found.value is not None and is_reference(found.value):
+                found = with_large_value(self._plane.group.machine, found)
+            if session is not None:
+                await self._tell(session, key, found, until)
+        except Unavailable as error:
+            out_of_reach[error] = progress.holder.name
+            raise
+        return found
+
+    async def _strong(self, key: str, buffer: TurnBuffer | None, until: float) -> View:
+        core, plane = self._core, self._plane
+        holder = self._progress.holder
+        if holder.holds or holder.degraded:
+            record = core.record(key)
+        else:
+            core.refuse_without_majority(key)
+            record = await plane.strong.read(core.name, key, plane.left(until))
+        if buffer is not None and key in buffer.strong:
+            return written(buffer.strong[key], self._next_version(key))
+        return strong_view(record)
+
+    async def _newest(self, key: str, buffer: TurnBuffer | None, until: float) -> View:
+        progress, core = self._progress, self._core
+        if buffer is not None:
+            found, value = buffer.shown(key)
+            if found:
+                return written(value, self._next_version(key))
+            draft = buffer.drafts.get(key)
+            if draft is not None:
+                state = self._plane.replica.read(core.name, key)
+                crdt = draft.draw(state if isinstance(state, CrdtState) else None)
+                data = codec.recode(crdt.value())
+                alive = not crdt.is_empty()
+                return View(draft.kind, alive, data, None, (data,), "", {}, draft.stamp)
+        if progress.is_home or progress.holder.degraded:
+            return core.view(key)
+        return await self._elsewhere(key, until)
+
+    def _next_version(self, key: str) -> int:
+        return self._plane.strong.last_version(self._core.name, key) + 1
+
+    async def _elsewhere(self, key: str, until: float) -> View:
+        """Read from an owner that has everything the agent wrote and saw.
+
+        Strong writes come from this host's copy of the Raft group, because a new activation has
+        seen nothing yet and the owner may lag. Without a record here, the owner must catch up,
+        or it could show a value whose tombstone has been collected.
+        """
+        index = 0 if self._core.record(key).version else self._reads.strong_index(key)
+        seen = await self._read_after_past(key, index, until)
+        record = self._core.record(key)
+        if record.version and seen.view.type == REGISTER and record.stamp >= seen.view.stamp:
+            return strong_view(record)
+        return seen.view
+
+    async def current_owner(self, until: float) -> str:
+        """Return an owner that has all of the agent's writes. Raises `Unavailable`."""
+        strong = self._plane.strong
+        index = strong.applied_index if strong.has_any(self._core.name) else 0
+        return (await self._read_after_past(self._progress.keys.turns, index, until)).host
+
+    async def _read_after_past(self, key: str, strong_index: int, until: float) -> Seen:
+        session = Session(self._plane.keyring)
+        if (loss := self._plane.losses.latest) is not None:
+            session.saw({}, loss.log_index)  # each read has a new session, so each would fail
+        past = self._progress.past
+        session.saw(past.vector, max(past.strong, strong_index), past.stamp)
+        seen = await self._reads.after(key, session, until, first=self._progress.owner)
+        self._progress.owner = seen.host
+        return seen
+
+    async def _tell(self, session: Session, key: str, view: View, until: float) -> None:
+        if not session.is_read:
+            await session.ready(self._plane.left(until))
+        past = self._progress.past
+        session.saw(past.vector, max(self._reads.strong_index(key), past.strong), view.stamp)
+
+    # --- before writing ---------------------------------------------------------------------------
+
+    async def bring(self, key: str, until: float) -> None:
+        """Before a write, fetch a key that this host does not own, so that the write supersedes
+        it.
+        """
+        progress = self._progress
+        try:
+            if progress.in_doubt and not progress.holder.degraded:
+                await self._settling.settle(until)
+            if (
+                not progress.is_home
+                and key not in progress.brought
+                and not progress.holder.degraded
+            ):
+                await progress.fetch_current(key, until)
+                progress.brought.add(key)
+        except Unavailable as error:
+            out_of_reach[error] = progress.holder.name
+            raise
+
+    def report_hidden(self, key: str, buffer: TurnBuffer, read: bytes | None, value: bytes) -> None:
+        """Report it if a strong write of `value` read `read` although a newer value exists."""
+        core = self._core
+        version = self._next_version(key)
+        found, newest = buffer.shown(key)
+        view = written(newest, version) if found else core.view(key)
+        if with_large_value(self._plane.group.machine, view).value != read:
+            stamp = self._plane.replica.hlc.now(view.stamp)
+            new = StrongRecord(stamp, value, version)
+            self._plane.hidden.report_ignored(core.name, key, view, new)
+
+    def state_of(self, key: str, kind: str) -> CrdtState | None:
+        """Return this host's copy of a CRDT. Raises `WrongType` if the key holds another type."""
+        core = self._core
+        state = self._plane.replica.read(core.name, key)
+        core.refuse_strong(key, kind)
+        if state is None:
+            return None
+        if isinstance(state, RegisterState):
+            raise WrongType(f"{self._progress.keys.what(key)} is a register, not a {kind}")
+        if state.kind != kind:
+            raise WrongType(f"{self._progress.keys.what(key)} is a {state.kind}, not a {kind}")
+        return state
+
+    def refuse_crdt(self, key: str) -> None:
+        """Raises `WrongType` if the key holds a CRDT."""
+        state = self._core.crdt(key)
+        if state is not None:
+            raise WrongType(
+                f"{self._progress.keys.what(key)} is a {state.kind}, which does not accept plain "
+                "writes; use its typed handle"
+            )
+
+
+def written(value: bytes | None, version: int) -> View:
+    """Return the view of a value that the current turn wrote."""
+    siblings = () if value is None else (value,)
+    return View(REGISTER, value is not None, value, Version(GROUP, version, 0), siblings, "", {}, 0)
+
+
+def with_large_value(machine: Machine, view: View) -> View:
+    """Return the view with the large value in place of its reference, if it has one."""
+    if view.value is None or not is_reference(view.value):
+        return view
+    value = loaded(machine, view.value)
+    siblings = tuple(value if one == view.value else one for one in view.siblings)
+    return view._replace(value=value, siblings=siblings)
+
+
+def decoded(view: View, default: Any, what: str) -> Any:
+    """Decode the value of a view. Raises `Unreadable`, which names the key."""
+    return default if view.value is None else codec.read_value(view.value, what)
+
+
+# --------------------------------------------------------------------------------------------------
+# Lists an agent's strong and local keys, overlaid with the current turn's writes.
+#
+# A host that does not own the agent's keys asks an owner. Internal keys are hidden.
+
+MORE_KEYS: Final = 64
+"""The number of extra keys to fetch, because some are internal."""
+
+
+class StateListing:
+    """Lists the keys of one activation."""
+
+    __slots__ = ("_listing", "_progress", "_reads")
+
+    def __init__(self, progress: Progress, listing: Listing, reads: StateReads) -> None:
+        self._progress = progress
+        self._listing = listing
+        self._reads = reads
+
+    async def keys(
+        self, prefix: str, after: str, limit: int, buffer: TurnBuffer | None, until: float
+    ) -> list[str]:
+        """See `AgentState.keys`. Raises `UsageError`."""
+        if type(limit) is not int or not 1 <= limit <= KEYS_LIMIT_MAX_KEYS:
+            raise UsageError(f"limit must be 1 to {KEYS_LIMIT_MAX_KEYS}, not {limit!r}")
+        keys = self._progress.keys
+        wrote = self._written(buffer, keys.prefix + prefix, keys.prefix + after)
+        gone = {key for key, alive in wrote.items() if not alive}
+        found = {keys.own(key) for key, alive in wrote.items() if alive}
+        low = keys.prefix + after if after else ""
+        while True:
+            asked = min(KEYS_LIMIT_MAX_KEYS, limit + len(gone) + MORE_KEYS)
+            page = await self._page(keys.prefix + prefix, low, asked, until)
+            found.update(
+                keys.own(key) for key in page if key not in gone and not keys.is_hidden(key)
+            )
+            if len(page) < asked or self._enough(found, page[-1], limit):
+                return heapq.nsmallest(limit, found)
+            low = page[-1]
+
+    def _enough(self, found: set[str], last: str, limit: int) -> bool:
+        """Return whether no key after `last` can be among the first `limit`."""
+        own = self._progress.keys.own(last)
+        return sum(key <= own for key in found) >= limit
+
+    async def _page(self, prefix: str, after: str, limit: int, until: float) -> list[str]:
+        if self._progress.is_home or self._progress.holder.degraded:
+            return self._listing.here(prefix, after, limit)
+        progress = self._progress
+        owners = progress.core.homes(progress.keys.turns)
+        if not progress.plane.nearest(owners):
+            raise StaleReplica(
+                f"cannot list the keys of agent {progress.keys.agent!r}: none of the hosts that "
+                f"keep its state ({', '.join(owners)}) is reachable"
+            )
+        # One owner answers, because another may still list keys that the agent has deleted.
+        while (owner := await self._reads.current_owner(until)) != progress.plane.host_id:
+            with suppress(Unavailable):  # `current_owner` raises at the deadline
+                return await self._listing.at_owner(
+                    owner, progress.keys.turns, prefix, after, limit, until=until
+                )
+        return self._listing.here(prefix, after, limit)
+
+    def _written(self, buffer: TurnBuffer | None, prefix: str, after: str) -> dict[str, bool]:
+        """Return key -> whether it exists, for the keys that the turn wrote."""
+        if buffer is None:
+            return {}
+        rows: dict[str, Any] = {**buffer.strong, **buffer.puts}
+        alive = {key: value is not None for key, value in rows.items()}
+        for key, draft in buffer.drafts.items():
+            if draft.copy is not None:
+                alive[key] = not draft.copy.is_empty()
+            else:
+                alive[key] = draft.ops[-1][0] not in ("reset", "clear")
+        return {
+            key: exists
+            for key, exists in alive.items()
+            if key.startswith(prefix) and key > after and not self._progress.keys.is_hidden(key)
+        }
