@@ -15,7 +15,7 @@ from quorate.core.errors import Cancelled, Moved, NotCommitted, OutcomeUnknown
 from quorate.core.group import lease_keeper
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands, lease_clock, machine
-from quorate.core.machine.agent_commit import AgentCommit
+from quorate.core.machine.agents.commit import AgentCommit
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result

@@ -8,9 +8,10 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.core.errors import Unavailable
-from quorate.core.machine import job_queue, machine
-from quorate.core.machine import jobs as machine_jobs
-from quorate.core.machine.job_rows import JobRow
+from quorate.core.machine import machine
+from quorate.core.machine.jobs import jobs as machine_jobs
+from quorate.core.machine.jobs import queue as job_queue
+from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.core.machine.results import Result
 from quorate.hosts.agents import components
 from quorate.hosts.queues import maintenance, queue

@@ -10,7 +10,7 @@ from quorate.chaos.workloads.agent_ledger import BOOK, committed_books, move, st
 from quorate.chaos.workloads.workload import CALL_S
 from quorate.consistency.check.history import Operation
 from quorate.core.errors import AgentError, QuorateError
-from quorate.core.machine.job_commands import OUTBOX
+from quorate.core.machine.jobs.job_commands import OUTBOX
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 

@@ -15,9 +15,9 @@ from typing import Any, Final, NamedTuple
 from quorate.core.errors import AgentNotFound, Fenced, OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
-from quorate.core.machine import agent_commands as commands
 from quorate.core.machine import results
-from quorate.core.machine.agent_commands import Mark, Mode, Write
+from quorate.core.machine.agents import agent_commands as commands
+from quorate.core.machine.agents.agent_commands import Mark, Mode, Write
 from quorate.core.machine.commands import Policy, with_uploads
 from quorate.core.machine.records import AgentRecord
 

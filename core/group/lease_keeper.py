@@ -23,7 +23,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.leases import LEASES_PER_MESSAGE_MAX
 from quorate.core.group.rpc import HEDGE, Reply
 from quorate.core.group.transport import KEEPALIVE
-from quorate.core.machine.agent_commands import agent_sweep
+from quorate.core.machine.agents.agent_commands import agent_sweep
 from quorate.core.machine.commands import Command
 from quorate.core.machine.lease_clock import LeaseClock
 

@@ -13,13 +13,13 @@ from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
-from quorate.core.machine.agent_checks import AGENT_CHECKS
+from quorate.core.machine.agents.agent_checks import AGENT_CHECKS
 from quorate.core.machine.argument_checks import integer as _int
 from quorate.core.machine.argument_checks import name as _name
 from quorate.core.machine.argument_checks import namespace as _namespace
 from quorate.core.machine.argument_checks import octets as _bytes
 from quorate.core.machine.argument_checks import text as _text
-from quorate.core.machine.job_commands import JOB_CHECKS, check_id, check_queue
+from quorate.core.machine.jobs.job_commands import JOB_CHECKS, check_id, check_queue
 from quorate.core.machine.large_values import is_reference
 
 Check = Callable[[Sequence[Any]], None]

@@ -21,8 +21,8 @@ from quorate.core.old_releases import NO_COMMAND, Unsupported
 from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 
 # `COMMAND_VERSION` grows with every new operation, argument, limit or meaning. 2 added put_stamped,
-# 3 agents (`agent_commands.py`), 4 request IDs and the `count` comparison, 5 cluster time and puts
-# with a `Ttl`, 6 jobs (`job_commands.py`) and the version in a tick, 7 large values
+# 3 agents (`agents/`), 4 request IDs and the `count` comparison, 5 cluster time and puts
+# with a `Ttl`, 6 jobs (`jobs/job_commands.py`) and the version in a tick, 7 large values
 # (`large_values.py`), 8 the version in the data folder and the repair of rollbacks, and 9 the table
 # of tombstones (`tombstones.py`), the order of a key's jobs and the known IDs in a put's result.
 REQUESTS_VERSION: Final = 4

@@ -20,18 +20,18 @@ from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.machine import lease_attachments as attached
 from quorate.core.machine import ops
-from quorate.core.machine.agent_commit import AgentCommit
-from quorate.core.machine.agent_ownership import AgentDeaths, AgentLinks, AgentOwners
-from quorate.core.machine.agent_rows import AgentRows
-from quorate.core.machine.agents import Agents
+from quorate.core.machine.agents.agent_rows import AgentRows
+from quorate.core.machine.agents.bindings import Agents
+from quorate.core.machine.agents.commit import AgentCommit
+from quorate.core.machine.agents.ownership import AgentDeaths, AgentLinks, AgentOwners
 from quorate.core.machine.checks import CHECKS, plain_puts
 from quorate.core.machine.commands import JOBS_VERSION, decode_batch
 from quorate.core.machine.digest import NOTHING, RollingDigest
 from quorate.core.machine.events import EventLog
-from quorate.core.machine.job_reads import JobReads
-from quorate.core.machine.job_table import JobTable
-from quorate.core.machine.job_timers import DueJobs
-from quorate.core.machine.jobs import Jobs
+from quorate.core.machine.jobs.job_reads import JobReads
+from quorate.core.machine.jobs.jobs import Jobs
+from quorate.core.machine.jobs.table import JobTable
+from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.leases import Leases

@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded
-from quorate.core.machine.agent_reads import AgentReads
+from quorate.core.machine.agents.agent_reads import AgentReads
 from quorate.core.machine.commands import (
     COMMAND_VERSION,
     RELEASED_VERSION,
@@ -19,7 +19,7 @@ from quorate.core.machine.commands import (
 )
 from quorate.core.machine.digest import RollingDigest
 from quorate.core.machine.events import EventLog
-from quorate.core.machine.job_reads import JobReads
+from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import chunk_keys
 from quorate.core.machine.lease_attachments import Attachments

@@ -23,6 +23,7 @@ from quorate.hosts.agents.health.monitor import Supervisor
 from quorate.hosts.agents.health.restarts import Restarts
 from quorate.hosts.agents.health.state_copies import Backups
 from quorate.hosts.agents.messaging.anonymous import Anonymous
+from quorate.hosts.agents.messaging.call_deadlines import Terms
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.deadlocks import Circles
@@ -30,7 +31,6 @@ from quorate.hosts.agents.messaging.inbox import Incoming
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.streams import Streams
-from quorate.hosts.agents.messaging.terms import Terms
 from quorate.hosts.agents.migration.drain import Drain
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
@@ -42,8 +42,8 @@ from quorate.hosts.agents.reminders.host import ThisHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.runs import proxy_interceptor
-from quorate.hosts.agents.runs.admitting import Admissions
 from quorate.hosts.agents.runs.index import RunIndex
+from quorate.hosts.agents.runs.key_admission import Admissions
 from quorate.hosts.agents.runs.local_runs import RunsHere
 from quorate.hosts.agents.runs.retention import OrphanedRuns, RunCollector
 from quorate.hosts.agents.runs.runs import Runs

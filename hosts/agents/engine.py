@@ -14,7 +14,7 @@ from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, Effects
 from quorate.hosts.agents.components import Parts
 from quorate.hosts.agents.health.watchdog import Blocked, Watchdog
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
-from quorate.hosts.agents.runs.keys import PLACES
+from quorate.hosts.agents.runs.concurrency_keys import PLACES
 from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.model.classes import ANY
 from quorate.hosts.model.context import AgentWorld

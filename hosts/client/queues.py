@@ -23,9 +23,9 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.crash_isolation import Suspects
-from quorate.core.machine import job_commands
-from quorate.core.machine.job_commands import Take
-from quorate.core.machine.job_rows import Verb
+from quorate.core.machine.jobs import job_commands
+from quorate.core.machine.jobs.job_commands import Take
+from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport

@@ -14,7 +14,7 @@ from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageErro
 from quorate.core.group.idempotency import Change
 from quorate.core.pagination import LocalPages, Page, following
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known
-from quorate.hosts.agents.runs.keys import check_key
+from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
 from quorate.hosts.agents.runs.rows import check_channel
 from quorate.hosts.agents.runs.run import Run

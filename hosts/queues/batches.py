@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, Generic, TypeVar
 
 from quorate.core.group.loop_guard import OwnLoop
-from quorate.core.machine.job_commands import JOBS_MAX
+from quorate.core.machine.jobs.job_commands import JOBS_MAX
 
 T = TypeVar("T")
 R = TypeVar("R")

@@ -16,9 +16,9 @@ from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 
 from quorate.core.errors import QuorateError
-from quorate.core.machine import job_commands
-from quorate.core.machine.job_commands import Take
-from quorate.core.machine.job_rows import DECLINED_MAX_S
+from quorate.core.machine.jobs import job_commands
+from quorate.core.machine.jobs.job_commands import Take
+from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S
 from quorate.hosts.queues.isolation import Isolation, Place
 from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source, Turn, size_of
 

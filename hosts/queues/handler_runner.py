@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from quorate.core import retry_policy, tracing, typed
 from quorate.core.errors import JobLost, QuorateError, Timeout, UsageError
 from quorate.core.group.large_values import Collected
-from quorate.core.machine.job_rows import Verb
+from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.retry import ErrorClasses, Retry, retry_of
 from quorate.core.typed.type_hints import call_signature, function_hints

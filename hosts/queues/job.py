@@ -17,7 +17,7 @@ from quorate.hosts.queues.retries import with_retries
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
-    from quorate.core.machine.job_rows import Verb
+    from quorate.core.machine.jobs.job_rows import Verb
     from quorate.hosts.queues.jobs import Jobs
     from quorate.hosts.queues.reports import Shown
 

@@ -13,9 +13,9 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
 from quorate.core.errors import JobLost, NotCommitted, NotFound, QuorateError, Refused, UsageError
-from quorate.core.machine import job_commands
 from quorate.core.machine.commands import JOBS_VERSION
-from quorate.core.machine.job_commands import (
+from quorate.core.machine.jobs import job_commands
+from quorate.core.machine.jobs.job_commands import (
     OUTBOX,
     Cursor,
     NewJob,
@@ -24,8 +24,8 @@ from quorate.core.machine.job_commands import (
     check_carried,
     outbox_key,
 )
-from quorate.core.machine.job_queue import Waiter
-from quorate.core.machine.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
+from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
+from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pagination import Budget
 from quorate.hosts.model.validation import check_size

@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, NotFound, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.group.txn import size_bytes
-from quorate.core.machine import commands, job_commands, results
+from quorate.core.machine import commands, results
 from quorate.core.machine.commands import JOBS_VERSION, Command
-from quorate.core.machine.job_commands import NewJob, Take
-from quorate.core.machine.job_migration import (
+from quorate.core.machine.jobs import job_commands
+from quorate.core.machine.jobs.job_commands import NewJob, Take
+from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
+from quorate.core.machine.jobs.migration import (
     COUNTS,
     DELAYED,
     DONE,
@@ -25,8 +27,7 @@ from quorate.core.machine.job_migration import (
     TAKEN,
     VALUES,
 )
-from quorate.core.machine.job_queue import LOW_EVERY, NORMAL_EVERY
-from quorate.core.machine.job_rows import RESULTS, JobRow
+from quorate.core.machine.jobs.queue import LOW_EVERY, NORMAL_EVERY
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import changed_keys
 from quorate.hosts.queues.reports import Report

@@ -12,7 +12,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from quorate.core.group.group import Group
-from quorate.core.machine.job_commands import CONFIRM_NONE, Take
+from quorate.core.machine.jobs.job_commands import CONFIRM_NONE, Take
 from quorate.core.machine.large_values import is_reference
 from quorate.core.tasks import shield
 from quorate.hosts.queues.reports import Shown

@@ -12,7 +12,7 @@ from collections.abc import Coroutine, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.machine.job_rows import JobRow
+from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.queues.jobs import Jobs
 from quorate.hosts.queues.reports import CALL_S

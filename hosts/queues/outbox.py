@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
 from quorate.core import codec
 from quorate.core.errors import NoQuorum, QuorateError, UsageError
 from quorate.core.group.idempotency import Change
-from quorate.core.machine.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
+from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
 from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
 from quorate.hosts.model.leader_task import LeaderTask

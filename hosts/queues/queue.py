@@ -21,7 +21,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.idempotency import Change
-from quorate.core.machine.job_commands import Cursor
+from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of

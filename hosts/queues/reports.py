@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
 from quorate.core import codec
-from quorate.core.machine.job_commands import BYTES_MAX, JOBS_MAX, Take
-from quorate.core.machine.job_rows import Verb
+from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, Take
+from quorate.core.machine.jobs.job_rows import Verb
 
 CALL_S: Final = 5.0
 """The timeout of one attempt of a request that has no deadline."""

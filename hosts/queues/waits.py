@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, Stopped
-from quorate.core.machine import job_commands
-from quorate.core.machine.job_queue import TURN_S, Waiter
+from quorate.core.machine.jobs import job_commands
+from quorate.core.machine.jobs.queue import TURN_S, Waiter
 from quorate.core.wire.relay import RELAY
 from quorate.hosts.queues.reports import Report, Shown, Turn
 from quorate.hosts.queues.writes import Writes

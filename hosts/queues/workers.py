@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from quorate.core.errors import NotFound, QuorateError, Stopped, Unavailable
 from quorate.core.group.crash_isolation import Suspects
-from quorate.core.machine import job_commands
-from quorate.core.machine.job_commands import Take
-from quorate.core.machine.job_rows import Verb, unset_options
+from quorate.core.machine.jobs import job_commands
+from quorate.core.machine.jobs.job_commands import Take
+from quorate.core.machine.jobs.job_rows import Verb, unset_options
 from quorate.core.tasks import shield
 from quorate.hosts.queues import checks, sigterm
 from quorate.hosts.queues.consumers import Roster

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core import codec
 from quorate.core.errors import QuorateError
-from quorate.core.machine import job_commands, results
+from quorate.core.machine import results
 from quorate.core.machine.commands import OFFERS_VERSION, Command, with_uploads
-from quorate.core.machine.job_commands import Cursor, NewJob, Take
-from quorate.core.machine.job_rows import RESULTS, JobRow
+from quorate.core.machine.jobs import job_commands
+from quorate.core.machine.jobs.job_commands import Cursor, NewJob, Take
+from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
 from quorate.core.machine.large_values import MAGIC, REFERENCE_BYTES
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.hosts.queues.reports import CALL_S, Report, size_of

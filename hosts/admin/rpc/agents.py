@@ -18,8 +18,8 @@ from quorate.core.retry import Retry
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
 from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.agents.messaging.cancellation import nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import KeptLetter, find_letter
-from quorate.hosts.agents.messaging.giving_up import nobody_heard
 from quorate.hosts.agents.messaging.options import CHECKS
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage

@@ -6,8 +6,8 @@ import asyncio
 from contextlib import nullcontext
 from typing import Any, Final
 
-from quorate.core.machine.job_commands import FIRST, JOBS_MAX, Take, check_rules
-from quorate.core.machine.job_rows import Verb
+from quorate.core.machine.jobs.job_commands import FIRST, JOBS_MAX, Take, check_rules
+from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.pagination import Budget
 from quorate.hosts.admin.rpc.call import Call

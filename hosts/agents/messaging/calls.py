@@ -28,8 +28,8 @@ from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.ask_retry import Repeats, Requested, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.call import Sent
+from quorate.hosts.agents.messaging.cancellation import GivingUp, end_asks, nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
-from quorate.hosts.agents.messaging.giving_up import GivingUp, end_asks, nobody_heard
 from quorate.hosts.agents.messaging.guaranteed import Guaranteed
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, MethodsHere, taken_out

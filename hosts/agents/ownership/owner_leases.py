@@ -19,7 +19,7 @@ from quorate.core.errors import OwnerDead, QuorateError, Timeout
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
-from quorate.core.machine.agent_ownership import lease_owner
+from quorate.core.machine.agents.ownership import lease_owner
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker
 from quorate.core.tasks import shield

@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 from quorate.consistency.store.session import Session
 from quorate.core.errors import LimitExceeded, OwnerDead, UsageError
 from quorate.core.group.leases import Lease
-from quorate.core.machine.agent_ownership import agent_owner, lease_owner
+from quorate.core.machine.agents.ownership import agent_owner, lease_owner
 from quorate.core.machine.limits import AGENT_OWNERS_MAX
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases

@@ -21,7 +21,7 @@ from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.tracing import capture
 from quorate.hosts.agents.reminders.delivery import Deliveries
-from quorate.hosts.agents.runs import keys
+from quorate.hosts.agents.runs import concurrency_keys
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.execution import Running
 from quorate.hosts.agents.runs.journal import Journal
@@ -137,9 +137,12 @@ class RunsHere(Deliveries):
             run = run._replace(
                 key=key, key_limit_runs=key_limit_runs or self._declared_limit(name, method)
             )
-            new.append(keys.same_place(id_, None))
+            new.append(concurrency_keys.same_place(id_, None))
         if key and not delay_s:
-            at_ms, joining = keys.QUEUED_MS, keys.joining(group.machine, id_, run, next(self._ties))
+            at_ms, joining = (
+                concurrency_keys.QUEUED_MS,
+                concurrency_keys.joining(group.machine, id_, run, next(self._ties)),
+            )
         writes = [*opening(id_, run, at_ms), *joining, *link]
         command = commands.txn(new, writes, [commands.get(id_, ns=RUNS)])
         if is_large:
@@ -268,14 +271,14 @@ class RunsHere(Deliveries):
     def _needs_slot(self, journal: Journal, run: RunRow) -> bool:
         """Whether a run with a key must not execute yet. Undoing its steps needs no slot."""
         only_undoes = run.error is not None or (run.cancelled and bool(journal.steps))
-        return not only_undoes and not keys.has_slot(self._group.machine, journal.id)
+        return not only_undoes and not concurrency_keys.has_slot(self._group.machine, journal.id)
 
     async def _hold_back(self, id_: str, run: RunRow) -> None:
         """Queue a run that is due but has no slot, or end it if it was cancelled.
 
         If the run changes meanwhile, nothing is written, and it is delivered again.
         """
-        machine, place = self._group.machine, keys.place_of(self._group.machine, id_)
+        machine, place = self._group.machine, concurrency_keys.place_of(self._group.machine, id_)
         record = machine.kv_get(id_, RUNS)
         assert record is not None
         if run.cancelled:
@@ -283,10 +286,10 @@ class RunsHere(Deliveries):
             ended = run._replace(status="cancelled", error=why, changed_ms=self.now_ms())
             writes = [commands.put(id_, stamped(ended.encode()), ns=RUNS), waking(id_, run)]
         else:
-            writes = [] if place else keys.joining(machine, id_, run, next(self._ties))
-            writes.append(waking(id_, run, keys.QUEUED_MS))
+            writes = [] if place else concurrency_keys.joining(machine, id_, run, next(self._ties))
+            writes.append(waking(id_, run, concurrency_keys.QUEUED_MS))
         same = commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)
-        command = commands.txn([same, keys.same_place(id_, place)], writes)
+        command = commands.txn([same, concurrency_keys.same_place(id_, place)], writes)
         await self._group.propose(command, 2000 + len(record.value), CALL_S)
 
     def _guard_of(self, delivery: Delivery, activation: Activation) -> None:

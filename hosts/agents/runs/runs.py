@@ -20,7 +20,7 @@ from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known, taken_out
 from quorate.hosts.agents.runs import retention
-from quorate.hosts.agents.runs.keys import check_key
+from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Listing, Order, Query
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow

@@ -4,8 +4,8 @@ A schedule is a row of the group, and an index row that sorts it by cluster time
 starts the run and advances the time in one transaction under the row's revision, so each time
 starts one run. All times that passed while there was no leader start one run together.
 
-The runs of a schedule with `overlap=False` share a key with a limit of 1 (`keys.py`). The key
-outlives the schedule's row, and also holds back a run that is retried.
+The runs of a schedule with `overlap=False` share a key with a limit of 1 (`concurrency_keys.py`).
+The key outlives the schedule's row, and also holds back a run that is retried.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from quorate.core import codec
 from quorate.core.errors import NotCommitted, NotFound, Refused, Timeout, UsageError
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import OPEN_RUNS
-from quorate.hosts.agents.runs import keys
+from quorate.hosts.agents.runs import concurrency_keys
 from quorate.hosts.agents.runs import schedule_times as times
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, opening, read_run
@@ -224,10 +224,10 @@ class Schedules(LeaderTask):
             size_bytes += 2 * len(row.body)
             if run is not None:
                 same.append(commands.compare(row.last, "exists", "=", False, ns=RUNS))
-                then += opening(row.last, run, keys.QUEUED_MS if run.key else 0)
+                then += opening(row.last, run, concurrency_keys.QUEUED_MS if run.key else 0)
                 if run.key:
-                    same.append(keys.same_place(row.last, None))
-                    then += keys.joining(self._group.machine, row.last, run, 0)
+                    same.append(concurrency_keys.same_place(row.last, None))
+                    then += concurrency_keys.joining(self._group.machine, row.last, run, 0)
         _, _, answer = await self._group.propose(commands.txn(same, then), size_bytes, timeout_s)
         return bool(results.raise_for(answer, f"schedule {name!r}")[1])
 
@@ -294,7 +294,9 @@ class Schedules(LeaderTask):
 
     def _has_open_run(self, name: str, row: ScheduleRow) -> bool:
         machine = self._group.machine
-        return keys.has_runs(machine, KEY_PREFIX + name) or bool(_keyless_run(machine, name, row))
+        return concurrency_keys.has_runs(machine, KEY_PREFIX + name) or bool(
+            _keyless_run(machine, name, row)
+        )
 
     def _run_id(self, name: str, row: ScheduleRow, following: ScheduleRow, now: times.Now) -> str:
         """Return the ID for the run that is due, or "" if this time has had its run."""

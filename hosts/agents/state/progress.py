@@ -12,7 +12,7 @@ from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.tokens import Past
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.machine.agent_commands import Mark, Write
+from quorate.core.machine.agents.agent_commands import Mark, Write
 from quorate.hosts.agents.state import apply
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.keys import Keys, Usage

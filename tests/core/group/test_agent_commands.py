@@ -19,8 +19,9 @@ from quorate.core.errors import (
 )
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.watch import Watch
-from quorate.core.machine import agent_commands, commands
-from quorate.core.machine.agent_ownership import AgentDeaths
+from quorate.core.machine import commands
+from quorate.core.machine.agents import agent_commands
+from quorate.core.machine.agents.ownership import AgentDeaths
 from quorate.core.machine.records import AgentRecord
 from tests.core.group.mini import MiniGroup
 from tests.core.group.virtual import run_virtual

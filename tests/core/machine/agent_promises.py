@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from random import Random
 
-from quorate.core.machine import agent_commands as a
 from quorate.core.machine import commands as c
+from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.machine import Machine
 from tests.core.machine import properties
 from tests.core.machine.agent_tools import ANN, BOB, SPACE, alive, commit, lives, start, two_hosts

@@ -6,8 +6,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.core.machine import agent_commands as a
 from quorate.core.machine import commands as c
+from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from tests.core.machine.harness import World

@@ -9,8 +9,8 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from quorate.core.machine import agent_commands as a
 from quorate.core.machine import commands as c
+from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from time import process_time
 
-from quorate.core.machine import agent_commands as a
 from quorate.core.machine import commands as c
+from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.machine import Machine
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.core.machine import job_commands as jc
-from quorate.core.machine.job_rows import RESULTS, JobRow, Rules
+from quorate.core.machine.jobs import job_commands as jc
+from quorate.core.machine.jobs.job_rows import RESULTS, JobRow, Rules
 
 
 class ModelQueue:

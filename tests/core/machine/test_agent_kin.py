@@ -6,9 +6,10 @@ from itertools import pairwise
 
 import pytest
 
-from quorate.core.machine import agent_commands as a
-from quorate.core.machine import agent_rows, limits, results
 from quorate.core.machine import commands as c
+from quorate.core.machine import limits, results
+from quorate.core.machine.agents import agent_commands as a
+from quorate.core.machine.agents import agent_rows
 from quorate.core.machine.records import AgentDown
 from tests.core.machine.agent_tools import (
     ANN,

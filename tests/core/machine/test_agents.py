@@ -6,9 +6,9 @@ import pytest
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, NameTaken, StillHeld, UsageError
-from quorate.core.machine import agent_commands as a
 from quorate.core.machine import commands as c
 from quorate.core.machine import limits, results
+from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.records import Reminder
 from quorate.core.machine.watches import WatchFilter
 from tests.core.machine.agent_tools import (

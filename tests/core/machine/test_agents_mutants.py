@@ -9,10 +9,10 @@ from zlib import crc32
 
 import pytest
 
-from quorate.core.machine.agent_commit import AgentCommit
-from quorate.core.machine.agent_ownership import AgentDeaths
-from quorate.core.machine.agent_rows import CHILD, HEADER, AgentRows
-from quorate.core.machine.agents import Agents
+from quorate.core.machine.agents.agent_rows import CHILD, HEADER, AgentRows
+from quorate.core.machine.agents.bindings import Agents
+from quorate.core.machine.agents.commit import AgentCommit
+from quorate.core.machine.agents.ownership import AgentDeaths
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord

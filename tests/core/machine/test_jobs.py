@@ -10,10 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorate.core.errors import UsageError
-from quorate.core.machine import commands, job_queue, limits, ops
-from quorate.core.machine import job_commands as jc
+from quorate.core.machine import commands, limits, ops
 from quorate.core.machine.dict_store import DictStore
-from quorate.core.machine.job_rows import EXPIRED, NOT_STARTED, STATUSES
+from quorate.core.machine.jobs import job_commands as jc
+from quorate.core.machine.jobs import queue
+from quorate.core.machine.jobs.job_rows import EXPIRED, NOT_STARTED, STATUSES
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import MALFORMED
 from quorate.core.machine.store import JOBS
@@ -67,14 +68,14 @@ def restart_counting(world: World) -> CountingStore:
 
 @pytest.mark.parametrize("is_injected", [False, True])
 def test_keys_take_turns(is_injected: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    set_turn = job_queue.Stage.set_turn
+    set_turn = queue.Stage.set_turn
 
     def stays_first(stage: Any, group: Any, priority: int, *, is_in: bool) -> None:
         if not (is_in and group.turns[priority]):
             set_turn(stage, group, priority, is_in=is_in)
 
     if is_injected:
-        monkeypatch.setattr(job_queue.Stage, "set_turn", stays_first)
+        monkeypatch.setattr(queue.Stage, "set_turn", stays_first)
     world = World()
     put(world, names("a", 300), key="a")
     put(world, names("b", 2), key="b")

@@ -8,11 +8,11 @@ import pytest
 
 from quorate.core import codec
 from quorate.core.machine import commands as c
-from quorate.core.machine import job_commands as jc
-from quorate.core.machine import job_migration as old
 from quorate.core.machine import limits
-from quorate.core.machine.job_rows import STATUSES, JobRow
-from quorate.core.machine.jobs import Jobs
+from quorate.core.machine.jobs import job_commands as jc
+from quorate.core.machine.jobs import migration as old
+from quorate.core.machine.jobs.job_rows import STATUSES, JobRow
+from quorate.core.machine.jobs.jobs import Jobs
 from quorate.core.machine.results import JOBS_MOVED
 from quorate.core.machine.store import JOBS
 from tests.core.machine.harness import World

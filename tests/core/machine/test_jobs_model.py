@@ -8,9 +8,11 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
-from quorate.core.machine import commands, job_index, job_queue, job_table, limits
-from quorate.core.machine import job_commands as jc
-from quorate.core.machine.job_rows import STATUSES, JobRow, Rules
+from quorate.core.machine import commands, limits
+from quorate.core.machine.jobs import index, table
+from quorate.core.machine.jobs import job_commands as jc
+from quorate.core.machine.jobs import queue as job_queue
+from quorate.core.machine.jobs.job_rows import STATUSES, JobRow, Rules
 from quorate.core.machine.store import JOBS
 from tests.core.machine.harness import World
 from tests.core.machine.job_model import ModelQueue, expire_takes
@@ -42,10 +44,10 @@ class Run:
     def do(self, command: jc.Command) -> Any:
         result = self.world.do(command)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(job_index, "HEAD_ROWS_MAX", 2)
-            patch.setattr(job_index, "HEAD_READ_ROWS", 2)
-            patch.setattr(job_table, "RECENT_JOBS_MAX", 2)
-            patch.setattr(job_table, "CACHED_STATES_MAX", 4)
+            patch.setattr(index, "HEAD_ROWS_MAX", 2)
+            patch.setattr(index, "HEAD_READ_ROWS", 2)
+            patch.setattr(table, "RECENT_JOBS_MAX", 2)
+            patch.setattr(table, "CACHED_STATES_MAX", 4)
             assert self.twin.do(command) == result
             self.twin.machine.jobs.figures(self.random.choice(NAMES), self.now_ms)
         assert self.twin.machine.digest == self.world.machine.digest
@@ -199,7 +201,7 @@ def _ignores_limit(self: job_queue.Queue, settle: Any = job_queue.Queue.settle) 
         (job_queue.Queue, "settle", _ignores_limit),
         (job_queue.Group, "save", lambda *_: None),
         (job_queue.Queue, "update_holder", lambda *_: None),
-        (job_table.JobTable, "bar", lambda *_: None),
+        (table.JobTable, "bar", lambda *_: None),
         (JobRow, "accepts", lambda row, *_: row.status == "running"),
     ],
     ids=[

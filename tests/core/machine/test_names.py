@@ -7,7 +7,7 @@ import pytest
 from quorate.core.errors import NameTaken, NotFound, Refused
 from quorate.core.machine import commands as c
 from quorate.core.machine import limits
-from quorate.core.machine.agent_commands import agent_start, agent_stop
+from quorate.core.machine.agents.agent_commands import agent_start, agent_stop
 from quorate.core.machine.patterns import Pattern, containing
 from quorate.core.machine.results import TOO_LARGE, raise_for
 from tests.core.machine.harness import World

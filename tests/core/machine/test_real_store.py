@@ -11,8 +11,8 @@ from random import Random
 import pytest
 
 from quorate.core import codec
-from quorate.core.machine import agent_commands as a
 from quorate.core.machine import commands as c
+from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.machine import META_KEY, Machine
 from quorate.core.machine.store import AGENT_ROWS, AGENTS, META, TABLES
 from quorate.core.storage.lmdb_engine import LmdbEngine

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.machine import job_rows
+from quorate.core.machine.jobs import job_rows
 from quorate.hosts.queues import handler_runner
 from quorate.hosts.queues.writes import Writes
 from tests.combined.attempts.test_steps import handle_a_failed_task_group

@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.machine.job_reads import JobReads
+from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.hosts.admin import metrics
 from quorate.hosts.queues import jobs, waits
 from quorate.hosts.queues.writes import Writes

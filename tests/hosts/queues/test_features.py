@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.machine import job_queue
+from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.queues.queue import purge_for_http
 from quorate.hosts.queues.writes import Writes
@@ -287,5 +287,5 @@ def test_a_put_with_a_known_id_returns_the_stored_job():
 
 
 def test_injected_bug_a_put_that_does_not_report_known_ids(monkeypatch):
-    monkeypatch.setattr("quorate.core.machine.jobs.KNOWN_JOBS_VERSION", 1000)
+    monkeypatch.setattr("quorate.core.machine.jobs.jobs.KNOWN_JOBS_VERSION", 1000)
     assert run_scenario(put_again())[0] == ("waiting", "w", None)

@@ -8,8 +8,8 @@ import quorate
 from quorate import Else, If, Then, exists, finish_job, put
 from quorate.core.machine import ops
 from quorate.core.machine.commands import FINISH_JOB_VERSION
-from quorate.core.machine.job_queue import Stage
-from quorate.core.machine.jobs import Jobs
+from quorate.core.machine.jobs.jobs import Jobs
+from quorate.core.machine.jobs.queue import Stage
 from quorate.hosts.queues import fetcher
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.test_offers import fails_if, roles, with_and_without_bug

@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 
 import quorate
-from quorate.core.machine import job_table
+from quorate.core.machine.jobs import table
 from quorate.core.machine.large_values import reference_to
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.hosts.queues.reports import How
@@ -81,7 +81,7 @@ async def test_cancelled_and_purged_jobs_leave_no_chunks(cluster, _):
 
 @on_three_hosts
 async def test_injected_bug_a_job_that_does_not_hold_its_value(cluster, _):
-    with patch.object(job_table, "_reference", lambda value: b""):
+    with patch.object(table, "_reference", lambda value: b""):
         assert await cancel_and_purge(cluster) != {0}
 
 

@@ -7,10 +7,10 @@ from contextlib import nullcontext
 import pytest
 
 import quorate
-from quorate.core.machine import job_queue
-from quorate.core.machine import jobs as machine_jobs
 from quorate.core.machine.commands import OFFERS_VERSION
-from quorate.core.machine.job_rows import JobRow
+from quorate.core.machine.jobs import jobs as machine_jobs
+from quorate.core.machine.jobs import queue as job_queue
+from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.hosts.queues import fetcher, handler_runner
 from quorate.hosts.queues.waits import Waits
 from tests.hosts.agents.runs.hosts import pause

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.machine import job_commands, jobs
+from quorate.core.machine.jobs import job_commands, jobs
 from quorate.hosts.queues.outbox import JobOutbox
 from quorate.hosts.queues.writes import read_job
 from tests.hosts.agents.runs.hosts import pause

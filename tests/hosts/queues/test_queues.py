@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.machine import job_migration
+from quorate.core.machine.jobs import migration
 from quorate.core.machine.machine import Machine
 from tests.hosts.agents.runs.hosts import pause, set_clocks
 from tests.scenarios import FAST, run_scenario
@@ -106,7 +106,7 @@ async def test_what_always_fails_is_set_aside_and_stops_nothing(cluster, beside)
     assert (await queue.describe()).items() >= {"failed": 0, "depth": 0}.items()
     machine = cluster.hosts["a"].machine
     assert not machine.jobs.rows("q", "", 1) and not machine.jobs.takes()
-    assert not any(machine.kv_range(ns=ns) for ns in job_migration.NAMESPACES[:4])
+    assert not any(machine.kv_range(ns=ns) for ns in migration.NAMESPACES[:4])
 
 
 @on_three_hosts
@@ -208,7 +208,7 @@ async def test_a_delay_lasts_as_said_though_a_clock_is_an_hour_ahead(cluster, _)
     await job.fail("once")
     set_clocks(cluster, -600)
     await asyncio.wait_for(anext(queue.take()), 2)
-    assert not host.machine.kv_range(ns=job_migration.DELAYED, limit=1)
+    assert not host.machine.kv_range(ns=migration.DELAYED, limit=1)
 
 
 @on_three_hosts
@@ -229,7 +229,7 @@ async def test_an_idle_leader_does_not_look_for_jobs_until_there_is_one(cluster,
     await pause(5)
     with patch.object(Machine, "kv_range", autospec=True, side_effect=Machine.kv_range) as looks:
         await pause(5)
-    assert job_migration.LATER not in [look.kwargs.get("ns") for look in looks.call_args_list]
+    assert migration.LATER not in [look.kwargs.get("ns") for look in looks.call_args_list]
     queue = cluster.hosts["a"].queue("q")
     await queue.put("later", delay=2)
     assert (await asyncio.wait_for(anext(queue.take()), 3)).value == "later"

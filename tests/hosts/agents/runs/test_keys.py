@@ -9,8 +9,8 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.runs import keys
-from quorate.hosts.agents.runs.admitting import Admissions
+from quorate.hosts.agents.runs import concurrency_keys
+from quorate.hosts.agents.runs.key_admission import Admissions
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -52,7 +52,11 @@ async def tenants(hosts=3):
         yield cluster
         await pause(1)
         for host in cluster.hosts.values():
-            for namespace in (keys.PLACES, keys.QUEUED, keys.SLOTS):
+            for namespace in (
+                concurrency_keys.PLACES,
+                concurrency_keys.QUEUED,
+                concurrency_keys.SLOTS,
+            ):
                 assert not host.machine.kv_range(ns=namespace)
 
 
@@ -196,7 +200,7 @@ def test_the_limit_and_the_order_survive_kills(seed, hosts):
 
 
 def test_an_admission_that_forgets_the_slots_in_use_is_noticed(monkeypatch):
-    admission = keys.admission
+    admission = concurrency_keys.admission
 
     class WithoutSlots:
         def __init__(self, machine):
@@ -204,9 +208,15 @@ def test_an_admission_that_forgets_the_slots_in_use_is_noticed(monkeypatch):
 
         def kv_get(self, key, ns):
             record = self._get(key, ns)
-            return record._replace(value=b"\x00") if record and ns == keys.SLOTS else record
+            return (
+                record._replace(value=b"\x00")
+                if record and ns == concurrency_keys.SLOTS
+                else record
+            )
 
-    monkeypatch.setattr(keys, "admission", lambda m, *args: admission(WithoutSlots(m), *args))
+    monkeypatch.setattr(
+        concurrency_keys, "admission", lambda m, *args: admission(WithoutSlots(m), *args)
+    )
     with pytest.raises(AssertionError, match="the limit was exceeded"):
         run_scenario(kill_hosts(0, 1))
 
@@ -236,12 +246,14 @@ def test_a_stale_admission_changes_nothing():
             host = cluster.hosts["a"]
             host.runtime.agents.parts.admissions.stop()
             runs = [await hold(host, f"k{n}") for n in range(2)]
-            stale = keys.admission(host.machine, "k", [])
+            stale = concurrency_keys.admission(host.machine, "k", [])
             assert [(await host.group.propose(stale, 1000, None))[2][1] for _ in "12"] == [1, 0]
             for run in runs:
                 await run.send("go", True)
                 await run
-                await host.group.propose(keys.admission(host.machine, "k", [run.id]), 1000, None)
+                await host.group.propose(
+                    concurrency_keys.admission(host.machine, "k", [run.id]), 1000, None
+                )
 
     run_scenario(scenario())
 

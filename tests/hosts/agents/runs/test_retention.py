@@ -8,7 +8,7 @@ import quorate
 from quorate.core.errors import NotCommitted, NotFound, OutcomeUnknown, Refused, UsageError
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.versions import CommandVersions
-from quorate.hosts.agents.runs import keys, retention, rows
+from quorate.hosts.agents.runs import concurrency_keys, retention, rows
 from quorate.hosts.agents.runs.run import Run
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, writes_of
@@ -30,7 +30,7 @@ class Echo(quorate.Agent):
 
 
 def is_empty(host):
-    spaces = (retention.ENDED, keys.PLACES, keys.SLOTS)
+    spaces = (retention.ENDED, concurrency_keys.PLACES, concurrency_keys.SLOTS)
     return not owners(host) and not any(host.machine.kv_range(ns=ns) for ns in spaces)
 
 

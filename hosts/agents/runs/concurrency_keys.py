@@ -1,7 +1,7 @@
 """The rows that limit how many runs with the same key are open at once. No I/O.
 
 A run with a key has a place from when it is due until it has ended. The place is either a slot or
-a position in the key's queue. `admitting.py` turns positions into slots.
+a position in the key's queue. `key_admission.py` turns positions into slots.
 
 Invariants: a key's count equals its places that are slots, and changes only in the transaction that
 changes them. A slot is freed only while its run has ended. A key without runs has no rows.

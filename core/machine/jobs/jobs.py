@@ -17,9 +17,10 @@ from itertools import repeat
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.machine import job_migration, ops
+from quorate.core.machine import ops
 from quorate.core.machine.commands import FINISH_JOB_VERSION, KEY_ORDER_VERSION, KNOWN_JOBS_VERSION
-from quorate.core.machine.job_commands import (
+from quorate.core.machine.jobs import migration
+from quorate.core.machine.jobs.job_commands import (
     CONFIRM_ALL,
     CONFIRM_SUSPECTS,
     OUTBOX,
@@ -29,8 +30,7 @@ from quorate.core.machine.job_commands import (
     Take,
     outbox_key,
 )
-from quorate.core.machine.job_queue import Queue, Waiter
-from quorate.core.machine.job_rows import (
+from quorate.core.machine.jobs.job_rows import (
     RECORD,
     RESULTS,
     JobRow,
@@ -39,8 +39,9 @@ from quorate.core.machine.job_rows import (
     make_row,
     unset_options,
 )
-from quorate.core.machine.job_table import Found, JobTable, refundable_prefix
-from quorate.core.machine.job_timers import DueJobs
+from quorate.core.machine.jobs.queue import Queue, Waiter
+from quorate.core.machine.jobs.table import Found, JobTable, refundable_prefix
+from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
 from quorate.core.machine.results import JOBS_MOVED, MALFORMED, NOT_FOUND, Result, failure_code
@@ -74,7 +75,7 @@ class Jobs:
 
         The wrapper also finishes the jobs of the branch that ran, each at a revision of its own.
         """
-        old, namespaces = self._table.old, (job_migration.JOBS, job_migration.QUEUES)
+        old, namespaces = self._table.old, (migration.JOBS, migration.QUEUES)
 
         def guarded(command: list[Any]) -> Result:
             compares = command[2]

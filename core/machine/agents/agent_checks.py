@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
-from quorate.core.machine.agent_ownership import AGENT_PREFIX, LEASE_PREFIX
-from quorate.core.machine.agent_rows import ORPHANS
+from quorate.core.machine.agents.agent_rows import ORPHANS
+from quorate.core.machine.agents.ownership import AGENT_PREFIX, LEASE_PREFIX
 from quorate.core.machine.argument_checks import integer, name, namespace, octets, text
 
 START_POLICIES: Final = ("fail", "use_existing", "replace")

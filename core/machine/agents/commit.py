@@ -13,8 +13,8 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from quorate.core import codec
-from quorate.core.machine.agent_rows import DOWN, REMINDER, AgentRows, number
-from quorate.core.machine.agents import placed
+from quorate.core.machine.agents.agent_rows import DOWN, REMINDER, AgentRows, number
+from quorate.core.machine.agents.bindings import placed
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import AGENT_REMINDERS_MAX
 from quorate.core.machine.records import Reminder

@@ -8,7 +8,15 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.machine import lease_attachments as attached
-from quorate.core.machine.agent_rows import CHILD, DOWN, LINK, WATCHED, WATCHER, AgentRows, number
+from quorate.core.machine.agents.agent_rows import (
+    CHILD,
+    DOWN,
+    LINK,
+    WATCHED,
+    WATCHER,
+    AgentRows,
+    number,
+)
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import AGENT_OWNERS_MAX, CASCADE_THINGS_MAX, REASON_CHARS_MAX
 from quorate.core.machine.records import AgentDown, AgentRecord

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from quorate.core.machine import job_rows as records
-from quorate.core.machine.job_commands import Cursor
-from quorate.core.machine.job_index import HEAD_READ_ROWS
-from quorate.core.machine.job_queue import Waiter
-from quorate.core.machine.job_rows import PRIORITIES, JobRow, Rules, unset_options
-from quorate.core.machine.job_table import JobTable
+from quorate.core.machine.jobs import job_rows as records
+from quorate.core.machine.jobs.index import HEAD_READ_ROWS
+from quorate.core.machine.jobs.job_commands import Cursor
+from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, Rules, unset_options
+from quorate.core.machine.jobs.queue import Waiter
+from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.store import JOBS, Store, prefix_stop
 
 

@@ -19,9 +19,9 @@ from math import log2
 from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
-from quorate.core.machine import job_rows as records
-from quorate.core.machine.job_index import Index, Line
-from quorate.core.machine.job_rows import PRIORITIES, JobRow, Rules
+from quorate.core.machine.jobs import job_rows as records
+from quorate.core.machine.jobs.index import Index, Line
+from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, Rules
 from quorate.core.machine.limits import JOB_WAITERS_MAX
 from quorate.core.machine.store import JOBS, Store
 

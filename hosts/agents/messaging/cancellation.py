@@ -1,4 +1,4 @@
-"""The caller's side of cancellation. `terms.py` is the agent's side.
+"""The caller's side of cancellation. `call_deadlines.py` is the agent's side.
 
 The caller requests the stop once, and the agent's host reports the outcome. Without a report within
 `STOPPED_S`, the outcome is unknown.

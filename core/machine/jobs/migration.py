@@ -11,9 +11,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.machine import job_commands, job_rows, limits
+from quorate.core.machine import limits
 from quorate.core.machine.argument_checks import integer, text
-from quorate.core.machine.job_rows import PRIORITIES, JobRow, Rules
+from quorate.core.machine.jobs import job_commands, job_rows
+from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, Rules
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.store import KV
 from quorate.core.machine.write_batch import Effects

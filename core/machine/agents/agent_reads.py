@@ -6,8 +6,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from quorate.core import codec
-from quorate.core.machine.agent_ownership import AgentLinks, AgentOwners
-from quorate.core.machine.agent_rows import (
+from quorate.core.machine.agents.agent_rows import (
     DOWN,
     LINK,
     REMINDER,
@@ -17,6 +16,7 @@ from quorate.core.machine.agent_rows import (
     decode,
     number,
 )
+from quorate.core.machine.agents.ownership import AgentLinks, AgentOwners
 from quorate.core.machine.limits import NAMES_PAGE_RECORDS, READ_RECORDS
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.records import AgentDown, AgentRecord, Reminder

@@ -10,13 +10,11 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from quorate.core import codec
-from quorate.core.machine import job_rows as records
 from quorate.core.machine.commands import KEY_ORDER_VERSION
-from quorate.core.machine.job_commands import Cursor
-from quorate.core.machine.job_index import Index, Line
-from quorate.core.machine.job_migration import OldJobs
-from quorate.core.machine.job_queue import Queue
-from quorate.core.machine.job_rows import (
+from quorate.core.machine.jobs import job_rows as records
+from quorate.core.machine.jobs.index import Index, Line
+from quorate.core.machine.jobs.job_commands import Cursor
+from quorate.core.machine.jobs.job_rows import (
     INLINE_BYTES_MAX,
     RECORD,
     JobRow,
@@ -25,6 +23,8 @@ from quorate.core.machine.job_rows import (
     encode,
     inline_value,
 )
+from quorate.core.machine.jobs.migration import OldJobs
+from quorate.core.machine.jobs.queue import Queue
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX, SCAN_PAGE_RECORDS

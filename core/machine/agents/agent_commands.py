@@ -1,4 +1,4 @@
-"""Builds agent commands, as tuples `(op, *arguments)`. `agents.py` and `agent_*.py` apply them."""
+"""Builds agent commands, as tuples `(op, *arguments)`. This package applies them."""
 
 from __future__ import annotations
 

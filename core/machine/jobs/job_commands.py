@@ -12,7 +12,7 @@ from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.argument_checks import integer, octets, text
-from quorate.core.machine.job_rows import PRIORITIES, RESULTS, STATUSES
+from quorate.core.machine.jobs.job_rows import PRIORITIES, RESULTS, STATUSES
 from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
 from quorate.core.value_checks import fits
 

@@ -14,14 +14,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.core.machine.agent_ownership import (
+from quorate.core.machine.agents.agent_rows import CHILD, LINK, AgentRows
+from quorate.core.machine.agents.ownership import (
     AGENT_PREFIX,
     AgentDeaths,
     AgentOwners,
     agent_owner,
     answer,
 )
-from quorate.core.machine.agent_rows import CHILD, LINK, AgentRows
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import AGENT_ROWS_MAX
 from quorate.core.machine.records import AgentRecord

@@ -1,4 +1,4 @@
-"""The agent's side of call timeouts and cancellation. `giving_up.py` is the caller's side.
+"""The agent's side of call timeouts and cancellation. `cancellation.py` is the caller's side.
 
 A method can declare its timeout and cancellation policy with `quorate.options`. These terms are
 sent to the caller when the ask is accepted. A stoppable ask is stopped when its caller cancels, or

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.machine import results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.watches import changed_keys
-from quorate.hosts.agents.runs import keys
+from quorate.hosts.agents.runs import concurrency_keys
 from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.model.leader_task import LeaderTask
 
@@ -45,13 +45,13 @@ class Admissions(LeaderTask):
         if not self._group.leads:
             return
         events, was_idle = self._group.machine.entry_events, not self._changed
-        self._note(changed_keys(events, RUNS) + changed_keys(events, keys.PLACES))
+        self._note(changed_keys(events, RUNS) + changed_keys(events, concurrency_keys.PLACES))
         if was_idle and self._changed:
             self._group.scheduler.call_soon(self.on_beat)
 
     def _note(self, ids: Iterable[str]) -> None:
         for id_ in ids:
-            if (place := keys.place_of(self._group.machine, id_)) is not None:
+            if (place := concurrency_keys.place_of(self._group.machine, id_)) is not None:
                 self._changed.setdefault(place.key, OrderedDict())[id_] = None
 
     def _on_not_leading(self) -> None:
@@ -61,7 +61,7 @@ class Admissions(LeaderTask):
 
     def _round(self) -> Coroutine[Any, Any, None] | None:
         if self._term != self._group.term:
-            has_places = self._group.machine.kv_range(ns=keys.PLACES, limit=1)
+            has_places = self._group.machine.kv_range(ns=concurrency_keys.PLACES, limit=1)
             self._term, self._review_from = self._group.term, "" if has_places else None
         return self._admit_all() if self._has_work() else None
 
@@ -73,7 +73,9 @@ class Admissions(LeaderTask):
         while self._has_work():
             if self._review_from is not None:
                 machine = self._group.machine
-                page = machine.kv_range(start=self._review_from, ns=keys.PLACES, limit=REVIEW_ROWS)
+                page = machine.kv_range(
+                    start=self._review_from, ns=concurrency_keys.PLACES, limit=REVIEW_ROWS
+                )
                 self._review_from = page[-1].key + "\0" if len(page) == REVIEW_ROWS else None
                 self._note(row.key for row in page)
             turns = [self._admit(key) for key in islice(self._changed, KEYS_AT_ONCE)]
@@ -84,10 +86,13 @@ class Admissions(LeaderTask):
     async def _admit(self, key: str) -> bool:
         """Give a key one turn. Returns False if the cluster did not answer."""
         later = self._changed.pop(key, None) or OrderedDict[str, None]()
-        ids = [later.popitem(last=False)[0] for _ in range(min(len(later), keys.CHANGES_AT_ONCE))]
+        ids = [
+            later.popitem(last=False)[0]
+            for _ in range(min(len(later), concurrency_keys.CHANGES_AT_ONCE))
+        ]
         if later:
             self._changed[key] = later
-        command = keys.admission(self._group.machine, key, ids)
+        command = concurrency_keys.admission(self._group.machine, key, ids)
         if command is None:
             return True
         is_done = await self._attempt("the start of runs that wait for a key", self._apply(command))

@@ -1,0 +1,1 @@
+"""The job queues of the state machine. Start with `jobs.py`, which applies the commands."""
