@@ -21,7 +21,7 @@ ERROR_CHARS_MAX: Final = 300
 
 
 @dataclass(slots=True)
-class _Failing:
+class _FailureStreak:
     first_at: float
     forget_at: float
     error: str = ""
@@ -29,7 +29,7 @@ class _Failing:
     is_reported: bool = False
 
 
-class LastingErrors:
+class PersistentErrors:
     """The background work of one host that keeps failing.
 
     Args:
@@ -42,7 +42,7 @@ class LastingErrors:
         self._has_leader = has_leader
         self.report: Callable[[str], object] = lambda text: None
         """Logs a message. It is called once for each lasting error."""
-        self._failing: dict[str, _Failing] = {}
+        self._failing: dict[str, _FailureStreak] = {}
         self.total = 0
         """How many lasting errors were reported since the host started."""
 
@@ -57,7 +57,7 @@ class LastingErrors:
         now = self._now()
         entry = self._failing.pop(what, None)
         if entry is None or now > entry.forget_at:
-            entry = _Failing(now, now)
+            entry = _FailureStreak(now, now)
         self._failing[what] = entry
         text = f"{type(error).__name__}: {error}"[:ERROR_CHARS_MAX]
         entry.forget_at = now + every_s + FORGET_AFTER_S
@@ -146,7 +146,7 @@ QUIET_S: Final = 300.0
 KNOWN_KEYS_MAX: Final = 1024
 
 
-class Lasting:
+class RepeatFilter:
     """Distinguishes a new condition from an ongoing one."""
 
     def __init__(self) -> None:
@@ -162,7 +162,7 @@ class Lasting:
         return last is None or now - last > QUIET_S
 
 
-class Sometimes(Generic[T]):
+class LogThrottle(Generic[T]):
     """Logs up to `lines_max` lines in each window.
 
     At the end of a window with more lines, it logs `rest(number omitted, last omitted line)`.

@@ -27,18 +27,18 @@ from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import HostRow
 from quorate.hosts.agents.messaging import calls, streams
 from quorate.hosts.agents.messaging.calls import Calls
-from quorate.hosts.agents.messaging.inbox import Incoming
+from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.agents.messaging.outbox import Outbox, Unsent
 from quorate.hosts.agents.messaging.routes import Hold
 from quorate.hosts.agents.messaging.routing import Finder
-from quorate.hosts.agents.messaging.streams import Pieces, Streams
+from quorate.hosts.agents.messaging.streams import Streams, StreamWriter
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timer, Timers
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.message import Message
 
 OVERTAKEN_OF = 7
@@ -143,14 +143,14 @@ class StopsAnybody(Bindings):
 # --- messages -------------------------------------------------------------------------------------
 
 
-class HearsTheDead(Incoming):
+class HearsTheDead(Inbox):
     """Messages from a superseded activation are accepted."""
 
     def _is_over(self, name: str, epoch: int) -> bool:
         return False
 
 
-class TakesAllBehind(Incoming):
+class TakesAllBehind(Inbox):
     """Messages that follow a returned message are still accepted."""
 
     def _give_back(self, origin: str, parts: Any, error: Any) -> None:
@@ -177,7 +177,7 @@ class SendsAgain(Calls):
         super().on_peer_down(peer)
 
 
-class HearsAgain(Incoming):
+class HearsAgain(Inbox):
     """Does not deduplicate received messages."""
 
     def _take(self, origin: str, parts: wire.Envelope, peer: str, hops: int) -> None:
@@ -203,7 +203,7 @@ class SendsTwice(Outbox):
 class Overtaken(Outbox):
     """Sometimes delays an agent message so that later ones overtake it."""
 
-    def __init__(self, world: AgentWorld, speaks: Callable[[str], int]) -> None:
+    def __init__(self, world: AgentContext, speaks: Callable[[str], int]) -> None:
         super().__init__(world, speaks)
         self._later = world.loop.call_later
         self._count = 0
@@ -228,14 +228,14 @@ class ResumesInDoubt(MigrationSource):
         raise NotCommitted(f"agent {record.name!r} was not moved") from error
 
 
-class HandsOnTwice(Incoming):
+class HandsOnTwice(Inbox):
     """Pending messages are forwarded to the new host twice."""
 
     def hand_on(self, name: str, host: str, epoch: int, messages: list[Message]) -> None:
         super().hand_on(name, host, epoch, [*messages, *messages])
 
 
-class HandsOnNothing(Incoming):
+class HandsOnNothing(Inbox):
     """Pending messages are dropped."""
 
     def hand_on(self, name: str, host: str, epoch: int, messages: list[Message]) -> None:
@@ -276,7 +276,7 @@ class StaysBehind(Streams):
         return None
 
 
-class LosesAPiece(Pieces):
+class LosesAPiece(StreamWriter):
     """The last stream item is lost in a move."""
 
     def row(self) -> list[Any]:
@@ -284,7 +284,7 @@ class LosesAPiece(Pieces):
         return [method, count - 1, rows[:-1]]
 
 
-class DoublesAPiece(Pieces):
+class DoublesAPiece(StreamWriter):
     """The last stream item is duplicated in a move."""
 
     def row(self) -> list[Any]:
@@ -292,7 +292,7 @@ class DoublesAPiece(Pieces):
         return [method, count + 1, [*rows, rows[-1]]]
 
 
-class NeverFull(Pieces):
+class NeverFull(StreamWriter):
     """The generator does not wait for its reader."""
 
     @property
@@ -356,8 +356,8 @@ MUTANTS = (
         ((parts, "Bindings", StopsAnybody),),
         {**PAUSES, "kinds": ("pause",), "lives_weight": 16, "start_s": 0.5, "start_fails": 1.0},
     ),
-    Mutant("message-unfenced", "agents", ((parts, "Incoming", HearsTheDead),), PAUSES),
-    Mutant("order-not-kept-behind", "agents", ((parts, "Incoming", TakesAllBehind),)),
+    Mutant("message-unfenced", "agents", ((parts, "Inbox", HearsTheDead),), PAUSES),
+    Mutant("order-not-kept-behind", "agents", ((parts, "Inbox", TakesAllBehind),)),
     Mutant(
         "flush-left-out",
         "agents",
@@ -407,7 +407,7 @@ MUTANTS = (
     Mutant(
         "mailbox-handed-on-twice",
         "agents",
-        ((parts, "Incoming", HandsOnTwice),),
+        ((parts, "Inbox", HandsOnTwice),),
         MANY,
         live=Live(
             "pending messages are forwarded twice to an agent's new host",
@@ -416,7 +416,7 @@ MUTANTS = (
             ("handled-twice",),
         ),
     ),
-    Mutant("mailbox-dropped", "agents", ((parts, "Incoming", HandsOnNothing),), MANY),
+    Mutant("mailbox-dropped", "agents", ((parts, "Inbox", HandsOnNothing),), MANY),
     Mutant(
         "activated-before-the-bind", "agents", ((parts, "MigrationTarget", ActivatesEarly),), MANY
     ),
@@ -435,7 +435,7 @@ MUTANTS = (
     Mutant(
         "agent-messages-heard-twice",
         NO_SUBJECT,
-        ((parts, "Outbox", SendsTwice), (parts, "Incoming", HearsAgain)),
+        ((parts, "Outbox", SendsTwice), (parts, "Inbox", HearsAgain)),
         live=Live(
             "messages are sometimes sent twice, and are not deduplicated",
             "queue",
@@ -446,7 +446,7 @@ MUTANTS = (
     Mutant(
         "agent-order-not-kept",
         NO_SUBJECT,
-        ((parts, "Outbox", Overtaken), (parts, "Incoming", HearsAgain)),
+        ((parts, "Outbox", Overtaken), (parts, "Inbox", HearsAgain)),
         live=Live(
             "a message is sometimes overtaken by later ones, and is still accepted",
             "queue",
@@ -466,10 +466,10 @@ scenario.
 
 STREAMS: tuple[Mutant, ...] = (
     Mutant("stream-stays-behind", "agents", ((parts, "Streams", StaysBehind),)),
-    Mutant("stream-loses-a-piece", "agents", ((streams, "Pieces", LosesAPiece),)),
-    Mutant("stream-doubles-a-piece", "agents", ((streams, "Pieces", DoublesAPiece),)),
+    Mutant("stream-loses-a-piece", "agents", ((streams, "StreamWriter", LosesAPiece),)),
+    Mutant("stream-doubles-a-piece", "agents", ((streams, "StreamWriter", DoublesAPiece),)),
     Mutant("stream-begins-again", "agents", ((Activation, "end_streams", begins_again_unseen),)),
-    Mutant("stream-never-waits", "agents", ((streams, "Pieces", NeverFull),)),
+    Mutant("stream-never-waits", "agents", ((streams, "StreamWriter", NeverFull),)),
     Mutant("cancelled-goes-on", "agents", ((Activation, "cancel", ends_it_for_the_caller),)),
 )
 """These need scripted scenarios too, which are in `tests/chaos/virtual/test_streams.py`."""

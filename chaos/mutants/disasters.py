@@ -8,12 +8,12 @@ from typing import Any
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual import backups
-from quorate.consistency.replica.identity import Vouching
+from quorate.consistency.replica.identity import ActorSelector
 from quorate.core.raft.entries import pack_configuration
 from quorate.core.raft.leader import LeaderRules
 from quorate.core.raft.members import Configuration
 from quorate.hosts.backup import recover, revisions
-from quorate.hosts.backup.create import Making
+from quorate.hosts.backup.create import BackupJob
 from quorate.hosts.backup.info import Recovery
 
 
@@ -41,7 +41,7 @@ def next_revision(known: int, *_: Any) -> int:
     return known + 1
 
 
-def no_counts(_: Making) -> dict[str, int]:
+def no_counts(_: BackupJob) -> dict[str, int]:
     """A backup asks for the keys of every store as if it had three replicas."""
     return {}
 
@@ -73,11 +73,13 @@ MUTANTS = (
     ),
     _mutant("recovery-drops-log-tail", "recover", (backups, "plan_for", drops_the_tail)),
     _mutant("revision-not-raised", "restore", (revisions, "first_revision", next_revision)),
-    _mutant("backup-assumes-three-replicas", "restore", (Making, "_replicas", no_counts), hosts=5),
+    _mutant(
+        "backup-assumes-three-replicas", "restore", (BackupJob, "_replicas", no_counts), hosts=5
+    ),
     _mutant(
         "actor-reused-after-rollback",
         "rollback of stores",
-        (Vouching, "begin", resumes_at_once),
-        (Vouching, "on_hello", ignores_peers),
+        (ActorSelector, "begin", resumes_at_once),
+        (ActorSelector, "on_hello", ignores_peers),
     ),
 )

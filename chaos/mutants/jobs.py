@@ -16,7 +16,7 @@ from quorate.core.machine.results import Result
 from quorate.hosts.agents import components
 from quorate.hosts.queues import maintenance, queue
 from quorate.hosts.queues.jobs import Jobs
-from quorate.hosts.queues.reports import How, Shown
+from quorate.hosts.queues.reports import PutOptions, Shown
 from quorate.hosts.queues.writes import Running, Writes
 
 
@@ -66,7 +66,7 @@ class RaisesKeyLimit(machine_jobs.Jobs):
 class DropsDeadline(Jobs):
     """A job is stored without its deadline."""
 
-    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: How) -> Any:
+    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: PutOptions) -> Any:
         return await super().put(left_s, queue, id_, data, how._replace(expires_s=None))
 
 
@@ -74,7 +74,7 @@ class PutsManyHopefully(Jobs):
     """A failed bulk put is acknowledged."""
 
     async def put_many(
-        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: How
+        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: PutOptions
     ) -> tuple[int, list[Shown]]:
         with suppress(Unavailable):
             return await super().put_many(left_s, queue, jobs, how)

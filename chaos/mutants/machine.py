@@ -25,7 +25,7 @@ from quorate.core.machine.records import Registration
 from quorate.core.machine.results import Result
 from quorate.core.machine.sessions import Session, Sessions
 from quorate.core.machine.txn import Transactions
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 TOKEN = 7
 LATE_TRANSACTIONS = 4
@@ -72,7 +72,7 @@ def always_holds(record: object, target: str, operator: str, operand: object) ->
 class HalfTransactions(Transactions):
     """Defers all writes of a transaction except the first until a few transactions later."""
 
-    def __init__(self, fx: Effects, kv: KvSpace) -> None:
+    def __init__(self, fx: WriteBatch, kv: KvSpace) -> None:
         super().__init__(fx, kv)
         none_yet: list[list[list[Any]]] = [[] for _ in range(LATE_TRANSACTIONS)]
         self._late = deque(none_yet)

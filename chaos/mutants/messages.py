@@ -14,7 +14,7 @@ from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents import components
 from quorate.hosts.agents.directory.directory import Change
 from quorate.hosts.agents.messaging import calls
-from quorate.hosts.agents.messaging.guaranteed import Guaranteed
+from quorate.hosts.agents.messaging.guaranteed import GuaranteedSender
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.agents.state import commit
@@ -32,7 +32,7 @@ class ForgetsOnMoves(Requests):
         return super()._key(f"{self._progress.holder.epoch} {id_}")
 
 
-class SendsEarly(Guaranteed):
+class SendsEarly(GuaranteedSender):
     """A message is sent immediately, even if its turn is rolled back."""
 
     def _with_commit(
@@ -90,7 +90,7 @@ FEW: dict[str, Any] = {"clerks": 8, "seconds": 3.0}
 
 MUTANTS = (
     Mutant("request-forgotten-on-moves", "messages", ((commit, "Requests", ForgetsOnMoves),), FEW),
-    Mutant("told-before-the-commit", "messages", ((calls, "Guaranteed", SendsEarly),), FEW),
+    Mutant("told-before-the-commit", "messages", ((calls, "GuaranteedSender", SendsEarly),), FEW),
     Mutant(
         "told-and-settled-later", "messages", ((components, "DurableMessages", SettlesLater),), FEW
     ),

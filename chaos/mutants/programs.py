@@ -14,7 +14,7 @@ from quorate.chaos.mutants.mutant import NO_SUBJECT, Mutant
 from quorate.core import codec
 from quorate.hosts.agents.runs import child_links, children, compensation
 from quorate.hosts.agents.runs.call_scopes import BodyScope
-from quorate.hosts.agents.runs.execution import Running
+from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
@@ -80,8 +80,8 @@ def messages_received_again(load: Bug, waits: Any, *args: Any) -> None:
     waits.mailbox._seen.clear()
 
 
-@_replaces(Running, "_fail", "undo-only-seen-results", "undo")
-def undo_only_seen_results(fail: Bug, running: Running, body: Body, run: Any) -> Any:
+@_replaces(RunExecution, "_fail", "undo-only-seen-results", "undo")
+def undo_only_seen_results(fail: Bug, running: RunExecution, body: Body, run: Any) -> Any:
     """A step is not undone if the body ended before it got the result."""
     rows = running.journal.steps
     for name, row in list(rows.items()):
@@ -126,8 +126,8 @@ def failed_child_not_retried(*_: Any) -> int:
     return 0
 
 
-@_replaces(Running, "_end", "cancelled-ends-as-failed", "cancel")
-def cancelled_ends_as_failed(end: Bug, running: Running, status: str, **fields: Any) -> Any:
+@_replaces(RunExecution, "_end", "cancelled-ends-as-failed", "cancel")
+def cancelled_ends_as_failed(end: Bug, running: RunExecution, status: str, **fields: Any) -> Any:
     """The cancellation counts as an ordinary error."""
     return end(running, "failed" if status == "cancelled" else status, **fields)
 
@@ -189,22 +189,22 @@ def warning_in_every_replay(compare: Bug, body: Body, *args: Any) -> None:
     compare(body, *args)
 
 
-@_replaces(Running, "_end", "answer-lost", "outcome")
-def answer_lost(end: Bug, running: Running, status: str, **fields: Any) -> Any:
+@_replaces(RunExecution, "_end", "answer-lost", "outcome")
+def answer_lost(end: Bug, running: RunExecution, status: str, **fields: Any) -> Any:
     """A run that succeeds answers None."""
     if status == "done":
         fields["answer"] = codec.encode_value(None)
     return end(running, status, **fields)
 
 
-@_replaces(Running, "_continue", "continuation-never-starts", "ends")
-async def continuation_never_starts(start: Bug, running: Running) -> None:
+@_replaces(RunExecution, "_continue", "continuation-never-starts", "ends")
+async def continuation_never_starts(start: Bug, running: RunExecution) -> None:
     """After `continue_as_new`, the old execution stays in memory and blocks the new one."""
     await start(running)
     await asyncio.Event().wait()
 
 
-@_replaces(Running, "leave", "outcome-set-twice", "hosts")
+@_replaces(RunExecution, "leave", "outcome-set-twice", "hosts")
 def outcome_set_twice(leave: Bug, running: Any) -> None:
     """A late callback ends an execution that has left the host."""
     leave(running)

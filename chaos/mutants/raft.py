@@ -19,7 +19,7 @@ from quorate.core.group.pending import Batch, Ended, Pending
 from quorate.core.group.proposer import Proposer
 from quorate.core.raft import compaction
 from quorate.core.raft.driver import OnReadPoint, RaftDriver
-from quorate.core.raft.engine import HardenedRaft
+from quorate.core.raft.engine import RaftNode
 from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.entries import WireEntry
 from quorate.core.raft.journal import Journal
@@ -55,7 +55,7 @@ class SnapshotMessageCommits(RaftDriver):
                 engine.journal.setRaftCommitIndex(index)
 
 
-class TruncatesWithoutConflict(HardenedRaft):
+class TruncatesWithoutConflict(RaftNode):
     """S2: everything after the previous entry is deleted, whether it conflicts or not."""
 
     def _merge(self, previous: int, entries: list[WireEntry]) -> int:
@@ -67,7 +67,7 @@ class TruncatesWithoutConflict(HardenedRaft):
         return super()._merge(previous, entries)
 
 
-class AcksWithoutTerm(HardenedRaft):
+class AcksWithoutTerm(RaftNode):
     """S3: an acknowledgement given in an earlier term counts in this one."""
 
     def _on_append_ack(self, peer: str, message: Message) -> None:
@@ -76,7 +76,7 @@ class AcksWithoutTerm(HardenedRaft):
         super()._on_append_ack(peer, message)
 
 
-class ManyChangesAtOnce(HardenedRaft):
+class ManyChangesAtOnce(RaftNode):
     """S4: the guard against a second membership change is dead code, and no change waits for the
     new voters to confirm it."""
 
@@ -100,7 +100,7 @@ class AsksNobody(RaftDriver):
             super().read_index(done)
 
 
-class NeverDoubts(HardenedRaft):
+class NeverDoubts(RaftNode):
     """A leader does not step down when it loses its quorum."""
 
     def _check_quorum(self, now: float) -> None:
@@ -114,7 +114,7 @@ class StaysLeader(NeverDoubts):
         self._become_candidate()
 
 
-class BelievesAnybody(HardenedRaft):
+class BelievesAnybody(RaftNode):
     """S12: messages from non-members are accepted, and their votes count."""
 
     def receive(self, peer: str, message: Message) -> None:
@@ -137,7 +137,7 @@ class LastAnswerWins(Progress):
         return True
 
 
-class LivelocksOnConflict(HardenedRaft):
+class LivelocksOnConflict(RaftNode):
     """S17: see `LastAnswerWins`."""
 
     def _watch(self, peer: str, now: float) -> None:
@@ -198,7 +198,7 @@ class Floods(RaftDriver):
         self.sender = sender
 
 
-class CountsWhatIsNotOnDisk(HardenedRaft):
+class CountsWhatIsNotOnDisk(RaftNode):
     """L1: the leader counts itself towards the quorum before its own disk write has finished."""
 
     def _commit_by_majority(self) -> None:
@@ -221,14 +221,14 @@ class ReadsWhatIsHere(RaftDriver):
         done(self.engine.applied_index, None)
 
 
-class CommitsAlone(HardenedRaft):
+class CommitsAlone(RaftNode):
     """The leader commits an entry once it is on its own disk."""
 
     def _commit_by_majority(self) -> None:
         self._commit_up_to(self.journal.durable_last)
 
 
-class ForgetsTheVote(HardenedRaft):
+class ForgetsTheVote(RaftNode):
     """A host grants its vote to every candidate of a term."""
 
     def _on_vote(self, peer: str, message: Message) -> None:
@@ -312,7 +312,7 @@ def with_driver(driver: type[RaftDriver]) -> Change:
     return (runtime, "RaftDriver", driver)
 
 
-def with_engine(engine: type[HardenedRaft], driver: type[RaftDriver] = RaftDriver) -> Change:
+def with_engine(engine: type[RaftNode], driver: type[RaftDriver] = RaftDriver) -> Change:
     """Return a patch that makes hosts use this Raft engine and driver."""
     return (runtime, "RaftDriver", partial(driver, engine_class=engine))
 

@@ -69,7 +69,7 @@ class ForgetsTheLast(Journal):
             del self.steps[max(self.steps, key=lambda name: self.steps[name].number)]
 
 
-class StaysBehind(execution.Running):
+class StaysBehind(execution.RunExecution):
     """A run continues on the host that its agent has left."""
 
     def leave(self) -> None:
@@ -84,7 +84,7 @@ class BeginsAnywhere(StepWork):
 
 
 TWO_HOSTS = (
-    (local_runs, "Running", StaysBehind),
+    (local_runs, "RunExecution", StaysBehind),
     (execution, "StepWork", BeginsAnywhere),
     (local_runs, "Journal", KeepsUnfenced),
 )

@@ -18,11 +18,11 @@ from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.components import ReplicaParts
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.freshness import Freshness
-from quorate.consistency.replica.identity import Vouching
-from quorate.consistency.replica.incoming import Incoming
-from quorate.consistency.replica.large_updates import Holding
+from quorate.consistency.replica.identity import ActorSelector
+from quorate.consistency.replica.incoming import UpdateReceiver
+from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.outgoing import Outgoing
+from quorate.consistency.replica.outgoing import UpdateSender
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import Vector
@@ -81,8 +81,8 @@ class AlwaysFresh(Freshness):
 
 before_commit: Any = vars(ReplicaParts)["_before_commit"]
 on_peer = ReplicaParts.on_peer
-take_batch: Any = vars(Incoming)["_take"]
-take_parts = Holding.take
+take_batch: Any = vars(UpdateReceiver)["_take"]
+take_parts = UpdateAssembler.take
 init_replica = ReplicaParts.__init__
 
 
@@ -133,13 +133,13 @@ def uncut(replica: StoreReplica, **options: Any) -> None:
     init_replica(replica, **{**options, "config": whole})
 
 
-def last_part_only(holding: Holding, actor: int) -> list[bytes]:
+def last_part_only(holding: UpdateAssembler, actor: int) -> list[bytes]:
     """Only the last part of a long update is applied."""
     take_parts(holding, actor)
     return []
 
 
-def vouches_for_itself(vouching: Vouching) -> bool:
+def vouches_for_itself(vouching: ActorSelector) -> bool:
     """A restarted host resumes its actor without asking the other members."""
     return True
 
@@ -150,14 +150,14 @@ def unmarked(replica: StoreReplica, **options: Any) -> None:
     init_replica(replica, **options)
 
 
-class ForgetsTheAbsent(Outgoing):
+class ForgetsTheAbsent(UpdateSender):
     """Assumes that a reconnecting host has the updates that it missed."""
 
     def on_hello(self, host: str, has: Vector, parts: Vector) -> None:
         super().on_hello(host, {**has, **self._heads()}, parts)
 
 
-class SkipsSome(Outgoing):
+class SkipsSome(UpdateSender):
     """Omits the updates from every twentieth message."""
 
     _count = 0
@@ -345,7 +345,7 @@ MUTANTS = (
     Mutant(
         "applied-over-a-gap",
         "stores",
-        ((Incoming, "_take", takes_gaps), (ReplicaParts, "on_peer", loses_its_place)),
+        ((UpdateReceiver, "_take", takes_gaps), (ReplicaParts, "on_peer", loses_its_place)),
     ),
     Mutant(
         "long-update-uncut",
@@ -353,7 +353,7 @@ MUTANTS = (
         ((ReplicaParts, "__init__", uncut),),
         {"texts": 1, "dead_after_s": 60.0},
     ),
-    Mutant("parts-forgotten", "stores", ((Holding, "take", last_part_only),), {"texts": 1}),
+    Mutant("parts-forgotten", "stores", ((UpdateAssembler, "take", last_part_only),), {"texts": 1}),
     Mutant(
         "long-state-cut-short",
         "stores",
@@ -378,7 +378,7 @@ MUTANTS = (
     Mutant(
         "copy-keeps-its-name",
         "stores",
-        ((ReplicaParts, "__init__", unmarked), (Vouching, "_all_vouched", vouches_for_itself)),
+        ((ReplicaParts, "__init__", unmarked), (ActorSelector, "_all_vouched", vouches_for_itself)),
         {**LOST_DISKS, "kinds": ("put_back", "isolate"), "per_s": 2.5, "calls_per_s": 8.0},
     ),
     Mutant("ownership-union", "mixed", ((StoreParts, "__init__", ready_under_any_count),)),
@@ -396,7 +396,7 @@ MUTANTS = (
     Mutant(
         "hint-dropped",
         NO_SUBJECT,
-        ((parts, "Outgoing", ForgetsTheAbsent), (Incoming, "_take", takes_gaps)),
+        ((parts, "UpdateSender", ForgetsTheAbsent), (UpdateReceiver, "_take", takes_gaps)),
         live=Live(
             "updates that a host missed while unreachable are never sent, and it ignores the gap",
             "sessions",
@@ -407,7 +407,7 @@ MUTANTS = (
     Mutant(
         "updates-skipped",
         NO_SUBJECT,
-        ((parts, "Outgoing", SkipsSome), (Incoming, "_take", takes_gaps)),
+        ((parts, "UpdateSender", SkipsSome), (UpdateReceiver, "_take", takes_gaps)),
         live=Live(
             "every twentieth replication message is empty, and the receiver ignores the gap",
             "sessions",

@@ -15,7 +15,7 @@ from quorate.hosts.topics.members import Member
 from quorate.hosts.topics.message_index import Log
 from quorate.hosts.topics.publisher import Publisher
 from quorate.hosts.topics.rows import Row
-from quorate.hosts.topics.unsequenced import Early
+from quorate.hosts.topics.unsequenced import UnsequencedMessages
 from quorate.hosts.topics.watch import Reader
 
 
@@ -37,7 +37,7 @@ class Skips(Reader):
         return row
 
 
-class Forgets(Early):
+class Forgets(UnsequencedMessages):
     """A starting host ignores pending messages in its store, and those of other hosts."""
 
     def on_stores_opened(self) -> None:
@@ -71,7 +71,9 @@ MUTANTS = (
         SHORT,
         live=Live("a watch jumps to the end", "topics", "none", ("missed what",)),
     ),
-    Mutant("topic-forgotten-at-start", "topics", ((topics, "Early", Forgets),), KILLS),
+    Mutant(
+        "topic-forgotten-at-start", "topics", ((topics, "UnsequencedMessages", Forgets),), KILLS
+    ),
     Mutant(
         "topic-done-when-left",
         "topics",

@@ -20,12 +20,12 @@ from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
 from quorate.core.clock import Scheduler
 from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.storage.engine import Engine
-from quorate.hosts.backup.create import Making
+from quorate.hosts.backup.create import BackupJob
 from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.info import Recovery
 from quorate.hosts.backup.reader import BackupFile
 from quorate.hosts.backup.recover import go_alone, plan_for, read_survivor
-from quorate.hosts.backup.restore import Restored, Restoring
+from quorate.hosts.backup.restore import Restored, RestoreJob
 from quorate.hosts.datadir.folder import LOG, STORES
 from quorate.hosts.host import Host
 
@@ -45,7 +45,7 @@ class VirtualBackup(BackupFile):
 
 async def back_up(host: Host, timeout_s: float) -> bytes:
     """Return a backup of the cluster, made by `host`. Raises what `Host.backup` raises."""
-    async with Making(host.runtime, timeout_s) as making:
+    async with BackupJob(host.runtime, timeout_s) as making:
         return b"".join([frame async for frame in making.frames()])
 
 
@@ -55,7 +55,7 @@ async def back_up(host: Host, timeout_s: float) -> bytes:
 def restore(backup: bytes, machines: Sequence[Machine], rng: random.Random, wall_s: float) -> None:
     """Run `quorate restore` for stopped machines with empty disks, at their usual addresses."""
     hosts = [Restored(one.id, Path(one.id), f"{one.id}:1") for one in machines]
-    Restoring(VirtualBackup(backup), hosts, VirtualDisks(machines, rng, wall_s)).run()
+    RestoreJob(VirtualBackup(backup), hosts, VirtualDisks(machines, rng, wall_s)).run()
 
 
 def recover(machine: Machine, rng: random.Random, wall_s: float) -> Recovery:

@@ -16,7 +16,7 @@ from quorate.core.errors import InvariantBroken
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.handshake import Code
 from quorate.core.wire.limits import Lane
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.peer_metadata import PeerMetadata
 
 RTT_S = 0.002
 
@@ -42,10 +42,10 @@ class VirtualLinks:
         host_id: str,
         peers: Mapping[str, str],
         on_message: Callable[[str, dict[str, Any]], object],
-        about: Callable[[], About],
-        on_peer_about: Callable[[str, About], object],
-        why_not: Callable[[str, About], str],
-        on_stranger: Callable[[str, About], object] | None,
+        about: Callable[[], PeerMetadata],
+        on_peer_about: Callable[[str, PeerMetadata], object],
+        why_not: Callable[[str, PeerMetadata], str],
+        on_stranger: Callable[[str, PeerMetadata], object] | None,
         on_peer_up: Callable[[str], object],
         on_peer_down: Callable[[str], object],
         on_fatal: Callable[[Exception], object],
@@ -58,7 +58,7 @@ class VirtualLinks:
         self._on_message, self._tell, self._why_not = on_message, about, why_not
         self._on_about, self._on_stranger = on_peer_about, on_stranger
         self._on_up, self._on_down, self._on_fatal = on_peer_up, on_peer_down, on_fatal
-        self._abouts: dict[str, About] = {}
+        self._abouts: dict[str, PeerMetadata] = {}
         self._up: dict[str, None] = {}
         self._problems: dict[str, str] = {}
         self._overrides: dict[str, str] = {}
@@ -122,7 +122,7 @@ class VirtualLinks:
         other = None if peer in self._overrides else self._entry_point.open.get(peer)
         mine = self._tell()
         refusal = "nobody listens there" if other is None else other.admit(self.host_id, mine)
-        theirs: About = {} if other is None else other.tell()
+        theirs: PeerMetadata = {} if other is None else other.tell()
         refusal = refusal or self._why_not(peer, theirs)
         if refusal:
             self._problems[peer] = refusal
@@ -135,11 +135,11 @@ class VirtualLinks:
             self._up[peer], self.is_removed = None, False
             self._on_up(peer)
 
-    def tell(self) -> About:
+    def tell(self) -> PeerMetadata:
         """Return this host's description for the handshake."""
         return self._tell()
 
-    def admit(self, peer: str, about: About) -> str:
+    def admit(self, peer: str, about: PeerMetadata) -> str:
         """Accept a connection from `peer` and return "", or return the reason for refusing it."""
         refusal = self._why_not(peer, about)
         if refusal:
@@ -151,7 +151,7 @@ class VirtualLinks:
         self._life.call_soon(lambda: self.meet(peer, about))
         return ""
 
-    def meet(self, peer: str, about: About) -> None:
+    def meet(self, peer: str, about: PeerMetadata) -> None:
         """Record a completed handshake."""
         if self._is_open:
             self._abouts[peer] = about
@@ -208,7 +208,7 @@ class VirtualLinks:
 
     # --- peer state -------------------------------------------------------------------------------
 
-    def about(self, peer: str) -> About:
+    def about(self, peer: str) -> PeerMetadata:
         return self._abouts.get(peer, {}) if peer in self._peers else {}
 
     def is_up(self, peer: str) -> bool:

@@ -23,7 +23,7 @@ from quorate.core.errors import StorageFailed, StorageFull
 from quorate.core.storage.faults import StorageFaults
 from quorate.hosts.agents.placement.placement import nothing_measured
 from quorate.hosts.host import Host
-from quorate.hosts.runtime.dependencies import Seams
+from quorate.hosts.runtime.dependencies import HostDependencies
 from quorate.hosts.settings.config import Settings
 
 PLACE = Path("on-a-simulated-disk")
@@ -131,7 +131,7 @@ class Machine:
         """Attach a new host to this machine, with `life` as its process."""
         self.life, self.host = life, host
         process_rng = random.Random(self.rng.random())
-        host.seams = Seams(
+        host.seams = HostDependencies(
             clock=life,
             rng=process_rng,
             fresh_bytes=random.Random(self.rng.random()).randbytes,

@@ -11,14 +11,14 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from quorate.consistency.cache.cache_lookup import Look
+from quorate.consistency.cache.cache_lookup import CacheLookup
 from quorate.consistency.cache.records import (
     ENTRY_MARK,
     FLIGHT_MARK,
+    DependencyVersion,
     Entry,
     Failure,
     Flight,
-    Seen,
     encode_entry,
     encode_failure,
     encode_flight,
@@ -84,8 +84,8 @@ class Flights:
         flight: Flight,
         lease: Lease,
         *,
-        look: Look,
-        depends_on: Sequence[Seen],
+        look: CacheLookup,
+        depends_on: Sequence[DependencyVersion],
     ) -> Applied | None:
         """Record the start of a computation, unless the key or a dependency has changed.
 
@@ -200,7 +200,7 @@ class Flights:
         return Applied(term, index, answer[0], bool(answer[1]))
 
 
-def _unmoved(depends_on: Sequence[Seen]) -> list[Command]:
+def _unmoved(depends_on: Sequence[DependencyVersion]) -> list[Command]:
     return [
         commands.compare(seen.key, "mod", "=", seen.revision, seen.namespace) for seen in depends_on
     ]

@@ -11,10 +11,10 @@ from inspect import isawaitable
 from typing import Any, NamedTuple
 
 from quorate.consistency.cache.cache_commands import Applied, Flights
-from quorate.consistency.cache.cache_lookup import Look, Looking
-from quorate.consistency.cache.dependencies import StoreDependencies
-from quorate.consistency.cache.options import CacheOptions, Wanted
-from quorate.consistency.cache.records import Entry, Failure, Flight, Seen, describe
+from quorate.consistency.cache.cache_lookup import CacheLookup, CacheReader
+from quorate.consistency.cache.dependencies import StoreKeyDependencies
+from quorate.consistency.cache.options import CacheOptions, DependencyKey
+from quorate.consistency.cache.records import DependencyVersion, Entry, Failure, Flight, describe
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, QuorateError, Unavailable
 from quorate.core.group.cancel_scope import CancelScope
@@ -34,10 +34,10 @@ class Plan(NamedTuple):
     ttl_s: float
     stale_s: float
     error_ttl_s: float
-    depends_on: tuple[Wanted, ...]
+    depends_on: tuple[DependencyKey, ...]
 
 
-class Computing:
+class CacheComputations:
     """The computations of one cache on one host."""
 
     def __init__(
@@ -45,8 +45,8 @@ class Computing:
         group: Group,
         options: CacheOptions,
         flights: Flights,
-        looking: Looking,
-        stores: StoreDependencies,
+        looking: CacheReader,
+        stores: StoreKeyDependencies,
     ) -> None:
         self._group = group
         self.options = options
@@ -56,7 +56,7 @@ class Computing:
         self.counts = dict.fromkeys(("computed", "failed", "taken_over", "not_kept"), 0)
 
     async def compute(
-        self, key: str, fn: Compute, plan: Plan, look: Look, begun: Callable[[], object]
+        self, key: str, fn: Compute, plan: Plan, look: CacheLookup, begun: Callable[[], object]
     ) -> tuple[bool, Any]:
         """Compute the value and return (True, value). Exceptions from `fn` propagate.
 
@@ -135,7 +135,7 @@ class Computing:
         encoded: bytes,
         ttl_s: float,
         stale_s: float,
-        seen: Sequence[Seen],
+        seen: Sequence[DependencyVersion],
         *,
         failed: bool = False,
     ) -> Entry:
@@ -160,7 +160,7 @@ class Computing:
         flight: Flight,
         started: Applied,
         plan: Plan,
-        seen: Sequence[Seen],
+        seen: Sequence[DependencyVersion],
         error: Exception,
     ) -> bool:
         self.counts["failed"] += 1

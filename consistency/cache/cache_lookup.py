@@ -11,8 +11,14 @@ from typing import Literal, NamedTuple
 
 from quorate.consistency.cache import records
 from quorate.consistency.cache.index import Index
-from quorate.consistency.cache.options import Wanted
-from quorate.consistency.cache.records import ENTRY_MARK, FLIGHT_MARK, Entry, Flight, Seen
+from quorate.consistency.cache.options import DependencyKey
+from quorate.consistency.cache.records import (
+    ENTRY_MARK,
+    FLIGHT_MARK,
+    DependencyVersion,
+    Entry,
+    Flight,
+)
 from quorate.core.clock import Clock
 from quorate.core.machine.machine import Machine
 
@@ -20,7 +26,7 @@ Verdict = Literal["fresh", "stale", "none"]
 """`stale` means that the value may be served while it is refreshed."""
 
 
-class Look(NamedTuple):
+class CacheLookup(NamedTuple):
     """What the group holds under a key."""
 
     entry: Entry | None
@@ -29,7 +35,7 @@ class Look(NamedTuple):
     flight_revision: int
 
 
-class Looking:
+class CacheReader:
     """Reads the records of one cache. `opened_at()` is the revision at which its watch began."""
 
     def __init__(
@@ -47,19 +53,19 @@ class Looking:
         self._opened_at = opened_at
         self.outdated = 0
 
-    def look(self, machine: Machine, key: str) -> Look:
+    def look(self, machine: Machine, key: str) -> CacheLookup:
         entry_row = machine.kv_get(ENTRY_MARK + key, self._ns)
         flight_row = machine.kv_get(FLIGHT_MARK + key, self._ns)
         entry = None if entry_row is None else records.decode_bytes(entry_row.value)
         flight = None if flight_row is None else records.decode_bytes(flight_row.value)
-        return Look(
+        return CacheLookup(
             entry if isinstance(entry, Entry) else None,
             0 if entry_row is None else entry_row.mod_revision,
             flight if isinstance(flight, Flight) else None,
             0 if flight_row is None else flight_row.mod_revision,
         )
 
-    def verdict(self, machine: Machine, key: str, look: Look) -> Verdict:
+    def verdict(self, machine: Machine, key: str, look: CacheLookup) -> Verdict:
         entry = look.entry
         if entry is None:
             return "none"
@@ -80,17 +86,17 @@ class Looking:
             return 0.0  # just written; the watch has not delivered it yet
         return max(0.0, (self.now_ms() - entry.at_ms) / 1000)
 
-    def is_unmoved(self, machine: Machine, seen: Seen) -> bool:
+    def is_unmoved(self, machine: Machine, seen: DependencyVersion) -> bool:
         row = machine.kv_get_or_tombstone(seen.key, seen.namespace)
         return (0 if row is None else row.mod_revision) == seen.revision
 
     def seen_now(
-        self, machine: Machine, wanted: Sequence[Wanted], versions: Sequence[dict[int, int]]
-    ) -> tuple[Seen, ...]:
+        self, machine: Machine, wanted: Sequence[DependencyKey], versions: Sequence[dict[int, int]]
+    ) -> tuple[DependencyVersion, ...]:
         """Describe the dependencies before a computation, given the versions of store keys."""
-        found: list[Seen] = []
+        found: list[DependencyVersion] = []
         for one, version in zip(wanted, versions, strict=True):
             row = machine.kv_get_or_tombstone(one.key, one.namespace)
             revision = 0 if row is None else row.mod_revision
-            found.append(Seen(one.namespace, one.key, revision, version))
+            found.append(DependencyVersion(one.namespace, one.key, revision, version))
         return tuple(found)

@@ -29,14 +29,14 @@ LOAD_PAGE_RECORDS = 64
 SWEEP_BATCH_ENTRIES = 64
 
 
-class Landed(NamedTuple):
+class ComputedEntry(NamedTuple):
     """The entry that an awaited computation produced."""
 
     entry: Entry
     revision: int
 
 
-Waiting = dict[asyncio.Future[Landed | None], int]
+Waiting = dict[asyncio.Future[ComputedEntry | None], int]
 """The callers that wait for a key, each with the revision of its computation."""
 
 
@@ -76,7 +76,7 @@ class Follower:
                 loop.create_task(self._sweep(), f"cache {self._ns} sweep"),
             ]
 
-    async def landing(self, key: str, flight_revision: int) -> Landed | None:
+    async def landing(self, key: str, flight_revision: int) -> ComputedEntry | None:
         """Wait for the computation with this revision, and return its entry.
 
         Returns None if it was abandoned, invalidated or taken over. Do not await between reading
@@ -85,7 +85,7 @@ class Follower:
         """
         if self._ended is not None:
             raise self._ended
-        waiter: asyncio.Future[Landed | None] = self._group.own_loop.create_future()
+        waiter: asyncio.Future[ComputedEntry | None] = self._group.own_loop.create_future()
         waiting = self._waiting.setdefault(key, {})
         waiting[waiter] = flight_revision
         try:
@@ -147,7 +147,7 @@ class Follower:
         if mark == ENTRY_MARK:
             if isinstance(record, Entry):
                 self._add(key, event.revision, record, 0.0)
-                self._tell(key, Landed(record, event.revision), event.revision)
+                self._tell(key, ComputedEntry(record, event.revision), event.revision)
             else:
                 self._index.remove(key)
                 self.counts["removed"] += 1
@@ -177,7 +177,9 @@ class Follower:
         if self._index.next_due_at() != before:
             self._wake.set()
 
-    def _tell(self, key: str, outcome: Landed | ComputationFailed | None, revision: int) -> None:
+    def _tell(
+        self, key: str, outcome: ComputedEntry | ComputationFailed | None, revision: int
+    ) -> None:
         """Wake the callers that wait for a computation older than `revision`."""
         for waiter, flight_revision in list(self._waiting.get(key, {}).items()):
             if (revision and revision <= flight_revision) or waiter.done():

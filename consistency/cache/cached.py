@@ -19,10 +19,10 @@ from typing import Any, TypeVar, Unpack, cast
 
 from quorate.consistency.cache import options as told
 from quorate.consistency.cache.cache_commands import Applied, Flights
-from quorate.consistency.cache.cache_compute import Compute, Computing, Plan
-from quorate.consistency.cache.cache_lookup import Look, Looking
+from quorate.consistency.cache.cache_compute import CacheComputations, Compute, Plan
+from quorate.consistency.cache.cache_lookup import CacheLookup, CacheReader
 from quorate.consistency.cache.cache_watcher import Follower
-from quorate.consistency.cache.dependencies import AskOwners, StoreDependencies
+from quorate.consistency.cache.dependencies import AskOwners, StoreKeyDependencies
 from quorate.consistency.cache.index import Index
 from quorate.consistency.cache.options import CacheOptions, Level
 from quorate.consistency.cache.records import (
@@ -35,7 +35,7 @@ from quorate.consistency.cache.records import (
 from quorate.core import codec
 from quorate.core.errors import Timeout
 from quorate.core.group.group import Group
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.leases import Leases
 from quorate.core.machine import commands
 from quorate.core.tasks import end_tasks, shield
@@ -82,15 +82,17 @@ class Cache:
         self._follower = Follower(
             group, self._ns, index=self._index, flights=self._flights, now_ms=self._now_ms
         )
-        self._looking = Looking(
+        self._looking = CacheReader(
             self._ns,
             self._index,
             group.clock,
             self._now_ms,
             lambda: self._follower.opened_at_revision,
         )
-        self._stores = StoreDependencies(ask_owners)
-        self._computing = Computing(group, options, self._flights, self._looking, self._stores)
+        self._stores = StoreKeyDependencies(ask_owners)
+        self._computing = CacheComputations(
+            group, options, self._flights, self._looking, self._stores
+        )
         self._refreshing: dict[str, asyncio.Task[None]] = {}
         self._beginning: dict[str, asyncio.Future[None]] = {}
         """Keys for which a local caller is currently trying to start a computation."""
@@ -207,7 +209,7 @@ class Cache:
             return codec.decode_value(entry.value)
         return default
 
-    async def invalidate(self, key: str, **change: Unpack[Change]) -> Applied:
+    async def invalidate(self, key: str, **change: Unpack[WriteKeywords]) -> Applied:
         """Remove a key's value, and prevent a running computation from being cached.
 
         After this call returns, linearizable calls on all hosts ignore the old value. Calls with
@@ -230,7 +232,7 @@ class Cache:
         self._counts["invalidated"] += 1
         return done
 
-    async def clear(self, **change: Unpack[Change]) -> None:
+    async def clear(self, **change: Unpack[WriteKeywords]) -> None:
         """Invalidate all keys. This happens in batches and is not atomic.
 
         Args:
@@ -295,7 +297,9 @@ class Cache:
         self._looking.outdated += outdated
         return outdated
 
-    async def _compute(self, key: str, fn: Compute, plan: Plan, look: Look) -> tuple[bool, Any]:
+    async def _compute(
+        self, key: str, fn: Compute, plan: Plan, look: CacheLookup
+    ) -> tuple[bool, Any]:
         begun = self._beginning[key] = self._group.own_loop.create_future()
 
         def on_begun() -> None:
@@ -321,7 +325,7 @@ class Cache:
         """
         return flight.host == self._group.host_id and flight.id not in self._flights.live
 
-    def _refresh(self, key: str, fn: Compute, plan: Plan, look: Look) -> None:
+    def _refresh(self, key: str, fn: Compute, plan: Plan, look: CacheLookup) -> None:
         """Refresh an expired value in the background, unless a computation is already running."""
         if key in self._refreshing or (
             look.flight is not None and not self._is_orphan(look.flight)

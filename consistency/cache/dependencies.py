@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
-from quorate.consistency.cache.options import StoreLike, Wanted
-from quorate.consistency.cache.records import Seen
+from quorate.consistency.cache.options import DependencyKey, StoreLike
+from quorate.consistency.cache.records import DependencyVersion
 from quorate.consistency.store.key_versions import KeyVersion
 from quorate.core.machine.write_batch import STORE_PREFIX
 
@@ -18,7 +18,7 @@ AskOwners = Callable[[str, str], Awaitable[list[KeyVersion] | None]]
 """(store, key): the key's version on each reachable owner; None if there is no such store."""
 
 
-class StoreDependencies:
+class StoreKeyDependencies:
     """The store dependencies of one cache.
 
     Args:
@@ -30,11 +30,11 @@ class StoreDependencies:
         self._given: dict[str, StoreLike] = {}
         """The objects that callers have passed as stores, by namespace."""
 
-    def remember(self, wanted: Sequence[Wanted]) -> None:
+    def remember(self, wanted: Sequence[DependencyKey]) -> None:
         """Keep the callers' store objects, which are used when the host has no such store."""
         self._given.update({one.namespace: one.store for one in wanted if one.store is not None})
 
-    async def snapshot(self, wanted: Sequence[Wanted]) -> list[dict[int, int]]:
+    async def snapshot(self, wanted: Sequence[DependencyKey]) -> list[dict[int, int]]:
         """Return, for each dependency, the updates that a read is sure to reflect from now on."""
         return [
             {
@@ -44,7 +44,7 @@ class StoreDependencies:
             for versions in await self._of_all(wanted)
         ]
 
-    async def changed(self, depends_on: Sequence[Seen]) -> bool:
+    async def changed(self, depends_on: Sequence[DependencyVersion]) -> bool:
         """Return whether any dependency has an update that its `snapshot` did not include."""
         return any(
             _differs(version, seen.versions)
@@ -52,7 +52,9 @@ class StoreDependencies:
             for version in versions
         )
 
-    async def _of_all(self, keys: Sequence[Wanted] | Sequence[Seen]) -> list[list[KeyVersion]]:
+    async def _of_all(
+        self, keys: Sequence[DependencyKey] | Sequence[DependencyVersion]
+    ) -> list[list[KeyVersion]]:
         if sum(one.namespace.startswith(STORE_PREFIX) for one in keys) < 2:  # no tasks are needed
             return [await self._versions(one.namespace, one.key) for one in keys]
         return await asyncio.gather(*(self._versions(one.namespace, one.key) for one in keys))

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from quorate.consistency.cache.records import Entry
 
 
-class Kept(NamedTuple):
+class IndexEntry(NamedTuple):
     """One entry as this host knows it."""
 
     revision: int
@@ -37,7 +37,7 @@ class Index:
         self._entries_max = entries_max
         self._bytes_max = bytes_max
         self._grace_s = grace_s
-        self._kept: OrderedDict[str, Kept] = OrderedDict()
+        self._kept: OrderedDict[str, IndexEntry] = OrderedDict()
         self._due: list[tuple[float, str, int]] = []
         self._crowded_at: float | None = None
         self.size_bytes = 0
@@ -49,7 +49,7 @@ class Index:
     def __len__(self) -> int:
         return len(self._kept)
 
-    def get(self, key: str) -> Kept | None:
+    def get(self, key: str) -> IndexEntry | None:
         return self._kept.get(key)
 
     def add(
@@ -73,7 +73,9 @@ class Index:
         life_s = (entry.ttl_ms + entry.stale_ms) / 1000
         born_at = now - min(max(0.0, age_s), life_s)
         size_bytes = len(key.encode()) + len(entry.value)
-        kept = Kept(revision, size_bytes, born_at, entry.ttl_ms / 1000, entry.stale_ms / 1000, mine)
+        kept = IndexEntry(
+            revision, size_bytes, born_at, entry.ttl_ms / 1000, entry.stale_ms / 1000, mine
+        )
         self._kept[key] = kept
         self.size_bytes += size_bytes
         due_at = born_at + life_s + (0.0 if mine else self._grace_s)

@@ -31,7 +31,7 @@ class StoreLike(Protocol):
         ...
 
 
-class Wanted(NamedTuple):
+class DependencyKey(NamedTuple):
     """A dependency of a cached value: a key of `host.kv` or of a store."""
 
     namespace: str
@@ -118,22 +118,22 @@ def check_key(key: object) -> str:
     return text
 
 
-def dependencies(depends_on: Sequence[Any]) -> tuple[Wanted, ...]:
+def dependencies(depends_on: Sequence[Any]) -> tuple[DependencyKey, ...]:
     """Parse `depends_on`, whose items are `"key"`, `("namespace", "key")` or `(store, "key")`."""
     if isinstance(depends_on, str | bytes) or len(depends_on) > DEPENDENCIES_MAX:
         raise UsageError(f"depends_on is a list of at most {DEPENDENCIES_MAX} keys")
     return tuple(_wanted(one) for one in depends_on)
 
 
-def _wanted(one: Any) -> Wanted:
+def _wanted(one: Any) -> DependencyKey:
     if isinstance(one, str):
-        return Wanted("", one, None)
+        return DependencyKey("", one, None)
     try:
         where, key = one
     except (TypeError, ValueError):
         where = key = None
     if isinstance(key, str) and isinstance(where, str):
-        return Wanted(where, key, None)
+        return DependencyKey(where, key, None)
     if isinstance(key, str) and isinstance(where, StoreLike):
-        return Wanted(f"s:{where.name}", key, where)
+        return DependencyKey(f"s:{where.name}", key, where)
     raise UsageError(f"depends_on takes keys, (namespace, key) and (store, key), not {one!r:.80}")

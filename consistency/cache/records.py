@@ -38,7 +38,7 @@ class ComputationFailed(Refused):
         self.text = text
 
 
-class Seen(NamedTuple):
+class DependencyVersion(NamedTuple):
     """A dependency and its version before the computation."""
 
     namespace: str
@@ -60,7 +60,7 @@ class Entry(NamedTuple):
     ttl_ms: int
     stale_ms: int
     host: str
-    depends_on: tuple[Seen, ...]
+    depends_on: tuple[DependencyVersion, ...]
 
 
 class Flight(NamedTuple):
@@ -114,7 +114,9 @@ def _entry(row: list[Any]) -> Entry | None:
     numbers = (at_ms, ttl_ms, stale_ms)
     if not isinstance(value, bytes) or not all(isinstance(number, int) for number in numbers):
         return None
-    return Entry(value, bool(failed), *numbers, host, tuple(Seen(*one) for one in seen))
+    return Entry(
+        value, bool(failed), *numbers, host, tuple(DependencyVersion(*one) for one in seen)
+    )
 
 
 def decode_bytes(data: bytes) -> Entry | Flight | Failure | None:

@@ -24,7 +24,7 @@ from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.timeline import describe
 from quorate.consistency.check.values import Actor, Versions, covers, join_into, missing, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
-from quorate.consistency.check.version_vectors import Sight, is_read, is_write
+from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
 
 LEVELS = (None, "session", "strong", "linearizable")
 """The levels to which the guarantees apply. Operations at other levels are ignored."""
@@ -38,7 +38,7 @@ class Obligation(NamedTuple):
     cause: Operation
 
 
-class Owed(NamedTuple):
+class SessionObligation(NamedTuple):
     """An obligation of a session, with its start position and the guarantee that requires it."""
 
     obligation: Obligation
@@ -56,7 +56,9 @@ class Session:
     """Own and inherited obligations, in order. The session's next write depends on them."""
     known: set[int] = field(default_factory=set[int])
     """Ids of the causes among them."""
-    owed: dict[Key, list[Owed]] = field(default_factory=dict[Key, list[Owed]])
+    owed: dict[Key, list[SessionObligation]] = field(
+        default_factory=dict[Key, list[SessionObligation]]
+    )
     floor: dict[Key, dict[Actor, int]] = field(default_factory=dict[Key, dict[Actor, int]])
     """The join of the obligations on each key. A read that covers it meets all of them."""
     taken: dict[str, int] = field(default_factory=dict[str, int])
@@ -64,7 +66,7 @@ class Session:
     met: dict[tuple[Key, Actor], int] = field(default_factory=dict[tuple[Key, Actor], int])
     """For each key and actor, the number of writes that were processed."""
 
-    def owe(self, owed: Owed) -> None:
+    def owe(self, owed: SessionObligation) -> None:
         obligation = owed.obligation
         if obligation.cause.id in self.known:
             return
@@ -111,7 +113,7 @@ class _Checker:
     """
 
     def __init__(self, history: History) -> None:
-        self.sight = Sight(history.operations)
+        self.sight = VersionVectors(history.operations)
         self.sessions: defaultdict[str, Session] = defaultdict(Session)
         self.found: list[Anomaly] = []
         self.count = self.blind = 0
@@ -150,7 +152,9 @@ class _Checker:
             return
         if op.versions is not None and name.keys() <= op.versions.keys():
             self._keeps(session, op, op.versions)
-        session.owe(Owed(Obligation(op.key, name, op), op.ended, "read-your-writes", None))
+        session.owe(
+            SessionObligation(Obligation(op.key, name, op), op.ended, "read-your-writes", None)
+        )
 
     def read(self, op: Operation) -> None:
         self.count += 1
@@ -167,7 +171,9 @@ class _Checker:
         for written in found:
             self._take_over(session, op, seen, written)
         owed = seen if op.shown is None else op.shown
-        session.owe(Owed(Obligation(op.key, owed, op), op.ended, "monotonic-reads", None))
+        session.owe(
+            SessionObligation(Obligation(op.key, owed, op), op.ended, "monotonic-reads", None)
+        )
 
     def _keeps(self, session: Session, op: Operation, seen: Versions) -> None:
         """Check that the operation saw everything that its session owed when it began."""
@@ -217,7 +223,7 @@ class _Checker:
             why = "monotonic-writes" if own_write else "writes-follow-reads"
             if obligation.key == op.key and not covers(seen, obligation.versions):
                 self._broken(why, op, seen, obligation, written.op)
-            session.owe(Owed(obligation, op.ended, why, written.op))
+            session.owe(SessionObligation(obligation, op.ended, why, written.op))
 
     def _broken(
         self,

@@ -20,7 +20,7 @@ from quorate.consistency.check.timeline import describe
 from quorate.consistency.check.validation import number
 from quorate.consistency.check.values import Actor, Versions
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
-from quorate.consistency.check.version_vectors import Sight, is_read, is_write
+from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
 
 
 @dataclass(slots=True)
@@ -47,7 +47,7 @@ def check(
     clock_error_ms: float = 0.0,
 ) -> Verdict:
     """Check the bounded reads. Raises `MalformedHistory` if a read has no bound."""
-    sight = Sight(history.operations)
+    sight = VersionVectors(history.operations)
     reads = [op for op in history.operations if is_read(op) and op.outcome == "ok"]
     if any(op.level == "bounded" for op in reads):
         reads = [op for op in reads if op.level == "bounded"]
@@ -100,7 +100,7 @@ def _bound(
 
 
 def _acknowledged(
-    history: History, sight: Sight
+    history: History, sight: VersionVectors
 ) -> tuple[dict[Key, dict[Actor, _Acknowledged]], set[Key]]:
     """Return the acknowledged writes by key and actor, and the keys with unversioned writes."""
     named: dict[Key, dict[Actor, list[tuple[int, Operation]]]] = {}

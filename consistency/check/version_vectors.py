@@ -39,7 +39,7 @@ def is_write(op: Operation) -> bool:
     return op.f not in READS and op.f not in NEITHER
 
 
-class Sight:
+class VersionVectors:
     """The version vectors of the operations in one history."""
 
     __slots__ = ("_number", "_schemes", "_writers")

@@ -12,15 +12,15 @@ from quorate.consistency.events import folds
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
 from quorate.consistency.events.folds import FoldFunction, Pace, Snapshot, Target
 from quorate.consistency.events.port import LogPort
-from quorate.consistency.events.reader import How, Reading
+from quorate.consistency.events.reader import EventReadOptions, LogReader
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Unreadable
 
 
-class Rebuilding:
+class FoldRunner:
     """The rebuilds of one log on one host."""
 
-    def __init__(self, port: LogPort, keys: Keys, reading: Reading, every_events: int) -> None:
+    def __init__(self, port: LogPort, keys: Keys, reading: LogReader, every_events: int) -> None:
         self._port = port
         self._keys = keys
         self._reading = reading
@@ -33,7 +33,7 @@ class Rebuilding:
         fold: FoldFunction,
         initial: Any,
         target: Target,
-        how: How,
+        how: EventReadOptions,
         *,
         name: str | None,
         fold_version: int,
@@ -82,14 +82,16 @@ class Rebuilding:
         self.counts["snapshots_not_kept"] += data is None
         return [] if data is None else [Snapshot(dict(version), last.order, data)]
 
-    async def _snapshots(self, fold_id: str, how: How) -> list[Snapshot | None]:
+    async def _snapshots(self, fold_id: str, how: EventReadOptions) -> list[Snapshot | None]:
         rows: list[Any] = []
         for slot in range(folds.SLOTS):
             key = self._keys.snapshot(fold_id, slot)
             rows.append(await self._port.fetch(key, "local", None, how.timeout))
         return [folds.from_row(row) for row in rows]
 
-    async def _best(self, kept: list[Snapshot | None], target: Target, how: How) -> Snapshot | None:
+    async def _best(
+        self, kept: list[Snapshot | None], target: Target, how: EventReadOptions
+    ) -> Snapshot | None:
         """Return the longest valid snapshot whose last events this host has."""
         known = sorted((one for one in kept if one is not None), key=lambda one: -one.events)
         for one in known:
@@ -99,7 +101,7 @@ class Rebuilding:
                 return one
         return None
 
-    async def _has(self, version: Version, how: How) -> bool:
+    async def _has(self, version: Version, how: EventReadOptions) -> bool:
         """Return whether this host has a snapshot's events. Another host may have saved it."""
         for strand, number in version.items():
             if await self._reading.get(strand, number, how) is None:

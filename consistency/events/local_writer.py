@@ -13,7 +13,7 @@ import asyncio
 from typing import Any, NamedTuple
 
 from quorate.consistency.events.event import Event, Keys, from_row, to_row
-from quorate.consistency.events.port import Kept, LogPort
+from quorate.consistency.events.port import EventReceipt, LogPort
 from quorate.consistency.events.reader import INDEXED, Copies
 from quorate.core.errors import QuorateError
 
@@ -24,7 +24,7 @@ class Written(NamedTuple):
     """An event in this host's strand."""
 
     event: Event
-    kept: Kept
+    kept: EventReceipt
     repeated: bool
 
 
@@ -60,7 +60,7 @@ class OwnStrand:
                 )
                 if found is not None:
                     self._port.saw(found, options.get("session"))
-                    return Written(found, Kept(True, (found.host,), None), True)
+                    return Written(found, EventReceipt(True, (found.host,), None), True)
             return await self._append_slowly(event, options, port)
 
     def _is_quick(self, event: Event, options: dict[str, Any]) -> bool:

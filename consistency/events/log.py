@@ -8,12 +8,12 @@ from typing import Any, Literal, NamedTuple
 
 from quorate.consistency.events import event as named
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
-from quorate.consistency.events.fold_runner import Rebuilding
+from quorate.consistency.events.fold_runner import FoldRunner
 from quorate.consistency.events.folds import FoldFunction, Target
 from quorate.consistency.events.local_writer import OwnStrand
 from quorate.consistency.events.notifier import Notifier
 from quorate.consistency.events.port import LogPort
-from quorate.consistency.events.reader import Copies, How, Reading, Shown
+from quorate.consistency.events.reader import Copies, EventReadOptions, LogReader, RecentIds
 from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
@@ -111,8 +111,8 @@ class EventLog:
         self._level = "eventual" if consistency == "crdt" else consistency
         self._parts = parts = parts or LogParts(port, name)
         self._keys, self._strong, self._own = parts.keys, parts.strong, parts.own
-        self._reading = Reading(port, self._keys, self._strong)
-        self._rebuilding = Rebuilding(port, self._keys, self._reading, snapshot_every)
+        self._reading = LogReader(port, self._keys, self._strong)
+        self._rebuilding = FoldRunner(port, self._keys, self._reading, snapshot_every)
         self._seen = parts.seen
         self._counts = dict.fromkeys(("appended", "repeated"), 0)
 
@@ -352,7 +352,7 @@ class EventLog:
         else:
             await self._reading.strands(how)
             seen = await self._reading.before_stamp(1 << 63, how)
-        shown = Shown()
+        shown = RecentIds()
         with Notifier(self._port, self._keys.prefix) as notification:
             while True:
                 notification.clear()
@@ -410,20 +410,20 @@ class EventLog:
 
     # --- positions and levels ---------------------------------------------------------------------
 
-    def _how(self, level: Any, session: Any, timeout: float | None) -> How:
+    def _how(self, level: Any, session: Any, timeout: float | None) -> EventReadOptions:
         if level is None:
             strong = self._level == "strong" and session is None
             level = "linearizable" if strong else "local" if session is None else "session"
-        return How(level, session, timeout)
+        return EventReadOptions(level, session, timeout)
 
-    def _version(self, place: Place, how: How) -> Version:
+    def _version(self, place: Place, how: EventReadOptions) -> Version:
         if isinstance(place, int) and how.strong:
             return {STRONG: place}
         if isinstance(place, int) or place is None:
             raise UsageError("after= takes a version of the log (log.version_of), not a number")
         return named.check_version(place)
 
-    async def _start(self, place: Place, how: How) -> Version:
+    async def _start(self, place: Place, how: EventReadOptions) -> Version:
         """Return the version of the log just before a position."""
         if place is None or place == 0:
             return {}
@@ -433,7 +433,7 @@ class EventLog:
             )
         return {s: number - 1 for s, number in named.check_version(place).items()}
 
-    def _target(self, place: Place | str, how: How) -> Target:
+    def _target(self, place: Place | str, how: EventReadOptions) -> Target:
         if place is None:
             return Target()
         if isinstance(place, int):

@@ -9,7 +9,7 @@ from quorate.consistency.events.event import Event
 from quorate.core.group.group import Group
 
 
-class Kept(NamedTuple):
+class EventReceipt(NamedTuple):
     """The receipt of one event of a host's own strand."""
 
     durable: bool
@@ -58,14 +58,16 @@ class LogPort(Protocol):
         """Read the value, from an owner if necessary."""
         ...
 
-    def put_now(self, key: str, value: Any, session: Any, timeout: float | None) -> Awaitable[Kept]:
+    def put_now(
+        self, key: str, value: Any, session: Any, timeout: float | None
+    ) -> Awaitable[EventReceipt]:
         """Write a value to memory immediately, and return an awaitable for its durability.
 
         If this call itself raises, nothing was written.
         """
         ...
 
-    async def put(self, key: str, value: Any, options: dict[str, Any]) -> Kept:
+    async def put(self, key: str, value: Any, options: dict[str, Any]) -> EventReceipt:
         """Write a value with the store's update options."""
         ...
 

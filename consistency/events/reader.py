@@ -35,7 +35,7 @@ def is_indexed(strand: str) -> bool:
     return strand == STRONG or (number.startswith(INDEXED) and number != "0")
 
 
-class Shown:
+class RecentIds:
     """The IDs that one reader was shown last.
 
     An event and its index entry have different owners, so the event can arrive first."""
@@ -128,7 +128,7 @@ class Copies:
 # one look-up and one heap operation, and the start of a page is found by binary search.
 
 
-class How(NamedTuple):
+class EventReadOptions(NamedTuple):
     """The level, session and timeout of a read."""
 
     level: Any
@@ -140,7 +140,7 @@ class How(NamedTuple):
         return self.level == "linearizable"
 
 
-class Reading:
+class LogReader:
     """Reads one log on one host."""
 
     def __init__(self, port: LogPort, keys: Keys, strong: StrongStrand) -> None:
@@ -149,7 +149,7 @@ class Reading:
         self._strong = strong
         self._copies = Copies(port, keys, strong)
 
-    async def strands(self, how: How) -> list[str]:
+    async def strands(self, how: EventReadOptions) -> list[str]:
         """Wait for the read level, and return the names of the strands."""
         if how.strong:
             await self._port.group.read_point("linearizable", how.timeout)
@@ -157,7 +157,7 @@ class Reading:
         await self._port.cover(how.level, how.session, how.timeout)
         return [STRONG, *sorted(await self._port.elements(self._keys.strands, None, None))]
 
-    async def get(self, strand: str, number: int, how: How) -> Event | None:
+    async def get(self, strand: str, number: int, how: EventReadOptions) -> Event | None:
         """Return an event, or None if it is not available yet."""
         if strand == STRONG:
             return self._strong.get(number)
@@ -169,7 +169,11 @@ class Reading:
         return from_row(self._keys.log, strand, number, row)
 
     async def walk(
-        self, after: Mapping[str, int], target: Target, how: How, shown: Shown | None = None
+        self,
+        after: Mapping[str, int],
+        target: Target,
+        how: EventReadOptions,
+        shown: RecentIds | None = None,
     ) -> AsyncGenerator[tuple[Event, bool]]:
         """Yield (event, is_first) in order, for the events after `after` and within `target`.
 
@@ -177,7 +181,7 @@ class Reading:
         holds the IDs from the reader's earlier walks.
         """
         heap: list[tuple[tuple[int, str, int], Event]] = []
-        passed, shown = dict(after), shown or Shown()
+        passed, shown = dict(after), shown or RecentIds()
         for strand in await self.strands(how):
             first = await self.get(strand, after.get(strand, 0) + 1, how)
             if first is not None and target.takes(first):
@@ -193,7 +197,9 @@ class Reading:
             passed[event.strand] = event.number
             yield event, counts and shown.admit(event)
 
-    async def following(self, version: Version, how: How) -> dict[str, tuple[int, str, int]]:
+    async def following(
+        self, version: Version, how: EventReadOptions
+    ) -> dict[str, tuple[int, str, int]]:
         """Return, for each strand, the sort key of the first event after `version`."""
         found: dict[str, tuple[int, str, int]] = {}
         for strand in await self.strands(how):
@@ -202,7 +208,7 @@ class Reading:
                 found[strand] = event.order
         return found
 
-    async def before_stamp(self, stamp: int, how: How) -> Version:
+    async def before_stamp(self, stamp: int, how: EventReadOptions) -> Version:
         """The version of everything older than `stamp`."""
         version: Version = {}
         for strand in await self.strands(how):
@@ -211,7 +217,7 @@ class Reading:
                 version[strand] = number
         return version
 
-    async def _last_before(self, strand: str, stamp: int, how: How) -> int:
+    async def _last_before(self, strand: str, stamp: int, how: EventReadOptions) -> int:
         async def is_older(number: int) -> bool:
             event = await self.get(strand, number, how)
             return event is not None and event.stamp < stamp

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate.consistency.events.event import STRONG, Event, decoded
-from quorate.consistency.events.port import Kept
+from quorate.consistency.events.port import EventReceipt
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.options import check_session
@@ -72,22 +72,24 @@ class StorePort:
         except Unreadable as error:
             return decoded(error.data or None)
 
-    def put_now(self, key: str, value: Any, session: Any, timeout: float | None) -> Awaitable[Kept]:
+    def put_now(
+        self, key: str, value: Any, session: Any, timeout: float | None
+    ) -> Awaitable[EventReceipt]:
         plane = self._plane
         plane.check()
         until = plane.until(timeout)
         update = plane.replica.put(self._store.name, key, codec.encode_value(value))
         return self._durable(update, until)
 
-    async def _durable(self, update: Update, until: float) -> Kept:
+    async def _durable(self, update: Update, until: float) -> EventReceipt:
         plane = self._plane
         await plane.durable.wait(update.seq, until)
         past = Past({plane.replica.actor: update.seq}, 0, update.stamp)
-        return Kept(True, plane.me, lambda: plane.keyring.token(past))
+        return EventReceipt(True, plane.me, lambda: plane.keyring.token(past))
 
-    async def put(self, key: str, value: Any, options: dict[str, Any]) -> Kept:
+    async def put(self, key: str, value: Any, options: dict[str, Any]) -> EventReceipt:
         receipt = await self._store.put(key, value, **options)
-        return Kept(receipt.durable, receipt.replicas, lambda: receipt.token)
+        return EventReceipt(receipt.durable, receipt.replicas, lambda: receipt.token)
 
     async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
         if self._core.whole and session is None:

@@ -1,7 +1,7 @@
 """Starts anti-entropy exchanges and routes their messages.
 
-The initiator runs a `Session`, and the peer responds through `Answering`. A malformed message is
-counted and raised, and changes nothing. All messages are sent at bulk priority.
+The initiator runs a `Session`, and the peer responds through `ExchangeResponder`. A malformed
+message is counted and raised, and changes nothing. All messages are sent at bulk priority.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from typing import Any
 
 from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.descend import RootsStep
-from quorate.consistency.merkle.hashing import Hashing
+from quorate.consistency.merkle.hashing import TreeHasher
 from quorate.consistency.merkle.initiator import ExchangeConfig, Pacer, Report, Session
 from quorate.consistency.merkle.ports import Data, Message, Send
-from quorate.consistency.merkle.responder import Answering
+from quorate.consistency.merkle.responder import ExchangeResponder
 from quorate.consistency.merkle.steps import Round
 from quorate.consistency.merkle.tree import PAGES
 from quorate.core.clock import Clock, Scheduler
@@ -43,8 +43,8 @@ class Exchange:
         self._clock, self._scheduler = clock, scheduler
         self.settings = config or ExchangeConfig()
         self._pacer = Pacer(clock, self.settings.rate_bytes_s, self.settings.burst_bytes)
-        self._hashing = Hashing(data, scheduler, lambda: self._running)
-        self._answering = Answering(data, self.settings, self._hashing)
+        self._hashing = TreeHasher(data, scheduler, lambda: self._running)
+        self._answering = ExchangeResponder(data, self.settings, self._hashing)
         self._sessions: dict[int, tuple[Session, Done]] = {}
         # Start at a random number, so that replies from before a restart match no session.
         self._number = rng.getrandbits(48)

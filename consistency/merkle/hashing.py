@@ -16,7 +16,7 @@ SETTLING_MAX_TURNS = 200
 """After this many turns the rest is settled at once: writers may be faster than the slices."""
 
 
-class Hashing:
+class TreeHasher:
     """Hashes the trees of `data` in slices, for as long as `is_running()`."""
 
     def __init__(self, data: Data, scheduler: Scheduler, is_running: Callable[[], bool]) -> None:

@@ -185,7 +185,7 @@ class Session:
         self._pump()
 
     def _launch_durably(self, number: int, flight: _Flight) -> None:
-        """Send a request once its states are on disk; see `Answering._reply_states`."""
+        """Send a request once its states are on disk; see `ExchangeResponder._reply_states`."""
 
         def durable() -> None:
             if number in self._flights:

@@ -14,7 +14,7 @@ from typing import Any
 
 from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.chunks import seen_here
-from quorate.consistency.merkle.hashing import Hashing
+from quorate.consistency.merkle.hashing import TreeHasher
 from quorate.consistency.merkle.initiator import ExchangeConfig
 from quorate.consistency.merkle.ports import START, Absorbed, Data, Message
 from quorate.consistency.merkle.steps import (
@@ -42,10 +42,10 @@ LONG_KEYS_MAX = 100
 Reply = Callable[[dict[str, Any]], None]
 
 
-class Answering:
+class ExchangeResponder:
     """Answers the exchange requests of all peers."""
 
-    def __init__(self, data: Data, settings: ExchangeConfig, hashing: Hashing) -> None:
+    def __init__(self, data: Data, settings: ExchangeConfig, hashing: TreeHasher) -> None:
         self._data = data
         self._hashing = hashing
         self._view = Round(data, (), part_bytes=settings.part_bytes)

@@ -7,7 +7,7 @@ from typing import Any
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.identity import Identity
 from quorate.consistency.replica.key_owners import KeyOwners
-from quorate.consistency.replica.large_updates import Holding
+from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.outgoing import Send, message
 from quorate.consistency.replica.progress import Knowledge
@@ -27,7 +27,7 @@ class Announcements:
         identity: Identity,
         knowledge: Knowledge,
         writer: Writer,
-        holding: Holding,
+        holding: UpdateAssembler,
         key_owners: KeyOwners,
         hlc: HybridClock,
         config: ReplicaConfig,

@@ -12,7 +12,7 @@ from typing import Any, cast
 
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.local_writes import Writer
-from quorate.consistency.replica.outgoing import Outgoing, Send, message
+from quorate.consistency.replica.outgoing import Send, UpdateSender, message
 from quorate.consistency.versions.hlc import ClockAhead, HybridClock
 from quorate.core.codec import Malformed
 
@@ -26,7 +26,7 @@ class ClockAgreement:
         hlc: HybridClock,
         config: ReplicaConfig,
         writer: Writer,
-        outgoing: Outgoing,
+        outgoing: UpdateSender,
         now: Callable[[], float],
         send: Send,
         tell: Callable[[], None],

@@ -20,14 +20,14 @@ from quorate.consistency.replica.exchange_states import ExchangeStates
 from quorate.consistency.replica.flusher import Done, Flusher, Mark
 from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.hooks import ReplicaHooks
-from quorate.consistency.replica.identity import Identity, Vouching
-from quorate.consistency.replica.incoming import Incoming
+from quorate.consistency.replica.identity import ActorSelector, Identity
+from quorate.consistency.replica.incoming import UpdateReceiver
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates
-from quorate.consistency.replica.large_updates import Holding
+from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, Outgoing, Send, message
+from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, Send, UpdateSender, message
 from quorate.consistency.replica.progress import Knowledge
 from quorate.consistency.replica.quarantine import Unread
 from quorate.consistency.replica.recovery import Recovery
@@ -101,7 +101,7 @@ class ReplicaParts:
             unread=self.unread,
         )
         self.writer = Writer(self.key_states, self.merger, self.log, self.hlc, config)
-        self.outgoing = Outgoing(
+        self.outgoing = UpdateSender(
             self.log,
             send,
             config,
@@ -150,7 +150,7 @@ class ReplicaParts:
             outgoing=self.outgoing,
             plan_pump=self.plan_pump,
         )
-        self.holding = Holding(config.parts_bytes_max)
+        self.holding = UpdateAssembler(config.parts_bytes_max)
         self.announcements = Announcements(
             identity=self.identity,
             knowledge=self.knowledge,
@@ -172,7 +172,7 @@ class ReplicaParts:
             has_peers=lambda: bool(self.key_owners.others()),
             on_problem=hooks.on_problem,
         )
-        self.vouching = Vouching(
+        self.vouching = ActorSelector(
             host_id=host_id,
             identity=self.identity,
             knowledge=self.knowledge,
@@ -184,7 +184,7 @@ class ReplicaParts:
             wait_until=clock.monotonic() + config.vouch_wait_s,
             on_new_actor=self._announce_actor,
         )
-        self.incoming = Incoming(
+        self.incoming = UpdateReceiver(
             identity=self.identity,
             knowledge=self.knowledge,
             vouching=self.vouching,

@@ -18,7 +18,7 @@ from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.import_export import seen_by
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates
-from quorate.consistency.replica.large_updates import Staging
+from quorate.consistency.replica.large_updates import StateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.progress import Knowledge
@@ -75,7 +75,7 @@ class ExchangeStates:
         self._on_fresh = on_fresh
         self._done: list[tuple[int, Callable[[], None]]] = []
         """(commit group, callback to run once that group is synced)"""
-        self._staging = Staging(config.parts_bytes_max, config.silence_s)
+        self._staging = StateAssembler(config.parts_bytes_max, config.silence_s)
 
     def on_synced(self, group: int) -> None:
         """Run the callbacks that wait for commit groups up to `group`."""

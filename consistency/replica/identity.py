@@ -141,7 +141,7 @@ class Previous(NamedTuple):
     logged: int
 
 
-class Vouching:
+class ActorSelector:
     """Decides between the previous actor and a new one.
 
     `on_new_actor()` is called after a new actor was taken, so that the other hosts can be told.

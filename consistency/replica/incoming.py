@@ -31,10 +31,10 @@ from quorate.consistency.replica.clock_agreement import ClockAgreement
 from quorate.consistency.replica.flusher import Flusher
 from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.hooks import ReplicaHooks
-from quorate.consistency.replica.identity import Identity, Vouching
-from quorate.consistency.replica.large_updates import Holding
+from quorate.consistency.replica.identity import ActorSelector, Identity
+from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.outgoing import Outgoing, Send, message
+from quorate.consistency.replica.outgoing import Send, UpdateSender, message
 from quorate.consistency.replica.progress import Knowledge, Report
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.rescans import Rescans
@@ -46,7 +46,7 @@ from quorate.core.errors import UsageError
 _deps_of = itemgetter(batches.DEPS)
 
 
-class Incoming:
+class UpdateReceiver:
     """The receiving side of one replica.
 
     `on_acked(peer, actor, upto)` reports an acknowledgement, and `plan_pump()` schedules a push.
@@ -57,12 +57,12 @@ class Incoming:
         *,
         identity: Identity,
         knowledge: Knowledge,
-        vouching: Vouching,
+        vouching: ActorSelector,
         merger: StateMerger,
         log: RedoLog,
         flusher: Flusher,
-        holding: Holding,
-        outgoing: Outgoing,
+        holding: UpdateAssembler,
+        outgoing: UpdateSender,
         freshness: Freshness,
         announcements: Announcements,
         clocks: ClockAgreement,

@@ -20,7 +20,7 @@ from quorate.core.storage.state_store import StateStore
 KEYS = "keys"
 
 
-class Held(Protocol):
+class KeySource(Protocol):
     """The part of `StoreStates` that the index uses."""
 
     disk: StateStore
@@ -37,7 +37,7 @@ class KeyOrder:
 
     __slots__ = ("_at", "_complete", "_fresh", "_held", "_names", "_together", "dead")
 
-    def __init__(self, store: str, held: Held) -> None:
+    def __init__(self, store: str, held: KeySource) -> None:
         self._held = held
         self._together = lives_together(store)
         self._fresh: dict[str, dict[str, None]] = {}

@@ -26,7 +26,7 @@ class _Held:
     size_bytes: int = 0
 
 
-class Holding:
+class UpdateAssembler:
     """The parts received from each actor since its last complete update."""
 
     def __init__(self, bytes_max: int) -> None:
@@ -84,7 +84,7 @@ class _Staged:
     entries: Entries = field(default_factory=list[list[Any]])
 
 
-class Staging:
+class StateAssembler:
     """The buffered parts of each (store, key)."""
 
     def __init__(self, bytes_max: int, silence_s: float) -> None:

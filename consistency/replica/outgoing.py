@@ -95,7 +95,7 @@ def _span(
     return last._replace(prev=first.prev), batches.encode_batch(batch)
 
 
-class Outgoing:
+class UpdateSender:
     """All cursors of one host."""
 
     def __init__(

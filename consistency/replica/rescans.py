@@ -12,7 +12,7 @@ from functools import partial
 from quorate.consistency.replica.flusher import Flusher
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.local_writes import Writer
-from quorate.consistency.replica.outgoing import Outgoing
+from quorate.consistency.replica.outgoing import UpdateSender
 
 
 class Rescans:
@@ -24,7 +24,7 @@ class Rescans:
         key_owners: KeyOwners,
         flusher: Flusher,
         writer: Writer,
-        outgoing: Outgoing,
+        outgoing: UpdateSender,
         plan_pump: Callable[[], None],
     ) -> None:
         self._key_owners = key_owners

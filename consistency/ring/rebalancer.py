@@ -19,8 +19,8 @@ from quorate.consistency.ring.context import MoverConfig, MoverHooks, Site
 from quorate.consistency.ring.placement import EPOCH_MAX_RINGS, Placement, Ring
 from quorate.consistency.ring.ports import HostReport, Movable
 from quorate.consistency.ring.repair_schedule import Maintenance
-from quorate.consistency.ring.shard_acquisition import Gaining
-from quorate.consistency.ring.shard_release import Dropping
+from quorate.consistency.ring.shard_acquisition import ShardAcquisition
+from quorate.consistency.ring.shard_release import ShardRelease
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.codec import Malformed
 
@@ -49,8 +49,8 @@ class Mover:
         self._site = Site(
             host_id, data, exchange, send, clock, scheduler, rng, inner, config or MoverConfig()
         )
-        self.gaining = Gaining(self._site)
-        self.dropping = Dropping(self._site)
+        self.gaining = ShardAcquisition(self._site)
+        self.dropping = ShardRelease(self._site)
         self.maintenance = Maintenance(self._site, self.gaining)
         self._timer: Timer | None = None
         self._drained: list[Callable[[], None]] = []
@@ -251,7 +251,7 @@ class _Inner(MoverHooks):
         self._mover.lost_shards(hosts, done)
 
 
-def _why_blocked(site: Site, dropping: Dropping, reports: Iterable[Report]) -> str:
+def _why_blocked(site: Site, dropping: ShardRelease, reports: Iterable[Report]) -> str:
     """Return the reason as a clause for an error message."""
     placement = site.placement
     if placement is None:
@@ -279,7 +279,7 @@ def _why_blocked(site: Site, dropping: Dropping, reports: Iterable[Report]) -> s
     )
 
 
-def _lacks(site: Site, placement: Placement, dropping: Dropping, host: str) -> str | None:
+def _lacks(site: Site, placement: Placement, dropping: ShardRelease, host: str) -> str | None:
     """Describe some data that `host` needs before this host can leave, or return None."""
     made = site.data.unpushed_key(host)
     if made is not None:
@@ -295,7 +295,7 @@ def _lacks(site: Site, placement: Placement, dropping: Dropping, host: str) -> s
 
 
 def _stray(
-    site: Site, placement: Placement, dropping: Dropping, host: str
+    site: Site, placement: Placement, dropping: ShardRelease, host: str
 ) -> tuple[str, str] | None:
     """Return (store, key) of the first local key that `host` has yet to take over."""
     for store, replicas in site.data.stores().items():

@@ -18,7 +18,7 @@ from quorate.consistency.ring.missing_shards import NO_SHARDS, Absent, ByMember
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
 
 
-class Gaining:
+class ShardAcquisition:
     """The shards that this host takes over under the current ring."""
 
     def __init__(self, site: Site) -> None:

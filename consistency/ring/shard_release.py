@@ -31,7 +31,7 @@ class _Check:
     by: set[str] = field(default_factory=set[str])
 
 
-class Dropping:
+class ShardRelease:
     """Hands over and drops the strays of one host."""
 
     def __init__(self, site: Site) -> None:

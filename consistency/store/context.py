@@ -34,7 +34,7 @@ VOLATILE_TURN_UPDATES = 64
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class StoreDependencies:
     """The host's settings and callbacks that the stores need."""
 
     cluster: str
@@ -80,7 +80,7 @@ class Watcher(Protocol):
 class StoreContext(ReplicaHooks):
     """The shared state of one host's stores. It also implements the replica's hooks."""
 
-    def __init__(self, group: Group, world: Surroundings) -> None:
+    def __init__(self, group: Group, world: StoreDependencies) -> None:
         self.group = group
         self.world = world
         self.host_id = group.host_id

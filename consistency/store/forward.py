@@ -19,7 +19,7 @@ from quorate.consistency.merkle.ports import Absorbed
 from quorate.consistency.replica.states import vector_from
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.key_versions import KeyVersion, version_of
-from quorate.consistency.store.keyspace import Keyspace, Wanted
+from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.large_messages import REST, LargeMessages, is_long
 from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
 from quorate.consistency.store.owner_choice import answering_owner, first_answer
@@ -202,7 +202,7 @@ class Forward:
             raise NotCommitted(f"host {peer!r} sent an invalid response to a read") from error
 
     async def write(
-        self, core: Keyspace, key: str, call: list[Any], wanted: Wanted
+        self, core: Keyspace, key: str, call: list[Any], wanted: UpdateRequest
     ) -> Receipt | None:
         """Forward an update to the nearest owner that answers.
 
@@ -270,7 +270,7 @@ class Forward:
         self._counts["hinted"] += 1
         return None
 
-    def _receipt(self, answer: Any, wanted: Wanted) -> Receipt:
+    def _receipt(self, answer: Any, wanted: UpdateRequest) -> Receipt:
         actor, seq, stamp, replicas, durable, epoch = answer
         vector = {actor: seq} if durable else {}
         if wanted.session is not None:
@@ -391,7 +391,7 @@ class Forward:
         return {f"{name}_total": count for name, count in self._counts.items()}
 
 
-def _needs_owner(core: Keyspace, call: list[Any], wanted: Wanted) -> bool:
+def _needs_owner(core: Keyspace, call: list[Any], wanted: UpdateRequest) -> bool:
     """Return whether an update could fail, or have another effect, without the key's state."""
     if wanted.request_id or wanted.wait_for > 1 or not core.covers(wanted.after):
         return True
@@ -436,7 +436,7 @@ def past_of(flat: Any, strong: Any, stamp: Any) -> Past:
     return Past(dict(zip(numbers[::2], numbers[1::2], strict=True)), strong, stamp)
 
 
-def wanted_of(options: Any, past: Past, until: float) -> Wanted:
+def wanted_of(options: Any, past: Past, until: float) -> UpdateRequest:
     """Parse the options of a forwarded update. Raises `UsageError`."""
     level, wait_for, durable, replicas, *more = options
     request_id = check_request_id(more[0]) if more else ""
@@ -444,7 +444,9 @@ def wanted_of(options: Any, past: Past, until: float) -> Wanted:
         raise UsageError("malformed options of an update")
     if replicas is not None and type(replicas) is not int:
         raise UsageError("malformed options of an update")
-    return Wanted(level, until, None, wait_for, durable, "continue", replicas, past, request_id)
+    return UpdateRequest(
+        level, until, None, wait_for, durable, "continue", replicas, past, request_id
+    )
 
 
 def _flat(past: Past) -> list[int]:

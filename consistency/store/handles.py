@@ -16,7 +16,7 @@ from quorate.consistency.store.receipts import Receipt
 from quorate.core.errors import UsageError
 
 
-class Place(Protocol):
+class CrdtLocation(Protocol):
     """The location of a CRDT: a key of a store, or a field of a map."""
 
     def operate(
@@ -66,7 +66,7 @@ class KeyPlace:
 class FieldPlace:
     """A field of a map, which may itself be a field."""
 
-    def __init__(self, map_: Place, field: str) -> None:
+    def __init__(self, map_: CrdtLocation, field: str) -> None:
         self.map = map_
         self.field = field
 
@@ -93,7 +93,9 @@ class Handle:
     kind = ""
     empty: Any = None
 
-    def __init__(self, store: CrdtStore | None, key: str, place: Place | None = None) -> None:
+    def __init__(
+        self, store: CrdtStore | None, key: str, place: CrdtLocation | None = None
+    ) -> None:
         if place is None:
             if store is None:
                 raise UsageError("a handle needs a store or a place")

@@ -38,7 +38,7 @@ def check_key(key: object) -> str:
     return text
 
 
-class Wanted(NamedTuple):
+class UpdateRequest(NamedTuple):
     """The validated options of one update."""
 
     level: UpdateLevel

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypedDict
 
 from quorate.consistency.replica.definitions import SIBLINGS_MAX
 from quorate.consistency.store import levels
-from quorate.consistency.store.keyspace import Keyspace, Wanted
+from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel, UpdateLevel
 from quorate.consistency.store.session import Session
 from quorate.core.errors import NotCommitted, UsageError
@@ -103,7 +103,7 @@ def check_session(session: object, what: str) -> Session | None:
 
 def wanted(
     core: Keyspace, defaults: Defaults, key: str, options: Mapping[str, Any], *, crdt: bool
-) -> Wanted:
+) -> UpdateRequest:
     """Validate the options of an update.
 
     Raises `UsageError`, or `NotCommitted` if the key has fewer owners than `wait_for`.
@@ -117,7 +117,7 @@ def wanted(
             and (given is None or type(given) is Session)
         ):
             until = core.plane.until(options.get("timeout"))
-            return Wanted(own, until, given, 1, True, defaults.on_partition)
+            return UpdateRequest(own, until, given, 1, True, defaults.on_partition)
     what = core.what(key)  # formatting is slow, so the fast path above avoids it
     check_names(options, UPDATE_NAMES, what)
     session = check_session(options.get("session"), what)
@@ -147,11 +147,13 @@ def wanted(
             )
     policy = levels.check_on_partition(options.get("on_partition", defaults.on_partition), what)
     until = core.plane.until(options.get("timeout"))
-    made = Wanted(level, until, session, wait_for, durable, policy, replicas)
+    made = UpdateRequest(level, until, session, wait_for, durable, policy, replicas)
     return requested(made, options.get("request_id"), options.get("retry"))
 
 
-def requested(wanted: Wanted, request_id: str | None, retry: Retry | int | None) -> Wanted:
+def requested(
+    wanted: UpdateRequest, request_id: str | None, retry: Retry | int | None
+) -> UpdateRequest:
     """Add a request ID and a retry policy to `wanted`. Raises `UsageError`."""
     again = retry_of(retry)
     if request_id is None:
@@ -159,7 +161,7 @@ def requested(wanted: Wanted, request_id: str | None, retry: Retry | int | None)
     return wanted._replace(request_id=check_request_id(request_id), retry=again or Retry(1))
 
 
-def refuse_local_options(what: str, wanted: Wanted) -> None:
+def refuse_local_options(what: str, wanted: UpdateRequest) -> None:
     """Reject durability options on a strong update, which is always durable on a majority."""
     if wanted.on_partition == "degraded":
         return

@@ -33,7 +33,7 @@ NO_PAST = Past({})
 SESSION_ONLY = {"level", "session"}
 
 
-class Seen(NamedTuple):
+class ReadResult(NamedTuple):
     """The result of a read."""
 
     view: View
@@ -65,7 +65,7 @@ class Reads:
         session: Session | None,
         on_partition: OnPartition,
         until: float,
-    ) -> Seen:
+    ) -> ReadResult:
         """Read a key at `level`. Raises `StaleReplica` or another `NotCommitted` error."""
         if level == "local":
             seen = await self._local(key, until)
@@ -81,7 +81,7 @@ class Reads:
             self._saw(session, key, seen)
         return seen
 
-    async def after(self, key: str, session: Session, until: float, *, first: str) -> Seen:
+    async def after(self, key: str, session: Session, until: float, *, first: str) -> ReadResult:
         """Read at the session level, asking the owner `first` before the others."""
         seen = await self._elsewhere_or_here(key, "session", session.past, until, first)
         refuse_after_loss(self._plane, session)
@@ -118,7 +118,7 @@ class Reads:
         session.saw(seen_of(entries), 0, entry.stamp)
         return entry
 
-    def _saw(self, session: Session, key: str, seen: Seen) -> None:
+    def _saw(self, session: Session, key: str, seen: ReadResult) -> None:
         view = seen.view
         index = seen.seen_at
         if index is None:
@@ -148,20 +148,20 @@ class Reads:
 
     async def _there(
         self, key: str, level: ReadLevel, past: Past, share_s: float, until: float, peer: str
-    ) -> Seen:
+    ) -> ReadResult:
         """Read from `peer`, and give it at most `share_s` seconds."""
         wait_s = min(self._plane.left(until), share_s)
         if share_s and not wait_s:  # a local read with `timeout=0` still asks
             raise self._stale(key)
         view, index = await self._forward.read(self._core, peer, key, level, past, wait_s)
-        return Seen(view, peer, seen_at=index)
+        return ReadResult(view, peer, seen_at=index)
 
     # --- local ------------------------------------------------------------------------------------
 
-    async def _local(self, key: str, until: float) -> Seen:
+    async def _local(self, key: str, until: float) -> ReadResult:
         core, plane = self._core, self._plane
         if core.is_home(key):
-            return Seen(core.view(key), plane.host_id)
+            return ReadResult(core.view(key), plane.host_id)
         past = core.after_own_update(key, NO_PAST)
         level: ReadLevel = "session" if past.vector else "local"
         # If this host's own update does not arrive there soon, its copy is the better answer.
@@ -175,11 +175,11 @@ class Reads:
                 f"{core.what(key)}: none of its owners {', '.join(core.homes(key))} can be "
                 "reached, and this host has no copy"
             )
-        return Seen(view, plane.host_id)
+        return ReadResult(view, plane.host_id)
 
     # --- linearizable -----------------------------------------------------------------------------
 
-    async def _linearizable(self, key: str, on_partition: OnPartition, until: float) -> Seen:
+    async def _linearizable(self, key: str, on_partition: OnPartition, until: float) -> ReadResult:
         core, plane = self._core, self._plane
         state = core.crdt(key)
         if state is not None:
@@ -192,7 +192,7 @@ class Reads:
             started = plane.clock.monotonic()
             record = await plane.strong.read(core.name, key, plane.left(until))
             plane.strong_fresh_at = max(plane.strong_fresh_at, started)
-            return Seen(strong_view(record), plane.host_id)
+            return ReadResult(strong_view(record), plane.host_id)
         except CUT_OFF:
             if on_partition != "degraded":
                 raise
@@ -202,14 +202,14 @@ class Reads:
 
     async def _elsewhere_or_here(
         self, key: str, level: ReadLevel, past: Past, until: float, first: str = ""
-    ) -> Seen:
+    ) -> ReadResult:
         """Read here if this host catches up soon enough, and otherwise from another owner."""
         core, plane = self._core, self._plane
         if not await plane.notification.until(lambda: plane.placement is not None, until):
             raise self._stale(key)  # without a ring, this host does not know what it owns
         home = core.is_home(key)
         if home and level == "session" and self._shows_all(key, past) and core.synced(key):
-            return Seen(core.view(key), plane.host_id)
+            return ReadResult(core.view(key), plane.host_id)
         last: Exception | None = None
         here: StaleReplica | None = None
         while True:
@@ -221,7 +221,7 @@ class Reads:
                     else min(until, plane.clock.monotonic() + MAX_WAIT_S)
                 )
                 try:
-                    return Seen(await self.here(key, level, past, max_wait), plane.host_id)
+                    return ReadResult(await self.here(key, level, past, max_wait), plane.host_id)
                 except StaleReplica as stale:
                     here = stale
             read = partial(self._there, key, level, past, max(MAX_WAIT_S * 4, left_s / 4), until)
@@ -272,7 +272,7 @@ class Reads:
 
     async def _bounded(
         self, key: str, bound: Bounded, on_partition: OnPartition, until: float
-    ) -> Seen:
+    ) -> ReadResult:
         """Meet the bound for all members or, on the majority side, for the reachable ones."""
         plane = self._plane
         while True:
@@ -296,7 +296,7 @@ class Reads:
 
     async def _among_reachable(
         self, key: str, bound: Bounded, unreachable: tuple[str, ...], until: float
-    ) -> Seen:
+    ) -> ReadResult:
         """Read all writes of the reachable members, and what reachable owners have of others."""
         core, plane = self._core, self._plane
         await self._strongly_fresh(key, bound, plane.clock.monotonic(), until)
@@ -316,7 +316,7 @@ class Reads:
             lambda: core.covers(past), limit
         ):
             raise self._too_old(key, bound)
-        return Seen(core.view(key), plane.host_id, True, None, unreachable)
+        return ReadResult(core.view(key), plane.host_id, True, None, unreachable)
 
     def _within(self, bound: Bounded, started: float) -> bool:
         """Whether this host has the updates of all members, up to the bound."""

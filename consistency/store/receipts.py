@@ -26,7 +26,7 @@ class Version(NamedTuple):
     """A 64-bit hybrid logical clock timestamp: Unix milliseconds times 65536, plus a counter."""
 
 
-class Minting(Protocol):
+class TokenIssuer(Protocol):
     """Creates session tokens."""
 
     def token(self, past: Past) -> bytes: ...
@@ -56,7 +56,7 @@ class Receipt(NamedTuple):
     """The version of the ring (the assignment of keys to owners) that the update used."""
     past: Past
     """The causal history that `token` encodes."""
-    minting: Minting
+    minting: TokenIssuer
 
     @property
     def token(self) -> bytes:

@@ -18,7 +18,7 @@ from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.ring.placement import TOGETHER, partition_of, point
 from quorate.consistency.store.context import StoreContext
-from quorate.consistency.store.keyspace import Keyspace, Wanted
+from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import thing_of
@@ -79,7 +79,7 @@ class RequestIds:
         return max(self._counts.values(), default=0) / REQUESTS_MAX
 
     async def request(
-        self, wanted: Wanted, attempt: Callable[[Wanted], Awaitable[Receipt]]
+        self, wanted: UpdateRequest, attempt: Callable[[UpdateRequest], Awaitable[Receipt]]
     ) -> Receipt:
         """Run `attempt` under the retry policy, with the same request ID each time."""
         group, clock = self._plane.group, self._plane.clock
@@ -92,7 +92,7 @@ class RequestIds:
         timeout_s, retry = self._plane.left(wanted.until), wanted.retry
         return await group.once.again(once, timeout=timeout_s, request_id=request_id, retry=retry)
 
-    async def find(self, core: Keyspace, key: str, wanted: Wanted) -> Version | None:
+    async def find(self, core: Keyspace, key: str, wanted: UpdateRequest) -> Version | None:
         """Return the version of the update with this request ID, if this host has it."""
         name = f"{STORE}{core.definition.replicas}"
         if name not in self._counts:
@@ -142,7 +142,7 @@ class RequestIds:
         self._plane.replica.put(*self._place(core, key, request_id), codec.dumps(list(version)))
 
     async def heard(
-        self, core: Keyspace, key: str, version: Version, wanted: Wanted
+        self, core: Keyspace, key: str, version: Version, wanted: UpdateRequest
     ) -> tuple[str, ...]:
         """Wait until an earlier update is on this disk and on `wait_for` hosts, and list them."""
         plane, past = self._plane, Past({version.actor: version.seq})

@@ -25,7 +25,7 @@ from quorate.consistency.store.options import (
     wanted,
     wanted_read,
 )
-from quorate.consistency.store.reads import Reads, Seen
+from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.typed_keys import TypedKeys
@@ -42,7 +42,7 @@ T = TypeVar("T")
 LOCALLY: ReadOptions = {"level": "local"}
 
 
-class Parts:
+class StoreComponents:
     """The implementation of one store on one host, shared by all its `Store` objects.
 
     `log_port(store, core, plain)` creates the adapter through which event logs use the store.
@@ -90,7 +90,7 @@ class Store(TypedKeys, Generic[V]):
         ```
     """
 
-    def __init__(self, parts: Parts, defaults: Defaults) -> None:
+    def __init__(self, parts: StoreComponents, defaults: Defaults) -> None:
         self._parts = parts
         self._core = core = parts.core
         self._plane = plane = core.plane
@@ -551,7 +551,7 @@ class Store(TypedKeys, Generic[V]):
 
     async def _read(
         self, key: str, options: Any, *, crdt: bool = False, among: Among = None
-    ) -> Seen:
+    ) -> ReadResult:
         check_key(key)
         asked = self._wanted_read(key, options, crdt=crdt)
         await self._ready(options)

@@ -1,6 +1,7 @@
 """Opens the stores of one host, and serves store requests from other hosts.
 
-Each store has one `Parts` object per host. The Raft group decides its definition (`catalog.py`).
+Each store has one `StoreComponents` object per host. The Raft group decides its definition
+(`catalog.py`).
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from quorate.consistency.store.options import Defaults
 from quorate.consistency.store.reads import Reads
 from quorate.consistency.store.request_ids import RequestIds
 from quorate.consistency.store.session import Session
-from quorate.consistency.store.store import Parts, Store
+from quorate.consistency.store.store import Store, StoreComponents
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.consistency.store.writes import Writes
 from quorate.core.errors import ConfigError, NotCommitted, QuorateError, Unavailable, UsageError
@@ -47,7 +48,7 @@ class HostStores:
     def __init__(self, plane: StoreContext) -> None:
         self.plane = plane
         self.forward = Forward(plane, self.answer)
-        self._parts: dict[str, Parts] = {}
+        self._parts: dict[str, StoreComponents] = {}
         self._refused: dict[str, ConfigError] = {}
         self._asking: set[str] = set()
         self.request_ids = RequestIds(plane, self._of_the_system)
@@ -108,7 +109,7 @@ class HostStores:
                 check_merge(merge, samples)
         return StoreDef(name, resolver, merge, replicas, SIBLINGS_MAX).check()
 
-    def _parts_of(self, told: StoreDef, *, defined: bool) -> Parts:
+    def _parts_of(self, told: StoreDef, *, defined: bool) -> StoreComponents:
         name, catalog = told.name, self.plane.catalog
         known = catalog.agreed.get(name)
         if known is None and (peeked := catalog.peek(name)) is not None:
@@ -127,13 +128,13 @@ class HostStores:
             self.plane.spawn(self._ask(told), f"define store {name}")
         return parts
 
-    def _made(self, definition: StoreDef) -> Parts:
+    def _made(self, definition: StoreDef) -> StoreComponents:
         name = definition.name
         parts = self._parts.get(name)
         if parts is None:
             core = Keyspace(self.plane, definition)
             writes, reads = Writes(core, self.forward, self.request_ids), Reads(core, self.forward)
-            parts = self._parts[name] = Parts(
+            parts = self._parts[name] = StoreComponents(
                 core, writes, reads, Listing(core, self.forward), StorePort
             )
             parts.ready = lambda until: self._ready(parts, until)
@@ -141,7 +142,7 @@ class HostStores:
             self._redefine(parts, self.plane.catalog.agreed[name])
         return parts
 
-    def _redefine(self, parts: Parts, agreed: StoreDef) -> None:
+    def _redefine(self, parts: StoreComponents, agreed: StoreDef) -> None:
         """Adopt the group's definition of a store.
 
         If the local definition differed, local calls fail from now on. Requests from other hosts
@@ -183,7 +184,7 @@ class HostStores:
             self._made(plane.catalog.agreed[name])
         plane.notification.notify()
 
-    async def _ready(self, parts: Parts, until: float) -> None:
+    async def _ready(self, parts: StoreComponents, until: float) -> None:
         """Wait for the store's definition and the ring, or else use the provisional definition."""
         plane, name = self.plane, parts.core.name
 
@@ -208,7 +209,7 @@ class HostStores:
         await self._parts[name].ready(until)
         return self._parts[name].core
 
-    def parts(self, name: str) -> Parts:
+    def parts(self, name: str) -> StoreComponents:
         """Return the parts of a store that is already open."""
         return self._parts[name]
 
@@ -302,7 +303,7 @@ class HostStores:
             await plane.notification.wait(plane.clock.monotonic() + DEFINITION_POLL_S)
             plane.check()
 
-    def _asked_for(self, name: Any) -> Parts:
+    def _asked_for(self, name: Any) -> StoreComponents:
         parts, catalog = self._parts.get(check_store_name(name)), self.plane.catalog
         if parts is not None and name in catalog.agreed:
             return parts
@@ -317,14 +318,14 @@ class HostStores:
         """Return the monotonic time at which the requesting host stops waiting."""
         return self.plane.clock.monotonic() + min(max(int(wait_ms), 0), 60_000) / 1000
 
-    async def _read(self, parts: Parts, key: str, args: list[Any]) -> Any:
+    async def _read(self, parts: StoreComponents, key: str, args: list[Any]) -> Any:
         level, flat, strong, stamp, wait_ms = args
         until = self._until(wait_ms)
         past = past_of(flat, strong, stamp)
         view = await parts.reads.here(key, _level_of(level), past, until)
         return [view.to_plain(), parts.reads.strong_index(key)]
 
-    async def _write(self, parts: Parts, key: str, args: list[Any]) -> Any:
+    async def _write(self, parts: StoreComponents, key: str, args: list[Any]) -> Any:
         call, options, flat, strong, stamp, wait_ms = args
         until = self._until(wait_ms)
         wanted = wanted_of(options, past_of(flat, strong, stamp), until)

@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.forward import NO_PAST, Forward
-from quorate.consistency.store.keyspace import Keyspace, Wanted
+from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.views import NOTHING, REGISTER, View
 from quorate.consistency.strong_plane import StrongRecord, StrongWrite
 from quorate.core import codec
@@ -27,7 +27,7 @@ class StrongWrites:
         self._forward = forward
         self._plane = core.plane
 
-    async def put(self, key: str, value: bytes | None, wanted: Wanted) -> StrongWrite:
+    async def put(self, key: str, value: bytes | None, wanted: UpdateRequest) -> StrongWrite:
         """Write a value; None deletes."""
         core, plane = self._core, self._plane
         remote = None
@@ -43,7 +43,7 @@ class StrongWrites:
         )
 
     async def update(
-        self, key: str, function: Callable[[bytes | None], bytes], wanted: Wanted
+        self, key: str, function: Callable[[bytes | None], bytes], wanted: UpdateRequest
     ) -> StrongWrite:
         """Apply `function` to the strong value or, if `wanted.from_newest`, to the newest one."""
         core, plane = self._core, self._plane
@@ -74,7 +74,9 @@ class StrongWrites:
         self._report(key, ignored, result, write)
         return write
 
-    async def cas(self, key: str, value: bytes | None, version: int, wanted: Wanted) -> StrongWrite:
+    async def cas(
+        self, key: str, value: bytes | None, version: int, wanted: UpdateRequest
+    ) -> StrongWrite:
         """Write if the strong record has this version. Raises `Refused`."""
         core, plane = self._core, self._plane
         remote = None if core.is_home(key) else await self._ask_owner(key, wanted)
@@ -91,7 +93,7 @@ class StrongWrites:
         self._report(key, ignored, value, write)
         return write
 
-    async def promote(self, key: str, wanted: Wanted) -> StrongWrite:
+    async def promote(self, key: str, wanted: UpdateRequest) -> StrongWrite:
         """Write what a local read shows, unless the group has something newer."""
         core, plane = self._core, self._plane
         if not core.is_home(key):
@@ -122,12 +124,12 @@ class StrongWrites:
 
     # --- writes of other levels -------------------------------------------------------------------
 
-    def _floor(self, key: str, wanted: Wanted, view: View | None) -> int:
+    def _floor(self, key: str, wanted: UpdateRequest, view: View | None) -> int:
         """A strong write is later than all that this host and the session have seen of the key."""
         state = self._plane.replica.read(self._core.name, key)
         return max(wanted.after.stamp, 0 if state is None else state.stamp, (view or NOTHING).stamp)
 
-    async def _ask_owner(self, key: str, wanted: Wanted) -> View | None:
+    async def _ask_owner(self, key: str, wanted: UpdateRequest) -> View | None:
         """Return the nearest owner's view, or None: a strong write needs only a majority.
 
         Raises `WrongType` if the key is a CRDT there."""
@@ -144,7 +146,7 @@ class StrongWrites:
                 return view
         return None
 
-    async def _gather(self, key: str, wanted: Wanted) -> None:
+    async def _gather(self, key: str, wanted: UpdateRequest) -> None:
         """Merge the key's state from all reachable owners. Raises `Unavailable` or `WrongType`."""
         await self._forward.gather(self._core, key, wanted.until, wanted.after)
         self._core.refuse_crdt(key, "a strong update")

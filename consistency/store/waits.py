@@ -155,7 +155,7 @@ class HeldQueue:
         return {"waiting": len(self._queue)}
 
 
-class _Look:
+class _Waiter:
     """One call that waits on a `Notifier`."""
 
     __slots__ = ("bucket", "future", "until")
@@ -177,7 +177,7 @@ class Notifier:
         self._make_future = make_future
         self._clock = clock
         self._deadlines = deadlines
-        self._waiters: dict[_Look, None] = {}
+        self._waiters: dict[_Waiter, None] = {}
         self._stopped = False
 
     def notify(self) -> None:
@@ -192,7 +192,7 @@ class Notifier:
         """Wait for a notification. Return False after `until`, or if the notifier is stopped."""
         if self._stopped or self._clock.monotonic() >= until:
             return False
-        look = _Look(self._make_future(), until)
+        look = _Waiter(self._make_future(), until)
         self._waiters[look] = None
         if until != NEVER:
             look.bucket = self._deadlines.add(until, look)

@@ -19,7 +19,7 @@ from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import GROUP, CrdtState
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.forward import Forward, unpacked
-from quorate.consistency.store.keyspace import Keyspace, Wanted
+from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.options import refuse_local_options
 from quorate.consistency.store.receipts import Receipt, Version, new_past, new_receipt, new_version
@@ -185,7 +185,7 @@ class Writes:
         """Return whether this host knows a session, eventual or CRDT update with this ID."""
         return bool(request_id) and self._requests.known(self._core, key, request_id)
 
-    def _refuse_strong_id(self, key: str, wanted: Wanted) -> None:
+    def _refuse_strong_id(self, key: str, wanted: UpdateRequest) -> None:
         """Raises `UsageError` if a strong write of the key was made under the request ID."""
         if wanted.request_id and wanted.level != "strong":
             once, name = self._plane.group.once, self._core.name
@@ -194,7 +194,7 @@ class Writes:
 
     # --- plain values -----------------------------------------------------------------------------
 
-    async def put(self, key: str, value: bytes | None, wanted: Wanted) -> Receipt:
+    async def put(self, key: str, value: bytes | None, wanted: UpdateRequest) -> Receipt:
         """Write an encoded value; None deletes."""
         if wanted.retry is not None:
             return await self._request(wanted, lambda one: self.put(key, value, one))
@@ -215,7 +215,9 @@ class Writes:
             floor=max(floor, core.floor(key)),
         )
 
-    async def update(self, key: str, function: Function, default: Any, wanted: Wanted) -> Receipt:
+    async def update(
+        self, key: str, function: Function, default: Any, wanted: UpdateRequest
+    ) -> Receipt:
         """Read, apply `function` and write: atomically on this host, or cluster-wide if strong."""
         if wanted.retry is not None:
             return await self._requests.request(
@@ -233,7 +235,7 @@ class Writes:
         return await self._update_locally(key, function, default, wanted)
 
     async def _update_locally(
-        self, key: str, function: Function, default: Any, wanted: Wanted
+        self, key: str, function: Function, default: Any, wanted: UpdateRequest
     ) -> Receipt:
         core = self._core
         core.refuse_crdt(key, "update")
@@ -262,8 +264,8 @@ class Writes:
     async def _strong(
         self,
         key: str,
-        wanted: Wanted,
-        attempt: Callable[[Wanted], Awaitable[StrongWrite]],
+        wanted: UpdateRequest,
+        attempt: Callable[[UpdateRequest], Awaitable[StrongWrite]],
         value: bytes | None,
         function: tuple[Function, Any] | None,
     ) -> Receipt:
@@ -289,7 +291,7 @@ class Writes:
             return await self._update_locally(key, *function, wanted)
         return await self.local(key, self._putting(key, value), ["put", value], wanted)
 
-    def _strong_receipt(self, wanted: Wanted, write: StrongWrite) -> Receipt:
+    def _strong_receipt(self, wanted: UpdateRequest, write: StrongWrite) -> Receipt:
         past = Past({}, write.index, write.stamp)
         if wanted.session is not None:
             wanted.session.saw({}, write.index, write.stamp)
@@ -306,7 +308,9 @@ class Writes:
             self._plane.keyring,
         )
 
-    async def cas(self, key: str, value: bytes | None, version: int, wanted: Wanted) -> Receipt:
+    async def cas(
+        self, key: str, value: bytes | None, version: int, wanted: UpdateRequest
+    ) -> Receipt:
         """Write strongly if the key has this version (0: does not exist). Raises `Refused`."""
         if wanted.retry is not None:
             return await self._requests.request(
@@ -319,7 +323,7 @@ class Writes:
         write = await self._group.cas(key, value, version, wanted)
         return self._strong_receipt(wanted, write)
 
-    async def promote(self, key: str, wanted: Wanted) -> Receipt:
+    async def promote(self, key: str, wanted: UpdateRequest) -> Receipt:
         """Write strongly what a local read shows, unless the group has something newer."""
         self._core.refuse_without_majority(key)
         return self._strong_receipt(wanted, await self._group.promote(key, wanted))
@@ -327,7 +331,7 @@ class Writes:
     # --- CRDTs ------------------------------------------------------------------------------------
 
     async def operate(
-        self, key: str, kind: str, op: str, args: list[Any], wanted: Wanted
+        self, key: str, kind: str, op: str, args: list[Any], wanted: UpdateRequest
     ) -> Receipt:
         """Apply one operation of a CRDT."""
         if wanted.retry is not None:
@@ -350,7 +354,7 @@ class Writes:
 
         return await self.local(key, make, ["op", kind, op, args], wanted)
 
-    async def for_another(self, key: str, call: Any, wanted: Wanted) -> Receipt:
+    async def for_another(self, key: str, call: Any, wanted: UpdateRequest) -> Receipt:
         """Apply an update that another host has forwarded, without forwarding it again."""
         core = self._core
         if not core.is_home(key) or not self._plane.is_member(self._plane.host_id):
@@ -369,7 +373,7 @@ class Writes:
 
     # --- local updates ----------------------------------------------------------------------------
 
-    async def local(self, key: str, make: Make, call: list[Any], wanted: Wanted) -> Receipt:
+    async def local(self, key: str, make: Make, call: list[Any], wanted: UpdateRequest) -> Receipt:
         """Apply an update here or on the nearest owner. If no owner is reachable, store it here."""
         core = self._core
         core.refuse_cut_off(wanted.on_partition, key)
@@ -418,7 +422,7 @@ class Writes:
                 "updates before the deadline; nothing was written"
             )
 
-    async def make_here(self, key: str, make: Make, wanted: Wanted) -> Receipt:
+    async def make_here(self, key: str, make: Make, wanted: UpdateRequest) -> Receipt:
         plane, session = self._plane, wanted.session
         past = wanted.after
         if not wanted.durable:
@@ -467,7 +471,7 @@ class Writes:
             plane.keyring,
         )
 
-    async def _admit_replication(self, key: str, wanted: Wanted) -> None:
+    async def _admit_replication(self, key: str, wanted: UpdateRequest) -> None:
         """Raise `Overloaded` if enough owners would not have an update by its deadline."""
         plane, replica, now = self._plane, self._plane.replica, self._plane.clock.monotonic()
         owners = self._core.homes(key)
@@ -479,7 +483,7 @@ class Writes:
         if refusal := plane.backlog.check(self._core.name, wait_s, wanted.until, now):
             await fail_soon(plane.group.own_loop.create_future(), refusal)
 
-    async def _held(self, key: str, seq: int, wanted: Wanted) -> tuple[str, ...]:
+    async def _held(self, key: str, seq: int, wanted: UpdateRequest) -> tuple[str, ...]:
         """Wait for other hosts' disks."""
         core, plane = self._core, self._plane
 

@@ -20,7 +20,7 @@ PAUSE_S = 0.5
 SIZE_BYTES = 64
 
 
-class Undoing:
+class BackgroundReleases:
     """The background cleanup commands of one host."""
 
     def __init__(self, group: GroupTransport) -> None:

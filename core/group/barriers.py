@@ -22,7 +22,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.group.claims import Claims, Gathering
+from quorate.core.group.claims import Claims, LocalParties
 from quorate.core.group.coordination_rows import AGAIN_S, BARRIERS, Row, Rows, check_name, may_pass
 from quorate.core.group.leases import Lease
 from quorate.core.group.watch import Watch
@@ -124,7 +124,7 @@ class Barrier:
         changes = rows.watch()
         lease = await self._with_retries(lambda: claims.leases.grant(self._ttl_s))
         part = f"#{lease.id:x}" if party is None else f"={party}"
-        place, here = None, claims.gatherings.setdefault((self.name, self.parties), Gathering())
+        place, here = None, claims.gatherings.setdefault((self.name, self.parties), LocalParties())
         here.present += 1
         try:
             if await self._arrive(part, lease, outcome):

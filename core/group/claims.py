@@ -18,7 +18,7 @@ from quorate.core.group.cancel_scope import CancelScope
 from quorate.core.group.holders import Holder, holding, in_words
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
-from quorate.core.group.wait_queue import Kind, Place
+from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.machine import argument_checks, commands, locks, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
@@ -35,7 +35,7 @@ WITHDRAW_WAIT_S = 0.25
 
 
 @dataclass(slots=True)
-class Gathering:
+class LocalParties:
     """The parties of one process at one barrier. One at a time checks the rows for all of them."""
 
     present: int = 0
@@ -54,7 +54,7 @@ class Claims:
         session lease.
         """
         self.name = name
-        self.gatherings: dict[tuple[str, int], Gathering] = {}
+        self.gatherings: dict[tuple[str, int], LocalParties] = {}
         self.last_sharers: dict[str, tuple[int, asyncio.Future[None]]] = {}
         """For each lock, the revision and the wait of the last local sharer that joined the
         queue.
@@ -255,7 +255,7 @@ class Claim:
 
     async def _wait_in_line(self) -> int:
         assert self._lease is not None
-        place = Place(self.kind, self.name, self._lease.id, self._owner)
+        place = ClaimId(self.kind, self.name, self._lease.id, self._owner)
         token = await self._group.wait_granted(place, self._lease)
         if token is None:
             raise LeaseExpired(

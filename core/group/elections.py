@@ -14,7 +14,7 @@ from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import LockLost
 from quorate.core.group.claims import Claim, Claims
 from quorate.core.group.holders import Holder, holding
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.kv import Level
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.wait_queue import proclaimed
@@ -63,7 +63,7 @@ class Leadership(Claim):
         await self._enter()
         return self
 
-    async def proclaim(self, value: Any, **change: Unpack[Change]) -> None:
+    async def proclaim(self, value: Any, **change: Unpack[WriteKeywords]) -> None:
         """Publish a new value to the observers, keeping the leadership.
 
         Args:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.clock import Clock, Scheduler
-from quorate.core.error_logging import LastingErrors
+from quorate.core.error_logging import PersistentErrors
 from quorate.core.errors import (
     InvariantBroken,
     NotCommitted,
@@ -29,12 +29,12 @@ from quorate.core.group.crash_isolation import Suspects
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.failure_rules import Ending
 from quorate.core.group.history_reader import SharedHistory
-from quorate.core.group.idempotency import Once
+from quorate.core.group.idempotency import HostIdempotentProposer
 from quorate.core.group.large_values import LargeOnMember
 from quorate.core.group.loop_guard import OwnLoop, fail_soon
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
-from quorate.core.group.remote_results import Elsewhere
+from quorate.core.group.remote_results import RemoteResults
 from quorate.core.group.rpc import HEDGE, Requests, Send
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
@@ -112,7 +112,7 @@ class Group:
         self.time = ClusterTime(clock, lambda: machine.time)
         self.timers = ClusterTimers(self.time, scheduler)
         self.suspects = Suspects()
-        self.lasting = LastingErrors(clock.monotonic, lambda: self.leader is not None)
+        self.lasting = PersistentErrors(clock.monotonic, lambda: self.leader is not None)
         """Where the background loops of this host report the errors that they retry."""
         self.deadlines = Deadlines(clock, scheduler)
         self.subscriptions = Subscriptions(own_loop.create_future, lambda: self.machine.revision)
@@ -131,7 +131,7 @@ class Group:
             storage_full=storage_full,
         )
         self.versions = CommandVersions(self)
-        self.once = Once(self, self.versions)
+        self.once = HostIdempotentProposer(self, self.versions)
         self.large = LargeOnMember(self)
         self.reads = Reads(
             driver=self,
@@ -151,7 +151,7 @@ class Group:
             run_id=rng.getrandbits(ID_BITS),
         )
         self.requests.is_old = lambda peer: self.versions.release_of(peer) in (None, OLD_RELEASE)
-        self.elsewhere = Elsewhere(
+        self.elsewhere = RemoteResults(
             self.requests,
             self._submit,
             self.submitter.on_applied,
@@ -249,7 +249,7 @@ class Group:
             self.requests.notify(self.rng.choice(others), HEDGE, [leader, leases])
 
     async def wait_granted(
-        self, place: wait_queue.Place, lease: wait_queue.Losable | None
+        self, place: wait_queue.ClaimId, lease: wait_queue.Losable | None
     ) -> int | None:
         """See `lines.wait_granted`."""
         return await wait_queue.wait_granted(self, place, lease)

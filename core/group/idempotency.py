@@ -41,7 +41,7 @@ VALUE: Final = "value"
 R = TypeVar("R")
 
 
-class Change(TypedDict, total=False):
+class WriteKeywords(TypedDict, total=False):
     """The keyword arguments of every call that changes something. See `docs/group.md`."""
 
     timeout: float | None
@@ -49,7 +49,7 @@ class Change(TypedDict, total=False):
     retry: Retry | int | None
 
 
-class Proposing(Protocol):
+class ProposalTransport(Protocol):
     """The part of a group transport that this module uses."""
 
     def seconds(self, timeout: float | None) -> float: ...
@@ -58,7 +58,7 @@ class Proposing(Protocol):
     ) -> Applied: ...
 
 
-class RequestTransport(Proposing, Protocol):
+class RequestTransport(ProposalTransport, Protocol):
     """What a member and a client provide for calls under request IDs."""
 
     clock: Clock
@@ -102,7 +102,7 @@ def _first_value(answer: Any, request_id: str) -> Any:
     return codec.decode_value(kept[0])
 
 
-class Named:
+class IdempotentProposer:
     """Proposes commands under request IDs, on a member or a client.
 
     `forget` deletes the group's records of released IDs, given their keys.
@@ -215,7 +215,7 @@ class Named:
         """
 
 
-class Once(Named):
+class HostIdempotentProposer(IdempotentProposer):
     """Proposes commands under request IDs on a member, and enables them in the group."""
 
     def __init__(self, group: OnceGroup, versions: CommandVersions) -> None:

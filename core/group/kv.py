@@ -14,7 +14,7 @@ from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.group import large_values
 from quorate.core.group import txn as dsl
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.kv_results import (
     Deleted,
     Receipt,
@@ -155,7 +155,7 @@ class KV:
                 len(encoded),
                 ttl=ttl,
                 lease=lease,
-                change=Change(timeout=timeout, request_id=request_id, retry=retry),
+                change=WriteKeywords(timeout=timeout, request_id=request_id, retry=retry),
             )
         if answer[0] == results.FAILED:
             results.raise_for(answer, f"put {key!r}")
@@ -169,7 +169,7 @@ class KV:
         *,
         ttl: float | None,
         lease: Leased | int,
-        change: Change,
+        change: WriteKeywords,
     ) -> Applied:
         """Propose `command(lease or TTL)`."""
         if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command(0)):
@@ -195,9 +195,9 @@ class KV:
         return large_values.has_large(command) and not is_reserved(self._ns)
 
     async def _prepare(
-        self, command: Command, change: Change
+        self, command: Command, change: WriteKeywords
     ) -> tuple[Command, list[bytes], float]:
-        """Check the options of a write, and upload its large values. See `Large.prepare`."""
+        """Check the options of a write, and upload its large values."""
         retry = retry_of(change.get("retry"))
         self._group.once.name(change.get("request_id"), None)
         return await self._group.large.prepare(command, change.get("timeout"), retry)
@@ -357,7 +357,7 @@ class KV:
             len(encoded) + (len(compare.operand) if type(compare.operand) is bytes else 0),
             ttl=ttl,
             lease=lease,
-            change=Change(timeout=timeout, request_id=request_id, retry=retry),
+            change=WriteKeywords(timeout=timeout, request_id=request_id, retry=retry),
         )
         results.raise_for(answer, f"compare and set {key!r}")
         return Receipt(term, index, answer[0])
@@ -490,7 +490,7 @@ class KV:
         command, then, otherwise = dsl.transaction(self._ns, parts)
         size_bytes, uploads, whole_timeout = dsl.size_bytes(command), None, timeout
         if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command):
-            options = Change(timeout=timeout, request_id=request_id, retry=retry)
+            options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
             command, uploads, timeout = await self._prepare(command, options)
             size_bytes = dsl.size_bytes(command) + len(uploads) * REFERENCE_BYTES
         if commands.has_ttl(command):

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Unavailable
 from quorate.core.group import txn as dsl
-from quorate.core.group.large_values import Large, unreadable
+from quorate.core.group.large_values import LargeValueTransfer, unreadable
 from quorate.core.machine import results
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.records import KvRecord
@@ -87,7 +87,9 @@ def record_of(row: KvRecord) -> Record:
     )
 
 
-async def load_results(large: Large, answer: list[Any], timeout: float | None) -> list[Any]:
+async def load_results(
+    large: LargeValueTransfer, answer: list[Any], timeout: float | None
+) -> list[Any]:
     """Return a transaction's result with the large values that it has read.
 
     The transaction has been applied, so a value that cannot be loaded becomes an `Unreadable`.

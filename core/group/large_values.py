@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core import codec
 from quorate.core.clock import Clock
-from quorate.core.error_logging import LastingErrors
+from quorate.core.error_logging import PersistentErrors
 from quorate.core.errors import (
     LimitExceeded,
     NotCommitted,
@@ -26,7 +26,7 @@ from quorate.core.errors import (
     Unreadable,
     UsageError,
 )
-from quorate.core.group.idempotency import Named, Proposing
+from quorate.core.group.idempotency import IdempotentProposer, ProposalTransport
 from quorate.core.group.versions import CommandVersions
 from quorate.core.machine import commands, limits, ops, results
 from quorate.core.machine.commands import LARGE_VERSION, Command
@@ -57,21 +57,21 @@ class Collected(Unreadable):
     """A large value was overwritten or deleted, and its chunks have been deleted since."""
 
 
-class Way(Proposing, Protocol):
+class UploadTransport(ProposalTransport, Protocol):
     """The part of a group transport that this module uses."""
 
     clock: Clock
-    lasting: LastingErrors
+    lasting: PersistentErrors
 
     @property
-    def once(self) -> Named: ...
+    def once(self) -> IdempotentProposer: ...
     def new_id(self) -> int: ...
     async def read(
         self, level: str, timeout: float | None, look: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T: ...
 
 
-class Member(Way, Protocol):
+class Member(UploadTransport, Protocol):
     """The part of `Group` that this module uses."""
 
     @property
@@ -135,14 +135,14 @@ def _chunks(encoded: bytes) -> Iterator[bytes]:
     return (encoded[at : at + CHUNK_BYTES] for at in range(0, len(encoded), CHUNK_BYTES))
 
 
-class Large:
+class LargeValueTransfer:
     """The large values of one process.
 
     A `timeout` covers a whole call. With None, each chunk has the default timeout instead, because
     that default is meant for a single command.
     """
 
-    def __init__(self, way: Way) -> None:
+    def __init__(self, way: UploadTransport) -> None:
         self._way = way
         self._in_flight = asyncio.Semaphore(CHUNKS_IN_FLIGHT)
 
@@ -326,7 +326,7 @@ class Large:
         return rows[0] if rows else None
 
 
-class LargeOnMember(Large):
+class LargeOnMember(LargeValueTransfer):
     """The large values of a host."""
 
     def __init__(self, group: Member) -> None:

@@ -18,9 +18,9 @@ from quorate.core.errors import (
     QuorateError,
     UsageError,
 )
-from quorate.core.group.background_release import Undoing
+from quorate.core.group.background_release import BackgroundReleases
 from quorate.core.group.freeze_detector import FreezeDetector
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.lease_validity import LeaseHold, lease_id
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
@@ -105,7 +105,7 @@ class Lease:
         for listener in listeners:
             listener(self._hold.lost)
 
-    async def revoke(self, **change: Unpack[Change]) -> None:
+    async def revoke(self, **change: Unpack[WriteKeywords]) -> None:
         """End the lease and remove everything attached to it. Revoking an ended lease is not an
         error.
 
@@ -135,7 +135,7 @@ class Leases:
         on_survived: Callable[[int], None] = lambda lease: None,
     ) -> None:
         self._group = group
-        self.undoing = Undoing(group)
+        self.undoing = BackgroundReleases(group)
         self._session_ttl_s = session_ttl_s
         self._session: Lease | None = None
         self._granting: asyncio.Task[Lease] | None = None
@@ -273,7 +273,7 @@ class Leases:
         self._session = session
         return session
 
-    async def revoke(self, lease: Lease, **change: Unpack[Change]) -> None:
+    async def revoke(self, lease: Lease, **change: Unpack[WriteKeywords]) -> None:
         """End a lease and remove everything attached to it. Revoking an ended lease is not an
         error.
 

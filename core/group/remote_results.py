@@ -26,7 +26,7 @@ Submit = Callable[[bytes, Callable[[Any], None]], None]
 """Submits a batch on the normal path: (batch, on_refused)."""
 
 
-class Elsewhere:
+class RemoteResults:
     """Both sides of the `apply` request.
 
     `submit` is this host's normal path, and `on_answers` receives the results from another host.

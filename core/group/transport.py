@@ -11,13 +11,13 @@ from collections.abc import Callable
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.clock import Clock, Scheduler
-from quorate.core.error_logging import LastingErrors
+from quorate.core.error_logging import PersistentErrors
 from quorate.core.errors import UsageError
-from quorate.core.group.idempotency import Named
-from quorate.core.group.large_values import Large
+from quorate.core.group.idempotency import IdempotentProposer
+from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.loop_guard import OwnLoop
 from quorate.core.group.submitter import Applied
-from quorate.core.group.wait_queue import Losable, Place
+from quorate.core.group.wait_queue import ClaimId, Losable
 from quorate.core.group.watch import Watch
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
@@ -47,12 +47,12 @@ class GroupTransport(Protocol):
     scheduler: Scheduler
     rng: random.Random
     own_loop: OwnLoop
-    lasting: LastingErrors
+    lasting: PersistentErrors
 
     @property
-    def once(self) -> Named: ...
+    def once(self) -> IdempotentProposer: ...
     @property
-    def large(self) -> Large: ...
+    def large(self) -> LargeValueTransfer: ...
     @property
     def leader(self) -> str | None: ...
     @property
@@ -76,7 +76,7 @@ class GroupTransport(Protocol):
         self, space: Space, prefix: str, namespace: str | None, first: int | None
     ) -> Watch: ...
     async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any: ...
-    async def wait_granted(self, place: Place, lease: Losable) -> int | None: ...
+    async def wait_granted(self, place: ClaimId, lease: Losable) -> int | None: ...
     async def wait_elected(
         self, name: str, seen: tuple[int, bytes] | None
     ) -> ElectionRecord | None: ...

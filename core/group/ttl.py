@@ -13,7 +13,7 @@ from hashlib import blake2b
 from typing import Final
 
 from quorate.core.errors import NotCommitted, Unavailable, UsageError
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.leases import TTL_MIN_S
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
@@ -73,7 +73,7 @@ async def write_with_ttl(
     send: Callable[..., Awaitable[Applied]],
     *,
     ttl_ms: int,
-    change: Change,
+    change: WriteKeywords,
 ) -> Applied:
     """Write a key with a TTL: `send(command(its TTL or lease), **change)`."""
     until = way.clock.monotonic() + way.seconds(change.get("timeout"))
@@ -92,7 +92,7 @@ async def write_with_ttl(
 
 
 async def _write_on_lease(
-    way: GroupTransport, ns: str, key: str, write: Write, *, ttl_ms: int, change: Change
+    way: GroupTransport, ns: str, key: str, write: Write, *, ttl_ms: int, change: WriteKeywords
 ) -> Applied:
     """Grant a lease, call `write`, and revoke whichever lease is left empty."""
     thing = f"ttl\0{ns}\0{key}"

@@ -21,7 +21,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.version import COMMAND_VERSION, VERSION
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.peer_metadata import PeerMetadata
 
 RELEASE: Final = "release"
 COMMANDS: Final = "commands"
@@ -69,13 +69,13 @@ class CommandVersions:
         self._batch_version = commands.RELEASED_VERSION
         self.limit: int | None = None
         self.peers: Callable[[], Sequence[str]] = tuple[str, ...]
-        self.about: Callable[[str], About] = lambda peer: {}
+        self.about: Callable[[str], PeerMetadata] = lambda peer: {}
         self.rejected: dict[str, str] = {}
         self.on_rejected: Callable[[], object] = tuple[str, ...]
 
     # --- what the members announce ----------------------------------------------------------------
 
-    def announcement(self) -> About:
+    def announcement(self) -> PeerMetadata:
         """Return this host's handshake fields."""
         limit = {} if self.limit is None else {COMMANDS_MAX: self.limit}
         return {RELEASE: VERSION, COMMANDS: COMMAND_VERSION, **limit}
@@ -90,10 +90,10 @@ class CommandVersions:
         about = self._about(host)
         return _supported(about) if about else None
 
-    def _about(self, host: str) -> About:
+    def _about(self, host: str) -> PeerMetadata:
         return self.announcement() if host == self._group.host_id else self.about(host)
 
-    def why_rejected(self, peer: str, about: About) -> str:
+    def why_rejected(self, peer: str, about: PeerMetadata) -> str:
         """Return why the connection of a host that announces `about` is rejected, or ""."""
         self.rejected.pop(peer, None)
         version = self._group.machine.command_version
@@ -201,6 +201,6 @@ class CommandVersions:
             self._group.submitter.use_encoder(partial(commands.encode_batch, version=version))
 
 
-def _supported(about: About) -> int:
+def _supported(about: PeerMetadata) -> int:
     version = about.get(COMMANDS)
     return version if type(version) is int else commands.RELEASED_VERSION

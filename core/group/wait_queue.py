@@ -8,14 +8,14 @@ from collections.abc import Callable
 from typing import Literal, NamedTuple, Protocol
 
 from quorate.core.errors import Stopped
-from quorate.core.group.watch import Watched
+from quorate.core.group.watch import WatchSource
 from quorate.core.machine import locks
 from quorate.core.machine.records import ElectionRecord
 
 Kind = Literal["lock", "election"]
 
 
-class Place(NamedTuple):
+class ClaimId(NamedTuple):
     """Identifies a claim in the queue of a lock or an election."""
 
     kind: Kind
@@ -33,7 +33,7 @@ class Losable(Protocol):
     def no_longer(self, listener: Callable[[str], None]) -> None: ...
 
 
-async def wait_granted(group: Watched, place: Place, lease: Losable | None) -> int | None:
+async def wait_granted(group: WatchSource, place: ClaimId, lease: Losable | None) -> int | None:
     """Wait until the claim is granted and return its token, or None if it or `lease` is lost."""
     while True:
         if group.broken is not None:
@@ -52,7 +52,7 @@ async def wait_granted(group: Watched, place: Place, lease: Losable | None) -> i
             await _notification(group, place, lease)
 
 
-async def _notification(group: Watched, place: Place, lease: Losable) -> None:
+async def _notification(group: WatchSource, place: ClaimId, lease: Losable) -> None:
     """Wait for an event on this claim, or for the loss of its lease.
 
     No event names a sharer that is granted along with the head of the queue, so sharers subscribe
@@ -81,7 +81,7 @@ def proclaimed(record: ElectionRecord | None) -> tuple[int, bytes]:
 
 
 async def wait_elected(
-    group: Watched, name: str, seen: tuple[int, bytes] | None
+    group: WatchSource, name: str, seen: tuple[int, bytes] | None
 ) -> ElectionRecord | None:
     """Return the election's record once its (term, value) differs from `seen`."""
     while True:

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, Protocol
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Stopped, UsageError
 from quorate.core.group.history_reader import SharedHistory, cost_of
-from quorate.core.group.large_values import Large
+from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.subscriptions import Subscription, Subscriptions
 from quorate.core.machine import records
 from quorate.core.machine.large_values import is_reference
@@ -53,7 +53,7 @@ class Event(NamedTuple):
     meta: Any
 
 
-class Watched(Protocol):
+class WatchSource(Protocol):
     """The part of `Group` that this module uses."""
 
     subscriptions: Subscriptions
@@ -92,13 +92,13 @@ class Watch:
 
     def __init__(
         self,
-        group: Watched,
+        group: WatchSource,
         prefix: str = "",
         *,
         namespace: str | None = None,
         space: Space = "kv",
         from_revision: int | None = None,
-        large: Large | None = None,
+        large: LargeValueTransfer | None = None,
     ) -> None:
         self._large = large
         self._begin(space, prefix, from_revision, group.machine.revision)

@@ -16,7 +16,7 @@ from typing import Final
 from quorate.core.machine.lease_attachments import KEY
 from quorate.core.machine.limits import SCAN_PAGE_RECORDS
 from quorate.core.machine.store import ATTACHED
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 DEADLINE: Final = 1 << 63
 TTL_LEASE: Final = int.from_bytes(b"ttl".ljust(8, b"\0"))
@@ -30,7 +30,7 @@ class ExpiryIndex:
 
     __slots__ = ("_added_index", "_added_ms", "_fx", "now_ms")
 
-    def __init__(self, fx: Effects) -> None:
+    def __init__(self, fx: WriteBatch) -> None:
         self._fx = fx
         self._added_index = self._added_ms = 0
         self.now_ms = 0

@@ -21,7 +21,7 @@ from quorate.core.machine.limits import EXPIRED_BYTES_MAX, EXPIRED_KEYS_MAX, SCA
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, MALFORMED, Result, failed
 from quorate.core.machine.store import KV, TOMBSTONES, prefix_stop
-from quorate.core.machine.write_batch import STORE_PREFIX, Effects
+from quorate.core.machine.write_batch import STORE_PREFIX, WriteBatch
 
 HEADER: Final = Struct(">QQQQ")
 HEADER_BYTES: Final = HEADER.size
@@ -44,7 +44,7 @@ class KvSpace:
 
     __slots__ = ("_attachments", "_fx", "_get", "_put", "_resume", "count", "expiry", "large")
 
-    def __init__(self, fx: Effects, attachments: Attachments, count: int) -> None:
+    def __init__(self, fx: WriteBatch, attachments: Attachments, count: int) -> None:
         self._fx = fx
         self._get = fx.get
         self._put = fx.put

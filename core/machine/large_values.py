@@ -21,7 +21,7 @@ from quorate.core.machine import limits
 from quorate.core.machine.expiry import ExpiryIndex
 from quorate.core.machine.results import MALFORMED, UPLOAD_GONE, Result
 from quorate.core.machine.store import LARGE, prefix_stop
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 MAGIC: Final = b"\xfelarge\x00\x01"
 """How a reference starts. No CBOR item starts with 0xfe, so no encoded value is a reference."""
@@ -92,7 +92,7 @@ class LargeValues:
 
     __slots__ = ("_expiry", "_fx", "count", "handlers")
 
-    def __init__(self, fx: Effects, expiry: ExpiryIndex) -> None:
+    def __init__(self, fx: WriteBatch, expiry: ExpiryIndex) -> None:
         self._fx = fx
         self._expiry = expiry
         self.count = 0

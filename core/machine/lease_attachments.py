@@ -13,7 +13,7 @@ from typing import Final
 from quorate.core.machine.limits import AGENT_FENCES_KEPT, LEASE_ATTACHMENTS_MAX
 from quorate.core.machine.records import LeaseRecord
 from quorate.core.machine.store import ATTACHED, LEASES
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 KEY: Final = 1
 LOCK: Final = 2
@@ -43,7 +43,7 @@ class Attachments:
 
     __slots__ = ("_fx", "_granted")
 
-    def __init__(self, fx: Effects) -> None:
+    def __init__(self, fx: WriteBatch) -> None:
         self._fx = fx
         self._granted: dict[int, int] = {}
         """A cache of the generations of valid leases."""

@@ -19,7 +19,7 @@ from quorate.core.machine.results import (
     STALE_TERM,
     Result,
 )
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 OnGone = Callable[[int, bytes], None]
 """Called with (lease, key of the attached item)."""
@@ -31,7 +31,7 @@ class Leases:
     __slots__ = ("_attachments", "_fx", "_on_gone", "count")
 
     def __init__(
-        self, fx: Effects, attachments: Attachments, on_gone: dict[int, OnGone], count: int
+        self, fx: WriteBatch, attachments: Attachments, on_gone: dict[int, OnGone], count: int
     ) -> None:
         self._fx = fx
         self._attachments = attachments

@@ -17,7 +17,7 @@ from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import LINES_KEPT, LINES_KEPT_WAITERS_MIN, QUEUE_WAITERS_MAX
 from quorate.core.machine.records import Claimant
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, NOT_HOLDER, QUEUE_FULL, Result
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 # --------------------------------------------------------------------------------------------------
 # One lock or election: its holder and its queue of waiters.
@@ -171,7 +171,13 @@ class Queues:
     __slots__ = ("_attachments", "_fx", "_kept", "_kind", "_table", "_thing", "count")
 
     def __init__(
-        self, fx: Effects, attachments: Attachments, table: str, kind: str, thing: int, count: int
+        self,
+        fx: WriteBatch,
+        attachments: Attachments,
+        table: str,
+        kind: str,
+        thing: int,
+        count: int,
     ) -> None:
         self._fx = fx
         self._attachments = attachments

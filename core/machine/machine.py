@@ -50,10 +50,10 @@ from quorate.core.machine.results import (
 from quorate.core.machine.sessions import Gone, Session, Sessions, when_unknown
 from quorate.core.machine.store import ELECTIONS, LOCKS, META, Store
 from quorate.core.machine.timekeeping import Timekeeping
-from quorate.core.machine.timestamped_records import Stamped
+from quorate.core.machine.timestamped_records import TimestampedRecords
 from quorate.core.machine.tombstones import Tombstones
 from quorate.core.machine.txn import Transactions
-from quorate.core.machine.write_batch import CLOSED, Effects, LeaseChange
+from quorate.core.machine.write_batch import CLOSED, LeaseChange, WriteBatch
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION, VERSION
 
 META_KEY: Final = b"machine"
@@ -104,9 +104,9 @@ class Machine(MachineReads):
         self._build(meta)
 
     def _build(self, meta: dict[str, Any]) -> None:
-        """Create the components, which all share one `Effects`."""
+        """Create the components, which all share one `WriteBatch`."""
         store = self._store
-        fx = self._fx = self.effects = Effects(store, meta.get("revision", 0))
+        fx = self._fx = self.effects = WriteBatch(store, meta.get("revision", 0))
         hung = self._attachments = Attachments(fx)
         self._kv = KvSpace(fx, hung, meta.get("keys", 0))
         self._kv.large.count = meta.get("large_values", 0)
@@ -150,7 +150,7 @@ class Machine(MachineReads):
         self._agent_links = AgentLinks(fx, rows, deaths)
         self._agents = Agents(fx, hung, rows, owners, deaths)
         self.tombstones = Tombstones(fx, self._kv, lambda: self.command_version)
-        self._stamped = Stamped(fx, self._kv, self.tombstones)
+        self._stamped = TimestampedRecords(fx, self._kv, self.tombstones)
         self._agent_commit = AgentCommit(fx, hung, rows, self._stamped)
 
     def _handler_table(self) -> dict[int, Callable[[list[Any]], Result]]:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from quorate.core.machine.limits import NAMES_PAGE_RECORDS
 from quorate.core.machine.patterns import Pattern
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 from quorate.core.sorted_names import SortedNames
 
 
@@ -18,7 +18,7 @@ class NameIndex:
 
     __slots__ = ("_fx", "_names", "_table")
 
-    def __init__(self, fx: Effects, table: str) -> None:
+    def __init__(self, fx: WriteBatch, table: str) -> None:
         self._fx = fx
         self._table = table
         self._names: SortedNames | None = None

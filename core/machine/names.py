@@ -19,7 +19,7 @@ from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.records import Registration
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, NOT_FOUND, Result, failed
 from quorate.core.machine.store import NAMES, prefix_stop
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 
 class Names:
@@ -27,7 +27,7 @@ class Names:
 
     __slots__ = ("_attachments", "_fx", "_index", "count")
 
-    def __init__(self, fx: Effects, attachments: Attachments, count: int) -> None:
+    def __init__(self, fx: WriteBatch, attachments: Attachments, count: int) -> None:
         self._fx = fx
         self._attachments = attachments
         self._index = NameIndex(fx, NAMES)

@@ -40,7 +40,7 @@ from quorate.core.machine.sessions import Sessions
 from quorate.core.machine.store import prefix_stop
 from quorate.core.machine.timekeeping import Timekeeping, TimeRecord
 from quorate.core.machine.tombstones import Tombstones
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 from quorate.core.pagination import PAGE_BYTES_MAX, cut
 
 PAGE_STEP_RECORDS = 32
@@ -61,7 +61,7 @@ class MachineReads(AgentReads):
     applied_index: int
     """The last entry applied."""
     applied_term: int
-    effects: Effects
+    effects: WriteBatch
     """What the last applied entry did. A snapshot replaces this object."""
     jobs: JobReads
     """The queries of jobs and queues. A snapshot replaces this object."""
@@ -174,7 +174,10 @@ class MachineReads(AgentReads):
         return self._kv.large.chunk(key)
 
     def large_value(self, reference: bytes) -> bytes | None:
-        """Return a whole large value, or None if it is gone. On an event loop, use `Large.load`."""
+        """Return a whole large value, or None if it is gone.
+
+        On an event loop, use `LargeValueTransfer.load`.
+        """
         chunks = [self._kv.large.chunk(key) for key in chunk_keys(reference)]
         return None if None in chunks else b"".join(filter(None, chunks))
 

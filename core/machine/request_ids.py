@@ -28,7 +28,7 @@ from quorate.core.machine.limits import (
 )
 from quorate.core.machine.results import FAILED, REQUEST_REUSED, REQUESTS_FULL, Result
 from quorate.core.machine.store import REQUESTS
-from quorate.core.machine.write_batch import TOPICS, Effects
+from quorate.core.machine.write_batch import TOPICS, WriteBatch
 
 NOT_NOW: Final = frozenset(("queue_full", "jobs_moved", "upload_gone"))
 """Transient failures, which map to `Unavailable` and are not stored."""
@@ -44,7 +44,7 @@ class RequestIds:
 
     __slots__ = ("_fx", "_sizes_bytes", "_version", "generation", "handlers")
 
-    def __init__(self, fx: Effects, kept: Sequence[int], version: Callable[[], int]) -> None:
+    def __init__(self, fx: WriteBatch, kept: Sequence[int], version: Callable[[], int]) -> None:
         self._fx = fx
         self._version = version
         self.generation, *sizes_bytes = kept or (0, 0, 0, 0)

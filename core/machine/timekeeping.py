@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.request_ids import RequestIds
 from quorate.core.machine.results import STALE_TERM, Result
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 
 class TimeRecord(NamedTuple):
@@ -32,7 +32,7 @@ class Timekeeping:
 
     def __init__(
         self,
-        fx: Effects,
+        fx: WriteBatch,
         kv: KvSpace,
         request_ids: RequestIds,
         saved: Sequence[Any],

@@ -18,7 +18,7 @@ from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import MALFORMED, Result, failed
 from quorate.core.machine.store import KV, TOMBSTONES
 from quorate.core.machine.tombstones import Tombstones
-from quorate.core.machine.write_batch import STEPS, TOLD, Effects
+from quorate.core.machine.write_batch import STEPS, TOLD, WriteBatch
 
 _WIDE: Final = b"\x82\x1b"
 """How a record starts if its stamp takes eight bytes, as every stamp of a clock does."""
@@ -71,12 +71,12 @@ def _has_no_value(record: KvRecord | None) -> bool:
     return record is None or read_stamped(record.value)[1] is None
 
 
-class Stamped:
+class TimestampedRecords:
     """The stamped writes of a key-value space."""
 
     __slots__ = ("_fx", "_kv", "_tombstones")
 
-    def __init__(self, fx: Effects, kv: KvSpace, tombstones: Tombstones) -> None:
+    def __init__(self, fx: WriteBatch, kv: KvSpace, tombstones: Tombstones) -> None:
         self._fx = fx
         self._kv = kv
         self._tombstones = tombstones

@@ -20,7 +20,7 @@ from quorate.core.machine.limits import SCAN_PAGE_RECORDS, TOMBSTONES_MAX, TOMBS
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import MALFORMED, Result
 from quorate.core.machine.store import KV, TOMBSTONES
-from quorate.core.machine.write_batch import STORE_PREFIX, Effects
+from quorate.core.machine.write_batch import STORE_PREFIX, WriteBatch
 
 
 def _is_tombstone(row: bytes) -> bool:
@@ -38,7 +38,7 @@ class Tombstones:
 
     __slots__ = ("_fx", "_kv", "_version")
 
-    def __init__(self, fx: Effects, kv: KvSpace, version: Callable[[], int]) -> None:
+    def __init__(self, fx: WriteBatch, kv: KvSpace, version: Callable[[], int]) -> None:
         self._fx = fx
         self._kv = kv
         self._version = version

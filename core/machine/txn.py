@@ -16,7 +16,7 @@ from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import SCAN_PAGE_RECORDS, TXN_READ_BYTES_MAX
 from quorate.core.machine.results import TOO_LARGE, Result
 from quorate.core.machine.store import KV
-from quorate.core.machine.write_batch import OPEN_RUNS, TOLD, Effects
+from quorate.core.machine.write_batch import OPEN_RUNS, TOLD, WriteBatch
 
 
 class Transactions:
@@ -24,7 +24,7 @@ class Transactions:
 
     __slots__ = ("_fx", "_kv", "_run_by_op")
 
-    def __init__(self, fx: Effects, kv: KvSpace) -> None:
+    def __init__(self, fx: WriteBatch, kv: KvSpace) -> None:
         self._fx = fx
         self._kv = kv
         self._run_by_op: dict[int, Callable[[list[Any]], Result | None]] = {

@@ -37,7 +37,7 @@ AgentChange = tuple[str, AgentRecord | None, str]
 """(name, new record, reason). The reason is "started", "moved", "updated" or "stopped <reason>"."""
 
 
-class Effects:
+class WriteBatch:
     """The effects of the current entry's commands so far."""
 
     __slots__ = (

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from quorate.core.clock import Clock
 from quorate.core.errors import CorruptStorage
-from quorate.core.raft.engine import HardenedRaft
+from quorate.core.raft.engine import RaftNode
 from quorate.core.raft.journal_records import BASE_INDEX, REPLACE
 from quorate.core.raft.state import ReplicatedState
 
@@ -19,7 +19,7 @@ FLUSH_INTERVAL_S = 1.0
 COMPACT_SLICE_ENTRIES = 5_000
 
 
-def align(engine: HardenedRaft, state: ReplicatedState) -> None:
+def align(engine: RaftNode, state: ReplicatedState) -> None:
     """Reconcile the log with the state at startup. Applied entries count as committed.
 
     A log that ends before the state has lost its last writes, and the folder is in doubt until they
@@ -50,7 +50,7 @@ class Maintenance:
 
     def __init__(
         self,
-        engine: HardenedRaft,
+        engine: RaftNode,
         state: ReplicatedState,
         held_index: Callable[[], int | None],
         clock: Clock,

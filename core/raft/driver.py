@@ -17,10 +17,10 @@ from quorate.core.errors import StorageFull
 from quorate.core.histogram import Histogram
 from quorate.core.raft.compaction import Maintenance, align
 from quorate.core.raft.config import RaftConfig
-from quorate.core.raft.engine import HardenedRaft
+from quorate.core.raft.engine import RaftNode
 from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.entries import batches_of
-from quorate.core.raft.forwarding import FORWARDED, Forwarding, OnReadPoint
+from quorate.core.raft.forwarding import FORWARDED, Forwarder, OnReadPoint
 from quorate.core.raft.hooks import Hooks, Net
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.lag import SLOW_SYNC_S, LagMonitor
@@ -59,7 +59,7 @@ class RaftDriver:
         rng: random.Random,
         hooks: Hooks,
         config: RaftConfig | None = None,
-        engine_class: type[HardenedRaft] = HardenedRaft,
+        engine_class: type[RaftNode] = RaftNode,
     ) -> None:
         self.host_id = host_id
         self.journal = journal
@@ -70,7 +70,7 @@ class RaftDriver:
             host_id=host_id, journal=journal, config=self.settings, clock=clock, rng=rng
         )
         align(self.engine, state)
-        self.forwarding = Forwarding(self.engine, clock, net.send, rng.getrandbits(62))
+        self.forwarding = Forwarder(self.engine, clock, net.send, rng.getrandbits(62))
         self.sender = SnapshotSender(
             self.engine, state, lambda peer, m: net.send(peer, m, bulk=True)
         )

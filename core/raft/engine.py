@@ -1,4 +1,4 @@
-"""`HardenedRaft`: the complete Raft engine, with the dispatch of messages.
+"""`RaftNode`: the complete Raft engine, with the dispatch of messages.
 
 The engine does no I/O. It reads the given clock, stages changes in the journal and queues messages
 in its outbox. `driver.py` decides when they reach the disk, the network and the state machine.
@@ -26,7 +26,7 @@ FROM_STRANGERS = frozenset({"pre_vote", "vote"})
 """The messages accepted from a host outside the configuration, so it can be told of its removal."""
 
 
-class HardenedRaft(MembershipRules):
+class RaftNode(MembershipRules):
     """One Raft member. `docs/raft.md` lists where each hazard of the base is fixed."""
 
     sync_overdue = False

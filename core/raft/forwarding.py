@@ -18,7 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from quorate.core.clock import Clock
-from quorate.core.raft.engine import HardenedRaft
+from quorate.core.raft.engine import RaftNode
 from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.reject_reasons import Refusal
 
@@ -41,12 +41,12 @@ class _Read:
     done: OnReadPoint
 
 
-class Forwarding:
+class Forwarder:
     """Both sides of the four messages of `FORWARDED`."""
 
     def __init__(
         self,
-        engine: HardenedRaft,
+        engine: RaftNode,
         clock: Clock,
         send: Callable[[str, Message], object],
         first_id: int,

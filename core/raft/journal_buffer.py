@@ -45,7 +45,7 @@ class Flight:
 
 
 @dataclass(slots=True)
-class Staging:
+class JournalBuffer:
     """Changes and drops that are not on the disk; `seq` counts them."""
 
     seq: int = 0

@@ -30,7 +30,7 @@ _VERIFY_TAIL_ENTRIES = 512
 
 
 @dataclass(slots=True)
-class Recovered:
+class RecoveredJournal:
     """The recovered state. `chained_to` is the last entry before a break, or else `last_index`."""
 
     base: tuple[int, int, str]
@@ -46,7 +46,7 @@ class Recovered:
     mark: str
 
 
-def recover(engine: LogEngine) -> Recovered:
+def recover(engine: LogEngine) -> RecoveredJournal:
     """Read everything but the entries' bodies. Raises `CorruptStorage`."""
     base, hard = engine.get("meta", b"base"), engine.get("meta", b"hard")
     doubt, mark = engine.get("meta", b"doubt"), engine.get("meta", b"mark")
@@ -54,7 +54,7 @@ def recover(engine: LogEngine) -> Recovered:
     term, vote, commit = (0, None, 0) if hard is None else _load(hard, 3)
     runs = [(KEY.unpack(k)[0], KEY.unpack(v)[0]) for k, v in engine.scan("terms", b"", None)]
     newest = engine.last("log")
-    found = Recovered(
+    found = RecoveredJournal(
         base=(index, base_term, generation),
         term=term,
         vote=vote,
@@ -74,7 +74,7 @@ def recover(engine: LogEngine) -> Recovered:
     return found
 
 
-def _follow_chain(engine: LogEngine, found: Recovered, starts: dict[int, int]) -> None:
+def _follow_chain(engine: LogEngine, found: RecoveredJournal, starts: dict[int, int]) -> None:
     """Verify the chain of the newest entries, and record any break and the highest commit index."""
     base_index, base_term, _ = found.base
     first = max(base_index + 1, found.last_index - _VERIFY_TAIL_ENTRIES + 1)

@@ -1,6 +1,6 @@
 """Refuses to run with any PySyncObj other than the audited one.
 
-`HardenedRaft` overrides private methods of PySyncObj. If an override were no longer called, a fixed
+`RaftNode` overrides private methods of PySyncObj. If an override were no longer called, a fixed
 hazard would silently return. The source of the relevant modules is therefore hashed at import and
 compared with the audited hash. If only bytecode is installed, the version decides.
 """

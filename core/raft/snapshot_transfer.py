@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from quorate.core import codec
 from quorate.core.errors import StorageFull, UsageError
-from quorate.core.raft.engine import HardenedRaft
+from quorate.core.raft.engine import RaftNode
 from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.progress import Mode, Progress, Transfer
 from quorate.core.raft.state import ReplicatedState, Snapshot
@@ -31,7 +31,7 @@ Send = Callable[[str, Message], object]
 class SnapshotSender:
     """The leader's side."""
 
-    def __init__(self, engine: HardenedRaft, state: ReplicatedState, send: Send) -> None:
+    def __init__(self, engine: RaftNode, state: ReplicatedState, send: Send) -> None:
         self._engine = engine
         self._state = state
         self._send = send
@@ -163,7 +163,7 @@ class SnapshotReceiver:
 
     def __init__(
         self,
-        engine: HardenedRaft,
+        engine: RaftNode,
         state: ReplicatedState,
         send: Send,
         on_verified: Callable[[Snapshot, str], None],

@@ -37,7 +37,7 @@ def anybody_can_read(path: Path | str) -> bool:
 
 
 @dataclass(slots=True)
-class Closed:
+class PermissionReport:
     """The paths that `close_to_others` found accessible to other users."""
 
     closed: list[Path] = field(default_factory=list[Path])
@@ -49,13 +49,13 @@ class Closed:
     """Whether the folder also holds other files, and therefore keeps its permissions."""
 
 
-def close_to_others(folder: Path, ours: Collection[str]) -> Closed:
+def close_to_others(folder: Path, ours: Collection[str]) -> PermissionReport:
     """Remove group and other permissions from the entries of `folder` that match `ours`,
     recursively.
 
     The folder itself is restricted too, unless it holds other entries.
     """
-    found = Closed()
+    found = PermissionReport()
     names = {entry.name for entry in folder.iterdir()}
     known = {name for name in names if any(fnmatchcase(name, one) for one in ours)}
     found.shared = known != names

@@ -29,8 +29,8 @@ from quorate.core.wire.handshake import (
     NONCE_BYTES,
     PASSING,
     Acceptor,
+    AuthenticatedPeer,
     Code,
-    Established,
     Refusal,
     Send,
     decode_reason,
@@ -39,11 +39,11 @@ from quorate.core.wire.handshake import (
 from quorate.core.wire.mesh_state import write_if_open
 from quorate.core.wire.outbound import prepare
 from quorate.core.wire.pacer import FIRST_MARK
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.core.wire.tls import certified_ids
 
 if TYPE_CHECKING:
-    from quorate.core.wire.mesh_state import Shared
+    from quorate.core.wire.mesh_state import MeshState
 
 log = logging.getLogger("quorate.wire")
 
@@ -63,7 +63,7 @@ class EntryPoint(Protocol):
     """The interface through which an inbound connection calls its mesh."""
 
     def knows(self, peer: str) -> bool: ...
-    def admit(self, established: Established) -> Refusal | None: ...
+    def admit(self, established: AuthenticatedPeer) -> Refusal | None: ...
     def on_inbound(self, inbound: Inbound) -> None: ...
     def on_inbound_over(self, inbound: Inbound) -> None: ...
     def on_ping(self, peer: str, number: int) -> None: ...
@@ -75,10 +75,10 @@ class EntryPoint(Protocol):
 class Inbound(asyncio.Protocol):
     """An inbound connection. It has no `peer` until its handshake is complete."""
 
-    def __init__(self, entry_point: EntryPoint, shared: Shared) -> None:
+    def __init__(self, entry_point: EntryPoint, shared: MeshState) -> None:
         self.peer = ""
         self.boot = b""
-        self.about: About = {}
+        self.about: PeerMetadata = {}
         self.sequence = 0
         self.heard_at_s = shared.clock.monotonic()
         self.bytes_in = self.reads_in = 0
@@ -168,7 +168,7 @@ class Inbound(asyncio.Protocol):
                 else:
                     self._become_established(effect)
 
-    def _become_established(self, established: Established) -> None:
+    def _become_established(self, established: AuthenticatedPeer) -> None:
         self._timer.cancel()
         self.peer, self.boot = established.host_id, established.boot
         self.sequence, self.about = established.sequence, established.about
@@ -299,7 +299,7 @@ class Listener:
     only pauses listening.
     """
 
-    def __init__(self, sock: socket.socket, shared: Shared, make: Callable[[], Inbound]) -> None:
+    def __init__(self, sock: socket.socket, shared: MeshState, make: Callable[[], Inbound]) -> None:
         self._sock = sock
         self._shared = shared
         self._make = make

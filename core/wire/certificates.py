@@ -33,7 +33,7 @@ Marks = tuple[tuple[int, ...], ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Loaded:
+class LoadedCertificates:
     """The contents of the TLS files when they were loaded."""
 
     client: ssl.SSLContext
@@ -165,7 +165,7 @@ class Certificates:
         }
 
 
-def _load(files: MutualTls | ServerTls, password: Callable[[], str] | None) -> Loaded:
+def _load(files: MutualTls | ServerTls, password: Callable[[], str] | None) -> LoadedCertificates:
     """Raises ConfigError for files that cannot be used."""
     server = server_context(files, password)
     # A server-only certificate is never used to dial.
@@ -176,7 +176,7 @@ def _load(files: MutualTls | ServerTls, password: Callable[[], str] | None) -> L
     except OSError as error:
         raise ConfigError(f"the TLS files cannot be read: {error}") from error
     ends_at = max((one.ends_at for one in authorities), default=None)
-    return Loaded(client, server, own[0] if own else None, ends_at)
+    return LoadedCertificates(client, server, own[0] if own else None, ends_at)
 
 
 def _marks(files: MutualTls | ServerTls) -> Marks:

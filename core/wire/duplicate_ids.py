@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.core.wire.handshake import Code, Established, Refusal
+from quorate.core.wire.handshake import AuthenticatedPeer, Code, Refusal
 
 SPLIT_TICKS: Final = 5
 """The ping intervals for which the two directions may reach different processes, as in a
@@ -24,7 +24,7 @@ def decide(
     sequence: int,
     heard_s_ago: float,
     twin_boot: bytes,
-    newcomer: Established,
+    newcomer: AuthenticatedPeer,
     twin_silence_s: float,
 ) -> Refusal | None:
     """Return None if `newcomer` replaces the current connection (`boot`, `sequence`), or a

@@ -26,7 +26,7 @@ from typing import Any, Final, cast
 
 from quorate.core import codec
 from quorate.core.wire.auth import Auth, prove, verify
-from quorate.core.wire.peer_metadata import About, checked
+from quorate.core.wire.peer_metadata import PeerMetadata, checked
 
 PROTOCOL_VERSION: Final = 1
 NONCE_BYTES: Final = 32
@@ -81,7 +81,7 @@ class Send:
 
 
 @dataclass(frozen=True, slots=True)
-class Established:
+class AuthenticatedPeer:
     """An authenticated peer.
 
     `sequence` orders the connections of one process. `about` is empty for an older release.
@@ -90,14 +90,14 @@ class Established:
     host_id: str
     boot: bytes
     sequence: int
-    about: About = field(default_factory=dict[str, str | int])
+    about: PeerMetadata = field(default_factory=dict[str, str | int])
 
 
-Effect = Send | Established | Refusal
+Effect = Send | AuthenticatedPeer | Refusal
 
 
 @dataclass(frozen=True, slots=True)
-class Me:
+class LocalIdentity:
     """This side's identity. `boot` is new for each process, and `about` is called in each
     handshake.
     """
@@ -106,7 +106,7 @@ class Me:
     cluster_id: str
     boot: bytes
     auth: Auth
-    about: Callable[[], About] = dict[str, str | int]
+    about: Callable[[], PeerMetadata] = dict[str, str | int]
 
 
 class State(Enum):
@@ -129,7 +129,7 @@ class _Refuse(Exception):
 class Handshake:
     """One side of one handshake: `start()` once, then `on_payload` for every HANDSHAKE frame."""
 
-    def __init__(self, me: Me, state: State) -> None:
+    def __init__(self, me: LocalIdentity, state: State) -> None:
         self.me = me
         self.state = state
         self.certified: frozenset[str] | None = None
@@ -138,14 +138,14 @@ class Handshake:
         self._peer_boot = b""
         self._sequence = 0
         self._nonces = (b"", b"")
-        self._mine: About = {}
+        self._mine: PeerMetadata = {}
         """The `about` map that was sent."""
-        self._theirs: About | None = None
+        self._theirs: PeerMetadata | None = None
         """The `about` map that was received, or None if the peer sent none."""
 
     def on_payload(self, payload: bytes | bytearray) -> list[Effect]:
         """Handle a payload and return its effects. None is valid after `Refusal` or
-        `Established`.
+        `AuthenticatedPeer`.
         """
         try:
             message = _read(payload)
@@ -174,8 +174,8 @@ class Handshake:
         both = [dict(self._mine), dict(self._theirs)]
         return both if isinstance(self, Dialler) else both[::-1]
 
-    def _established(self) -> Established:
-        return Established(self._peer, self._peer_boot, self._sequence, self._theirs or {})
+    def _established(self) -> AuthenticatedPeer:
+        return AuthenticatedPeer(self._peer, self._peer_boot, self._sequence, self._theirs or {})
 
     def _check_certificate(self, host_id: str) -> None:
         if self.certified is not None and host_id not in self.certified:
@@ -189,7 +189,7 @@ class Handshake:
 class Dialler(Handshake):
     """The side that opened the connection, to the host it calls `to`."""
 
-    def __init__(self, me: Me, *, to: str, sequence: int, nonce: bytes) -> None:
+    def __init__(self, me: LocalIdentity, *, to: str, sequence: int, nonce: bytes) -> None:
         super().__init__(me, State.AWAIT_CHALLENGE)
         self._peer = to
         self._sequence = sequence
@@ -240,11 +240,11 @@ class Acceptor(Handshake):
 
     def __init__(
         self,
-        me: Me,
+        me: LocalIdentity,
         *,
         nonce: bytes,
         knows: Callable[[str], bool],
-        admit: Callable[[Established], Refusal | None],
+        admit: Callable[[AuthenticatedPeer], Refusal | None],
     ) -> None:
         super().__init__(me, State.AWAIT_HELLO)
         self._nonce = nonce
@@ -378,7 +378,7 @@ def _id(message: dict[str, Any], name: str) -> str:
     return value
 
 
-def _about(message: dict[str, Any]) -> About | None:
+def _about(message: dict[str, Any]) -> PeerMetadata | None:
     if "about" not in message:
         return None
     try:

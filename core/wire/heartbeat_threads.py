@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.peer_metadata import PeerMetadata
 
 KEY: Final = "deputy"
 KNOWS: Final = 1
@@ -18,12 +18,12 @@ KNOWS: Final = 1
 IS_ONE: Final = 2
 
 
-LISTENS: Final[About] = {KEY: KNOWS}
+LISTENS: Final[PeerMetadata] = {KEY: KNOWS}
 
 
-def knows_heartbeat_threads(about: About) -> bool:
+def knows_heartbeat_threads(about: PeerMetadata) -> bool:
     return about.get(KEY) == KNOWS
 
 
-def is_heartbeat_thread(about: About) -> bool:
+def is_heartbeat_thread(about: PeerMetadata) -> bool:
     return about.get(KEY) == IS_ONE

@@ -17,11 +17,11 @@ from quorate.core.errors import InvariantBroken
 from quorate.core.wire import duplicate_ids
 from quorate.core.wire.accept import Inbound
 from quorate.core.wire.frames import Kind, ProtocolError, number_frame
-from quorate.core.wire.handshake import Code, Established, Refusal
+from quorate.core.wire.handshake import AuthenticatedPeer, Code, Refusal
 from quorate.core.wire.heartbeat_threads import is_heartbeat_thread
 from quorate.core.wire.link import Link
-from quorate.core.wire.mesh_state import Shared
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.mesh_state import MeshState
+from quorate.core.wire.peer_metadata import PeerMetadata
 
 log = logging.getLogger("quorate.wire")
 
@@ -31,9 +31,9 @@ class Hooks:
     """What the mesh calls; see `Mesh`."""
 
     on_message: Callable[[str, dict[str, Any]], object]
-    on_peer_about: Callable[[str, About], object]
-    why_not: Callable[[str, About], str]
-    on_stranger: Callable[[str, About], object] | None
+    on_peer_about: Callable[[str, PeerMetadata], object]
+    why_not: Callable[[str, PeerMetadata], str]
+    on_stranger: Callable[[str, PeerMetadata], object] | None
     on_peer_up: Callable[[str], object]
     on_peer_down: Callable[[str], object]
     on_peer_problem: Callable[[str, str], object]
@@ -47,7 +47,7 @@ class Peer:
         self.address = address
         self.link = link
         self.inbound: Inbound | None = None
-        self.about: About = {}
+        self.about: PeerMetadata = {}
         """The peer's latest `about` map, from either connection."""
         self.problem = ""
         self.split_ticks = 0
@@ -86,7 +86,7 @@ class Peer:
 class Reception:
     """Manages the inbound connections of a mesh."""
 
-    def __init__(self, shared: Shared, hooks: Hooks, peers: dict[str, Peer]) -> None:
+    def __init__(self, shared: MeshState, hooks: Hooks, peers: dict[str, Peer]) -> None:
         self._shared = shared
         self._hooks = hooks
         self._peers = peers
@@ -111,11 +111,11 @@ class Reception:
         """Return whether `peer` may attempt to authenticate."""
         return peer in self._peers or self._hooks.on_stranger is not None
 
-    def why_not(self, peer: str, about: About) -> str:
+    def why_not(self, peer: str, about: PeerMetadata) -> str:
         """Return why an authenticated host is refused, or "" to accept it."""
         return self._hooks.why_not(peer, about)
 
-    def admit(self, established: Established) -> Refusal | None:
+    def admit(self, established: AuthenticatedPeer) -> Refusal | None:
         """Refuse an authenticated host if it is unwanted or already connected, or else return
         None.
         """
@@ -161,7 +161,7 @@ class Reception:
         self.on_about(inbound.peer, inbound.about)
         state.link.kick()
 
-    def on_about(self, peer: str, about: About) -> None:
+    def on_about(self, peer: str, about: PeerMetadata) -> None:
         """Record the peer's `about` map after a handshake in either direction."""
         state = self._peers.get(peer)
         if state is None or self.closed:

@@ -18,13 +18,13 @@ from quorate.core.retry import backoff_s
 from quorate.core.tasks import shield
 from quorate.core.wire import outbound
 from quorate.core.wire.frames import Kind, ProtocolError, number_frame
-from quorate.core.wire.handshake import NONCE_BYTES, Code, Dialler, Established, Refusal
+from quorate.core.wire.handshake import NONCE_BYTES, AuthenticatedPeer, Code, Dialler, Refusal
 from quorate.core.wire.limits import SOCKET_BYTES, Lane
 from quorate.core.wire.liveness import Reach
-from quorate.core.wire.mesh_state import Shared, write_if_open
-from quorate.core.wire.outbound import Dialled
+from quorate.core.wire.mesh_state import MeshState, write_if_open
+from quorate.core.wire.outbound import OutboundConnection
 from quorate.core.wire.pacer import Pacer
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.core.wire.send_queues import Lanes
 
 log = logging.getLogger("quorate.wire")
@@ -45,11 +45,11 @@ class Link:
     def __init__(
         self,
         peer: str,
-        shared: Shared,
+        shared: MeshState,
         *,
         address: str,
-        why_not: Callable[[str, About], str],
-        on_about: Callable[[str, About], object],
+        why_not: Callable[[str, PeerMetadata], str],
+        on_about: Callable[[str, PeerMetadata], object],
         on_up: Callable[[str], object],
         on_down: Callable[[str], object],
         on_problem: Callable[[str, str], object],
@@ -73,7 +73,7 @@ class Link:
         self.lanes = Lanes(shared.limits)
         self._batch_bytes = shared.limits.chunk_bytes // 2
         self._pacer = Pacer(self.lanes)
-        self._connection: Dialled | None = None
+        self._connection: OutboundConnection | None = None
         self._attempt = 0
         self._dialling: asyncio.Timeout | None = None
         self._flush_planned = False
@@ -244,7 +244,7 @@ class Link:
         me = Dialler(
             shared.me, to=self.peer, sequence=shared.sequence, nonce=shared.fresh_bytes(NONCE_BYTES)
         )
-        self._connection = connection = Dialled(self, me, shared)
+        self._connection = connection = OutboundConnection(self, me, shared)
         timer: asyncio.TimerHandle | None = None
         try:
             await self._dial(address, connection)
@@ -259,7 +259,7 @@ class Link:
                 connection.close(Refusal(Code.CLOSING, "the host is closing"))
             self._go_down()
 
-    async def _dial(self, address: str, connection: Dialled) -> None:
+    async def _dial(self, address: str, connection: OutboundConnection) -> None:
         seconds = self._shared.limits.dial_deadline_s
         try:
             async with asyncio.timeout(seconds) as self._dialling:
@@ -271,7 +271,7 @@ class Link:
         finally:
             self._dialling = None
 
-    def on_established(self, established: Established) -> None:
+    def on_established(self, established: AuthenticatedPeer) -> None:
         """Mark the link as up after a successful handshake."""
         self._on_about(self.peer, established.about)
         if self._connection is None:

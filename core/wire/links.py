@@ -8,7 +8,7 @@ from typing import Any, Protocol
 from quorate.core.clock import Clock
 from quorate.core.wire.auth import Auth
 from quorate.core.wire.limits import Lane
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.peer_metadata import PeerMetadata
 
 
 class Links(Protocol):
@@ -35,7 +35,7 @@ class Links(Protocol):
     def queued_bytes(self, peer: str, lane: Lane) -> int: ...
     def traffic_bytes(self, peer: str) -> int: ...
 
-    def about(self, peer: str) -> About: ...
+    def about(self, peer: str) -> PeerMetadata: ...
     def is_up(self, peer: str) -> bool: ...
     def silent_s(self, peer: str) -> float: ...
     def delay_s(self, peer: str) -> float: ...
@@ -56,10 +56,10 @@ class OpenLinks(Protocol):
         listen: str,
         peers: Mapping[str, str],
         on_message: Callable[[str, dict[str, Any]], object],
-        about: Callable[[], About],
-        on_peer_about: Callable[[str, About], object],
-        why_not: Callable[[str, About], str],
-        on_stranger: Callable[[str, About], object] | None,
+        about: Callable[[], PeerMetadata],
+        on_peer_about: Callable[[str, PeerMetadata], object],
+        why_not: Callable[[str, PeerMetadata], str],
+        on_stranger: Callable[[str, PeerMetadata], object] | None,
         on_peer_up: Callable[[str], object],
         on_peer_down: Callable[[str], object],
         on_fatal: Callable[[Exception], object],

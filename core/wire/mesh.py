@@ -18,13 +18,13 @@ from quorate.core.wire import report
 from quorate.core.wire.accept import Listener, bind
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth
 from quorate.core.wire.certificates import Certificates
-from quorate.core.wire.handshake import BOOT_BYTES, ID_CHARS_MAX, Code, Me, Refusal
+from quorate.core.wire.handshake import BOOT_BYTES, ID_CHARS_MAX, Code, LocalIdentity, Refusal
 from quorate.core.wire.inbound import Hooks, Peer, Reception
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.link import Link
-from quorate.core.wire.mesh_state import Shared
+from quorate.core.wire.mesh_state import MeshState
 from quorate.core.wire.outbound import who_is_at
-from quorate.core.wire.peer_metadata import About, checked
+from quorate.core.wire.peer_metadata import PeerMetadata, checked
 
 
 def _nothing(*_: object) -> None:
@@ -63,10 +63,10 @@ class Mesh:
         listen: str | None,
         peers: Mapping[str, str],
         on_message: Callable[[str, dict[str, Any]], object],
-        about: Callable[[], About] = dict[str, str | int],
-        on_peer_about: Callable[[str, About], object] = _nothing,
-        why_not: Callable[[str, About], str] = _welcome,
-        on_stranger: Callable[[str, About], object] | None = None,
+        about: Callable[[], PeerMetadata] = dict[str, str | int],
+        on_peer_about: Callable[[str, PeerMetadata], object] = _nothing,
+        why_not: Callable[[str, PeerMetadata], str] = _welcome,
+        on_stranger: Callable[[str, PeerMetadata], object] | None = None,
         on_peer_up: Callable[[str], object] = _nothing,
         on_peer_down: Callable[[str], object] = _nothing,
         on_peer_problem: Callable[[str, str], object] = _nothing,
@@ -110,7 +110,7 @@ class Mesh:
         self._address: str | None = None
         self._ticker: asyncio.TimerHandle | None = None
         self._closing: set[asyncio.Task[None]] = set()
-        self._shared: Shared | None = None
+        self._shared: MeshState | None = None
         self._reception: Reception | None = None
         self._closed = False
 
@@ -127,12 +127,12 @@ class Mesh:
         tls = self._auth if isinstance(self._auth, MutualTls) else None
         loop = asyncio.get_running_loop()
         boot = self._fresh_bytes(BOOT_BYTES)
-        shared = Shared(
+        shared = MeshState(
             loop=loop,
             limits=self._limits,
             clock=self._clock,
             rng=self._rng,
-            me=Me(self.host_id, self.cluster_id, boot, self._auth, self._tell),
+            me=LocalIdentity(self.host_id, self.cluster_id, boot, self._auth, self._tell),
             fresh_bytes=self._fresh_bytes,
             certificates=Certificates(tls, host_id=self.host_id, clock=self._clock)
             if tls
@@ -303,12 +303,12 @@ class Mesh:
 
     # --- what is known of the peers -------------------------------------------------------------
 
-    def about(self, peer: str) -> About:
+    def about(self, peer: str) -> PeerMetadata:
         """Return the peer's latest `about` map from either connection, or {} if there is none."""
         state = self._peers.get(peer)
         return state.about if state is not None else {}
 
-    def _tell(self) -> About:
+    def _tell(self) -> PeerMetadata:
         try:
             return checked(self._about())
         except Exception as error:

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 
 from quorate.core.clock import Clock
-from quorate.core.error_logging import Lasting
+from quorate.core.error_logging import RepeatFilter
 from quorate.core.wire.certificates import Certificates
-from quorate.core.wire.handshake import Me
+from quorate.core.wire.handshake import LocalIdentity
 from quorate.core.wire.limits import WireLimits
 
 
@@ -53,7 +53,7 @@ class Counters:
         self.refused[str(code)] += 1
 
 
-class Shared:
+class MeshState:
     """Handed to every link and connection of a mesh."""
 
     def __init__(
@@ -63,7 +63,7 @@ class Shared:
         limits: WireLimits,
         clock: Clock,
         rng: random.Random,
-        me: Me,
+        me: LocalIdentity,
         fresh_bytes: Callable[[int], bytes],
         certificates: Certificates | None,
     ) -> None:
@@ -80,7 +80,7 @@ class Shared:
         """Whether a peer has refused this host as removed since a link last came up."""
         self.sequence = 0
         """Incremented for every connection that this process dials, to identify stale ones."""
-        self._lasting = Lasting()
+        self._lasting = RepeatFilter()
         self.is_corked = False
         """Whether a read or a Raft turn is under way, which flushes at its end."""
         self._planned = False

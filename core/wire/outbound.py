@@ -17,16 +17,16 @@ from quorate.core.wire.handshake import (
     ANYBODY,
     NONCE_BYTES,
     PASSING,
+    AuthenticatedPeer,
     Code,
     Dialler,
-    Established,
     Refusal,
     Send,
     decode_reason,
     encode_reason,
 )
-from quorate.core.wire.mesh_state import Shared, write_if_open
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.mesh_state import MeshState, write_if_open
+from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.core.wire.tls import certified_ids
 
 # --------------------------------------------------------------------------------------------------
@@ -73,7 +73,7 @@ class Resolver:
 
 
 async def connect(
-    address: str, resolver: Resolver, protocol: asyncio.Protocol, shared: Shared
+    address: str, resolver: Resolver, protocol: asyncio.Protocol, shared: MeshState
 ) -> None:
     """Connect `protocol` to the first address that answers. Raises OSError."""
     host, port = addresses.parse(address)
@@ -95,7 +95,7 @@ async def connect(
     raise failure or OSError("the name does not resolve to any address")
 
 
-async def _connect_one(target: Target, protocol: asyncio.Protocol, shared: Shared) -> None:
+async def _connect_one(target: Target, protocol: asyncio.Protocol, shared: MeshState) -> None:
     family, numeric, port = target
     sock = socket.socket(family, socket.SOCK_STREAM)
     keep_from_children(sock)
@@ -145,8 +145,8 @@ class Owner(Protocol):
     @property
     def peer(self) -> str: ...
     @property
-    def why_not(self) -> Callable[[str, About], str]: ...
-    def on_established(self, established: Established) -> None: ...
+    def why_not(self) -> Callable[[str, PeerMetadata], str]: ...
+    def on_established(self, established: AuthenticatedPeer) -> None: ...
     def on_ack(self, number: int) -> None: ...
     def on_pause(self) -> None: ...
     def on_resume(self) -> None: ...
@@ -154,10 +154,10 @@ class Owner(Protocol):
     def on_trouble(self, text: str) -> None: ...
 
 
-class Dialled(asyncio.Protocol):
+class OutboundConnection(asyncio.Protocol):
     """One outbound connection."""
 
-    def __init__(self, link: Owner, handshake: Dialler, shared: Shared) -> None:
+    def __init__(self, link: Owner, handshake: Dialler, shared: MeshState) -> None:
         self._link = link
         self._handshake = handshake
         self._shared = shared
@@ -292,7 +292,7 @@ class Dialled(asyncio.Protocol):
 
 
 class _Question(asyncio.Protocol):
-    def __init__(self, shared: Shared) -> None:
+    def __init__(self, shared: MeshState) -> None:
         self._shared = shared
         self._decoder = Decoder(shared.limits)
         self._decoder.restrict(FROM_ACCEPTOR, shared.limits.handshake_frame_bytes_max)
@@ -321,7 +321,7 @@ class _Question(asyncio.Protocol):
         self.over.set()
 
 
-async def who_is_at(address: str, shared: Shared) -> str:
+async def who_is_at(address: str, shared: MeshState) -> str:
     """Return the ID that the host at this numeric address reports. Raises `OSError`."""
     question = _Question(shared)
     try:

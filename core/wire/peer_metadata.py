@@ -17,7 +17,7 @@ BYTES_MAX: Final = 768
 frames.
 """
 
-About = Mapping[str, str | int]
+PeerMetadata = Mapping[str, str | int]
 
 
 def checked(value: object) -> dict[str, str | int]:

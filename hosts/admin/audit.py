@@ -16,7 +16,7 @@ from typing import Any, Final
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
-from quorate.core.error_logging import WINDOW_S, Sometimes
+from quorate.core.error_logging import WINDOW_S, LogThrottle
 from quorate.core.wire.address import join
 
 log = logging.getLogger("quorate.admin")
@@ -44,8 +44,8 @@ DATA_WRITES: Final = re.compile(
 TEXT_CHARS_MAX: Final = 300
 
 
-def _sometimes(what: str) -> Sometimes[str]:
-    return Sometimes(
+def _sometimes(what: str) -> LogThrottle[str]:
+    return LogThrottle(
         lambda text: log.warning("%s: %s", what, text),
         lambda count, _: f"{count} more of these within {WINDOW_S:g} s",
         lambda seconds, then: asyncio.get_running_loop().call_later(seconds, then),

@@ -79,7 +79,7 @@ def _listening(family: int, target: tuple[Any, ...]) -> socket.socket:
     return sock
 
 
-class Visit(asyncio.Protocol):
+class HttpConnection(asyncio.Protocol):
     """One connection. `handler` speaks HTTP, and `client_connections` is told when it closes."""
 
     def __init__(
@@ -131,10 +131,10 @@ class Visit(asyncio.Protocol):
         self._handler.resume_writing()
 
 
-def visit_of(request: web.Request) -> Visit | None:
+def visit_of(request: web.Request) -> HttpConnection | None:
     """Return the connection of a request, or None if it has closed."""
     found: Any = None if request.transport is None else request.transport.get_protocol()
-    return found if isinstance(found, Visit) else None
+    return found if isinstance(found, HttpConnection) else None
 
 
 class Listener:
@@ -185,7 +185,7 @@ class Listener:
                 continue
             sock.setblocking(False)
             keep_from_children(sock)
-            visit = Visit(self._make(), self._client_connections, self._loop.time())
+            visit = HttpConnection(self._make(), self._client_connections, self._loop.time())
             self._client_connections.enter(visit)
             task = self._loop.create_task(self._open(sock, address, visit))
             self._opening.add(task)
@@ -201,7 +201,7 @@ class Listener:
         del self._retries[sock]
         self._listen(sock)
 
-    async def _open(self, sock: socket.socket, address: Any, visit: Visit) -> None:
+    async def _open(self, sock: socket.socket, address: Any, visit: HttpConnection) -> None:
         if visit.over:
             sock.close()
             return

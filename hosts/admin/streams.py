@@ -26,7 +26,7 @@ from quorate.hosts.api.kv import Change, WatchKeys
 from quorate.hosts.api.operation import EVENTS
 from quorate.hosts.api.runs import FollowPieces, FollowRun, described, find
 from quorate.hosts.api.topics import WatchTopic, shown
-from quorate.hosts.backup.create import Making
+from quorate.hosts.backup.create import BackupJob
 from quorate.hosts.model.durable import TakenBack
 
 if TYPE_CHECKING:
@@ -328,7 +328,7 @@ async def send_backup(http: web.Request, call: Call, request: Empty) -> web.Stre
     streams = http.app[OPEN]  # Cancelled when the server closes.
     streams.add(task)
     try:
-        async with Making(call.host.runtime, call.timeout) as backup:
+        async with BackupJob(call.host.runtime, call.timeout) as backup:
             response = web.StreamResponse(
                 headers={
                     "Content-Type": "application/octet-stream",

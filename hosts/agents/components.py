@@ -13,21 +13,21 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.activation.activations import Activations
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.agents.api.remote import Asking
+from quorate.hosts.agents.api.remote import AgentRpc
 from quorate.hosts.agents.api.supervisor import Keeper
 from quorate.hosts.agents.directory.directory import Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.health.latency_targets import Goals
-from quorate.hosts.agents.health.monitor import Supervisor
+from quorate.hosts.agents.health.monitor import HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
 from quorate.hosts.agents.health.state_copies import Backups
 from quorate.hosts.agents.messaging.anonymous import Anonymous
-from quorate.hosts.agents.messaging.call_deadlines import Terms
+from quorate.hosts.agents.messaging.call_deadlines import CallDeadlines
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
-from quorate.hosts.agents.messaging.deadlocks import Circles
-from quorate.hosts.agents.messaging.inbox import Incoming
+from quorate.hosts.agents.messaging.deadlocks import DeadlockDetector
+from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.streams import Streams
@@ -38,26 +38,26 @@ from quorate.hosts.agents.ownership.ownership import Ownership
 from quorate.hosts.agents.partition.minority import Minority
 from quorate.hosts.agents.placement.placement import Placement, nothing_measured
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
-from quorate.hosts.agents.reminders.host import ThisHost
+from quorate.hosts.agents.reminders.host import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.key_admission import Admissions
-from quorate.hosts.agents.runs.local_runs import RunsHere
+from quorate.hosts.agents.runs.local_runs import LocalRuns
 from quorate.hosts.agents.runs.retention import OrphanedRuns, RunCollector
 from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.agents.runs.schedules import Schedules
 from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.model.classes import Base, Classes
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.queues.jobs import Jobs
 from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.queues.outbox import JobOutbox
 from quorate.hosts.topics.topics import Topics
 
 
-class Parts:
+class AgentComponents:
     """The agent components of one host.
 
     `look_at_hosts()` reloads the host rows and notifies their listeners. `statistics()` returns the
@@ -66,7 +66,7 @@ class Parts:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         *,
         look_at_hosts: Callable[[], None],
         statistics: Callable[[], dict[str, Any]],
@@ -97,7 +97,7 @@ class Parts:
             ownership=self.ownership,
             placement=self.placement,
             migration=self.migration,
-            remote=Asking(
+            remote=AgentRpc(
                 world,
                 hosts=self.hosts,
                 directory=self.directory,
@@ -127,7 +127,7 @@ class Parts:
             self.calls.common_name,
         )
 
-    def _add_activations(self, world: AgentWorld) -> None:
+    def _add_activations(self, world: AgentContext) -> None:
         self.activations = Activations(
             world,
             self.classes,
@@ -146,7 +146,7 @@ class Parts:
             stand_in=lambda record: self.minority.activation_for(record),
         )
 
-    def _add_messaging(self, world: AgentWorld) -> None:
+    def _add_messaging(self, world: AgentContext) -> None:
         self.outbox = Outbox(world, self.hosts.speaks)
         self.calls = Calls(
             world,
@@ -159,7 +159,7 @@ class Parts:
             stand_in=lambda record: self.minority.stand_in(record),
             interceptor=proxy_interceptor,
         )
-        self.inbox: Incoming = Incoming(
+        self.inbox: Inbox = Inbox(
             world,
             self.directory,
             self.lease,
@@ -172,7 +172,7 @@ class Parts:
             on_read=lambda peer, id_, upto: self.streams.on_read(peer, id_, upto),
         )
         self.streams = Streams(world, self.outbox, self.hosts.speaks)
-        self.terms = Terms(
+        self.terms = CallDeadlines(
             world,
             self.activations,
             self.streams,
@@ -181,12 +181,12 @@ class Parts:
             self.inbox.forwards,
             self.hosts.speaks,
         )
-        self.deadlocks = Circles(world, self.directory, self.activations)
+        self.deadlocks = DeadlockDetector(world, self.directory, self.activations)
         self.anonymous = Anonymous(self.classes, self.activations, self.calls)
 
-    def _add_life(self, world: AgentWorld) -> None:
+    def _add_life(self, world: AgentContext) -> None:
         """Build timers, reminders, runs, queues, ownership and supervision."""
-        this_host = ThisHost(
+        this_host = DeliveryHost(
             lease=lambda: self.lease.lease,
             valid=self.lease.valid,
             placed_here=self.lease.covers,
@@ -195,7 +195,7 @@ class Parts:
         self.timers = Timers(world)
         self.reminders = Reminders(world, this_host)
         self.told = DurableMessages(world, this_host)
-        self.runs_here = RunsHere(world, this_host, self.bindings, self.calls.method_of)
+        self.runs_here = LocalRuns(world, this_host, self.bindings, self.calls.method_of)
         self.schedules = Schedules(world)
         self.run_index = RunIndex(world.group)
         self.runs = Runs(world, self.runs_here, self.schedules, self.directory, self.run_index)
@@ -216,14 +216,14 @@ class Parts:
         )
         self.backups = Backups(world)
         self.goals = Goals(world, self.classes, self.topics.events.emit)
-        self.supervisor = Supervisor(world, self.activations.here, self.restarts, self.backups)
+        self.supervisor = HealthMonitor(world, self.activations.here, self.restarts, self.backups)
         self.activations.gates.append(self.restarts.check)
         self.activations.needed_by += [self.timers.has, self.runs_here.has]
         self.activations.when_gone += [
             *(self.timers.on_gone, self.supervisor.on_gone, self.runs_here.on_gone)
         ]
 
-    def _add_places(self, world: AgentWorld, look_at_hosts: Callable[[], None]) -> None:
+    def _add_places(self, world: AgentContext, look_at_hosts: Callable[[], None]) -> None:
         """Build placement, migration and partition handling."""
         self.placement = Placement(
             world,

@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import SystemClock, Timer
-from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, Effects
-from quorate.hosts.agents.components import Parts
+from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, WriteBatch
+from quorate.hosts.agents.components import AgentComponents
 from quorate.hosts.agents.health.watchdog import Blocked, Watchdog
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
 from quorate.hosts.agents.runs.concurrency_keys import PLACES
 from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.model.classes import ANY
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.log_context import label_log_records
 from quorate.hosts.topics.rows import NAMESPACE as TOPICS
 
@@ -40,11 +40,13 @@ class AgentEngine:
     shutdown.
     """
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         self._world = world
         self._group = world.group
         self.now = world.group.clock.monotonic
-        self.parts = Parts(world, look_at_hosts=self._look_at_hosts, statistics=self.statistics)
+        self.parts = AgentComponents(
+            world, look_at_hosts=self._look_at_hosts, statistics=self.statistics
+        )
         self.facade = self.parts.agents
         self.here = self.parts.activations.here
         self.tenancy = self.parts.lease
@@ -148,7 +150,7 @@ class AgentEngine:
             self._dispatch(effects)
         self.parts.jobs.on_applied(effects.job_changes)
 
-    def _dispatch(self, effects: Effects) -> None:
+    def _dispatch(self, effects: WriteBatch) -> None:
         parts, leases = self.parts, effects.lease_changes
         if leases:
             gone = [lease for lease, ttl_ms, _ in leases if ttl_ms == 0]

@@ -46,7 +46,7 @@ from quorate.hosts.ai.shortening import Shortener
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
-from quorate.hosts.model.durable import Manner, durable, fitting_id, request_id
+from quorate.hosts.model.durable import DurableOptions, durable, fitting_id, request_id
 from quorate.hosts.model.hooks import options, shared
 
 LINE: Final = "chat.questions"
@@ -215,7 +215,7 @@ class Chat(Agent):
 
     else:
 
-        @Manner(own_ids=True, reader_of=reply_reader)
+        @DurableOptions(own_ids=True, reader_of=reply_reader)
         @options(timeout=CALL_S)
         @durable
         async def say(self, text: Any, *, deps: Any = None) -> Reply:
@@ -239,7 +239,7 @@ class Chat(Agent):
             """
             return await self._answer(text, deps)
 
-        @Manner(own_ids=True, gives_agent=True)
+        @DurableOptions(own_ids=True, gives_agent=True)
         @durable
         async def fork(self, name: str) -> str:
             """Start a new chat with the same options, owners and conversation.

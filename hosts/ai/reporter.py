@@ -35,7 +35,7 @@ from pydantic_ai.messages import (
 from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 from pydantic_core import to_json
 
-from quorate.hosts.agents.runs.output import Voice
+from quorate.hosts.agents.runs.output import StepOutput
 from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.ai import files
 from quorate.hosts.ai.events import (
@@ -142,7 +142,7 @@ class Reporter(AbstractCapability[Any]):
             async for event in stream:
                 yield event
             return
-        voice, kinds = Voice(self._channel, request_id.get()), dict[int, str]()
+        voice, kinds = StepOutput(self._channel, request_id.get()), dict[int, str]()
         request = request_id.get().rpartition("/")[2]  # its number, from the step's name
         try:
             async for event in stream:

@@ -12,7 +12,7 @@ from quorate.hosts.api import table
 from quorate.hosts.api.fields import plain
 
 if TYPE_CHECKING:
-    from quorate.core.group.idempotency import Change
+    from quorate.core.group.idempotency import WriteKeywords
     from quorate.hosts.host import Host
     from quorate.hosts.settings.roles import Role
 
@@ -29,7 +29,7 @@ class Call(Struct, frozen=True):
     """Returns whether the caller can still receive the response."""
 
     @property
-    def change(self) -> Change:
+    def change(self) -> WriteKeywords:
         """The keyword arguments that every write of the host API takes."""
         return {"timeout": self.timeout, "request_id": self.request_id}
 

@@ -339,7 +339,7 @@ async def take(call: Call, request: TakeMessage) -> Object:
 
     delay = claims.RETRY.delay if request.delay is None else request.delay
     retry = Retry(request.tries or claims.RETRY.tries, delay=delay, delay_max=request.delay_max)
-    which = remote_groups.Which(request.name, request.group, request.pattern)
+    which = remote_groups.ConsumerGroupId(request.name, request.group, request.pattern)
     found = await _takes(call).take(
         which,
         remote_groups.policy_of(retry),

@@ -49,11 +49,11 @@ REPLICAS_HOSTS: Final = 3
 """The replica count assumed for a store that only other hosts know yet."""
 
 
-class Making:
+class BackupJob:
     """One backup in progress.
 
-    Use it as `async with Making(runtime) as made`, and iterate over `made.frames()`. The copies are
-    deleted at the end. Entering raises `Unavailable` if the cluster cannot be copied now.
+    Use it as `async with BackupJob(runtime) as made`, and iterate over `made.frames()`. The copies
+    are deleted at the end. Entering raises `Unavailable` if the cluster cannot be copied now.
     """
 
     def __init__(self, runtime: Runtime, timeout_s: float = PREPARE_S) -> None:
@@ -366,7 +366,7 @@ async def back_up(runtime: Runtime, path: str | Path, timeout_s: float | None) -
     """See `Host.backup`."""
     try:
         async with asyncio.timeout(timeout_s):
-            async with Making(runtime) as made:
+            async with BackupJob(runtime) as made:
                 return await save(path, made.frames())
     except TimeoutError as error:
         if isinstance(error, QuorateError):

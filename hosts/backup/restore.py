@@ -231,7 +231,7 @@ def restore(
     hosts = hosts_of(data, peers)
     there = [host.folder for host in hosts if host.folder.exists()]
     disks = Disks()
-    work = Restoring(file, hosts, disks, revision_above)
+    work = RestoreJob(file, hosts, disks, revision_above)
     try:
         work.run()
     except BaseException as error:
@@ -258,7 +258,7 @@ def _no_room(path: str | Path, hosts: Sequence[Restored]) -> StorageFull:
     )
 
 
-class Restoring:
+class RestoreJob:
     """One restore: `run` writes the data folders of `hosts` on `disks`."""
 
     def __init__(

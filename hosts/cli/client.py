@@ -17,8 +17,8 @@ from quorate.core.errors import UsageError
 from quorate.hosts.cli.blocking import pause
 from quorate.hosts.cli.http_request import (
     SILENCE_S,
+    AdminAddress,
     Exchange,
-    Place,
     Request,
     believing,
     unreachable,
@@ -48,16 +48,16 @@ class AdminClient:
     def __init__(
         self, addresses: str, token: str | None, timeout_s: float, ca: str | None = None
     ) -> None:
-        self._places: list[Place] = []
+        self._places: list[AdminAddress] = []
         """The host that answered most recently comes first."""
-        self._names: list[Place] = []
+        self._names: list[AdminAddress] = []
         """The `dns:` names. Each address of such a name is a separate host."""
         refuse_credentials(addresses, "invalid admin address")
         for text in addresses.replace(",", " ").split() or [""]:
             rest = text.rpartition("://")[2]
             many = rest.startswith("dns:") and rest.count(":") > 1
             url = base(text.replace("dns:", "", 1) if many else text, tls=ca is not None)
-            (self._names if many else self._places).append(Place(url))
+            (self._names if many else self._places).append(AdminAddress(url))
         if token is not None and not token.isprintable():
             raise UsageError("the token contains a newline or another control character")
         if not 0 < timeout_s <= TIMEOUT_MAX_S:
@@ -65,7 +65,7 @@ class AdminClient:
         self.timeout_s = timeout_s
         self._tls = believing(ca) if ca is not None or "https://" in addresses else None
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
-        self._know_ids: set[Place] = set()
+        self._know_ids: set[AdminAddress] = set()
 
     async def __aenter__(self) -> Self:
         return self
@@ -174,7 +174,7 @@ class AdminClient:
                     f"{text!r:.60} contains a control character, so it cannot be sent as {name}"
                 )
         request = request._replace(headers={**self._headers, **request.headers})
-        failed: dict[Place, Problem] = {}
+        failed: dict[AdminAddress, Problem] = {}
         doubt: Problem | None = None
         async with aclosing(self._living(failed)) as places:
             async for place in places:
@@ -196,7 +196,7 @@ class AdminClient:
                     return exchange
         raise doubt or _of_all(failed)
 
-    async def _living(self, failed: dict[Place, Problem]) -> AsyncGenerator[Place]:
+    async def _living(self, failed: dict[AdminAddress, Problem]) -> AsyncGenerator[AdminAddress]:
         """Yield ready hosts, then live ones, then slow ones. Record dead hosts in `failed`."""
         places = list(self._places)
         for name in self._names:
@@ -208,7 +208,7 @@ class AdminClient:
             yield places[0]
             return
         for wait_s in (PROBE_S, self.timeout_s + SLACK_S):
-            unready, silent = list[Place](), list[Place]()
+            unready, silent = list[AdminAddress](), list[AdminAddress]()
             for place in places:
                 problem = await self._probe(place, wait_s)
                 if problem is None:
@@ -222,7 +222,7 @@ class AdminClient:
                 yield place
             places = silent
 
-    async def _probe(self, place: Place, wait_s: float) -> Problem | None:
+    async def _probe(self, place: AdminAddress, wait_s: float) -> Problem | None:
         """Return why the host is not ready, or None if it is."""
         try:
             with await self._begun(place, Request("GET", "/readyz", {}), wait_s) as probe:
@@ -232,7 +232,7 @@ class AdminClient:
             return problem
         return None
 
-    async def _there_or_at_leader(self, place: Place, request: Request) -> Exchange:
+    async def _there_or_at_leader(self, place: AdminAddress, request: Request) -> Exchange:
         try:
             return await self._begun(place, request, self.timeout_s + SLACK_S)
         except Problem as problem:
@@ -242,7 +242,7 @@ class AdminClient:
         self._know_ids.discard(place)  # The leader may not support request IDs.
         return await self._begun(leader, request, self.timeout_s + SLACK_S)
 
-    async def _begun(self, place: Place, request: Request, wait_s: float) -> Exchange:
+    async def _begun(self, place: AdminAddress, request: Request, wait_s: float) -> Exchange:
         exchange = Exchange(place, request, self._tls)
         try:
             await exchange.begin(wait_s)
@@ -256,17 +256,17 @@ def _is(problem: Problem, kind: str) -> bool:
     return problem.body.get("type") == f"urn:quorate:problem:{kind}"
 
 
-def _other_leader(asked: Place, problem: Problem) -> Place | None:
+def _other_leader(asked: AdminAddress, problem: Problem) -> AdminAddress | None:
     """Return the leader to try instead, if `problem` is a `not-leader` error that names one."""
     hint = cast("dict[str, Any]", problem.body.get("leader") or {})
     if not _is(problem, "not-leader") or not hint.get("admin") or problem.outcome != "not_applied":
         return None
     leader = base(hint["admin"])
     in_clear = asked.url.startswith("https") and not leader.startswith("https")
-    return None if leader == asked.url or in_clear else Place(leader)
+    return None if leader == asked.url or in_clear else AdminAddress(leader)
 
 
-def _of_all(failed: Mapping[Place, Problem]) -> Problem:
+def _of_all(failed: Mapping[AdminAddress, Problem]) -> Problem:
     """Combine the failures of all hosts into one problem, preferring a live host's error type."""
     first = max(failed.values(), key=lambda problem: "status" in problem.body)
     said = (f"{at}: {why}" if "status" in why.body else str(why) for at, why in failed.items())

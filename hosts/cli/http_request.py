@@ -60,7 +60,7 @@ def unreachable(url: object, error: object, *, sent: bool) -> Problem:
     )
 
 
-class Place(NamedTuple):
+class AdminAddress(NamedTuple):
     """The address of an admin API. `ip` selects one of the addresses of its DNS name."""
 
     url: str
@@ -69,14 +69,14 @@ class Place(NamedTuple):
     def __str__(self) -> str:
         return f"{self.url} ({self.ip})" if self.ip else self.url
 
-    async def each(self, timeout_s: float) -> list[Place]:
-        """Resolve the name and return a `Place` for each address. Raises `Problem`."""
+    async def each(self, timeout_s: float) -> list[AdminAddress]:
+        """Resolve the name and return an `AdminAddress` for each address. Raises `Problem`."""
         name = urlsplit(self.url).hostname
         try:
             rows = await beside(lambda: socket.getaddrinfo(name, None), timeout_s)
         except (OSError, UnicodeError) as error:
             raise unreachable(self, error, sent=False) from error
-        return list(dict.fromkeys(Place(self.url, str(row[4][0])) for row in rows))
+        return list(dict.fromkeys(AdminAddress(self.url, str(row[4][0])) for row in rows))
 
 
 class Request(NamedTuple):
@@ -93,7 +93,7 @@ class Exchange:
 
     _answer: HTTPResponse
 
-    def __init__(self, place: Place, request: Request, tls: ssl.SSLContext | None) -> None:
+    def __init__(self, place: AdminAddress, request: Request, tls: ssl.SSLContext | None) -> None:
         self.place = place
         self._url = urlsplit(place.url)
         self._request = request

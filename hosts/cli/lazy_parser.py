@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Self
 
 
-class Only:
+class LazySubparsers:
     """Wraps the result of `add_subparsers`, and skips every command except `name`."""
 
     def __init__(self, name: str | None, commands: Any) -> None:

@@ -21,7 +21,7 @@ from quorate.hosts.cli import (
     cert_arguments,
 )
 from quorate.hosts.cli import commands as declared
-from quorate.hosts.cli.lazy_parser import Only
+from quorate.hosts.cli.lazy_parser import LazySubparsers
 from quorate.hosts.settings.value_checks import checked_path
 
 ADMIN_DEFAULT = "127.0.0.1:7501"
@@ -100,7 +100,7 @@ def build(only: str | None = None, verb: str | None = None) -> argparse.Argument
     )
     parser.add_argument("--version", action="store_true", help="print the version and exit")
     made = parser.add_subparsers(dest="command", metavar="COMMAND")
-    commands = Only(only, made)
+    commands = LazySubparsers(only, made)
     _host(commands)
     for name in table.COMMANDS:
         if only in (None, name):

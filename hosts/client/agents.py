@@ -9,7 +9,7 @@ import builtins
 from functools import partial
 from typing import Any, Unpack, cast
 
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
 from quorate.core.pagination import Page
@@ -30,7 +30,7 @@ from quorate.hosts.client.calls import RemoteCalls
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
 from quorate.hosts.client.queues import RemoteJobs
-from quorate.hosts.client.start_options import Starting
+from quorate.hosts.client.start_options import StartOptions
 from quorate.hosts.client.topics import RemoteTopic
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.classes import BUILT_IN, Base, Classes, Method
@@ -68,7 +68,7 @@ class RemoteAgents(Agents):
         if isinstance(cls, Blueprint):
             return cls.found_as(self._known, self._classes, name, start)
         kind, methods = self._kind(cls)
-        starts = None if start is None else Starting(kind, start, self._owners)
+        starts = None if start is None else StartOptions(kind, start, self._owners)
         return AgentProxy(self._calls, name, None, KnownClass(methods, starts))
 
     async def start(
@@ -90,8 +90,8 @@ class RemoteAgents(Agents):
             what, timeout = BUILT_IN, timeout or START_S
             start["args"] = cls.as_args(self._classes, start.get("args"))
         until = now() + self._way.seconds(timeout)
-        words = await Starting(self._kind(what)[0], start, self._owners).words(until)
-        change = Change(timeout=max(0.0, until - now()), request_id=request_id, retry=retry)
+        words = await StartOptions(self._kind(what)[0], start, self._owners).words(until)
+        change = WriteKeywords(timeout=max(0.0, until - now()), request_id=request_id, retry=retry)
         await self._way.order("agents.start", name, words, on_conflict, **change)
         if link:
             await self._owners.link(self, name, start["owner"], until)
@@ -99,20 +99,22 @@ class RemoteAgents(Agents):
             self._check_args(cls, name, start.get("args"))
         return self._known(cls, name, None)
 
-    async def stop(self, name: str, reason: str = "stopped", **change: Unpack[Change]) -> bool:
+    async def stop(
+        self, name: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
+    ) -> bool:
         return await self._way.order("agents.stop", name, reason, **change)
 
     async def stop_matching(
-        self, text: str, reason: str = "stopped", **change: Unpack[Change]
+        self, text: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
     ) -> int:
         return await self._way.order("agents.stop_matching", text, reason, **change)
 
     async def move(
-        self, name: str, to: str, strategy: str | None = None, **change: Unpack[Change]
+        self, name: str, to: str, strategy: str | None = None, **change: Unpack[WriteKeywords]
     ) -> Location:
         return await self._way.order("agents.move", name, to, strategy, **change)
 
-    async def update_meta(self, name: str, meta: Any, **change: Unpack[Change]) -> None:
+    async def update_meta(self, name: str, meta: Any, **change: Unpack[WriteKeywords]) -> None:
         await self._way.order("agents.update_meta", name, meta, **change)
 
     async def whereis(self, name: str, *, timeout: float | None = None) -> Location:

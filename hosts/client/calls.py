@@ -25,14 +25,14 @@ from quorate.hosts.agents.messaging.guaranteed import (
     SENT,
     UNDELIVERED_FIRST_S,
     UNDELIVERED_MAX_S,
-    Acknowledging,
+    RedeliveryLoop,
 )
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import (
     KNOWN,
     Args,
-    Known,
     Named,
+    ProxyTypeInfo,
     StartedRuns,
     taken_out,
 )
@@ -40,7 +40,7 @@ from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.client import frames
 from quorate.hosts.client.connection import log
 from quorate.hosts.client.pending_call import Exchange
-from quorate.hosts.client.start_options import Starting
+from quorate.hosts.client.start_options import StartOptions
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.durable_message import RETRY, WHY_CHARS_MAX, retry_fields
 from quorate.hosts.model.envelope import decode_call, encode_call
@@ -125,7 +125,7 @@ class RemoteCalls:
         self.named = self._repeats.named
         self._lines: dict[str, deque[_Held]] = {}
         """The unacknowledged tells for each agent, in order."""
-        self._acknowledging = Acknowledging(
+        self._acknowledging = RedeliveryLoop(
             self._now, link.rng.random, lambda: link.closed, way.lasting, link.timeout_s
         )
         self._held = self._held_bytes = 0
@@ -166,7 +166,9 @@ class RemoteCalls:
         self, name: str, call: Call, timeout_s: float, *, lasts: bool
     ) -> tuple[Exchange, Signature | None]:
         target, method, args, kwargs, options = call
-        options, known = taken_out({KNOWN: Known(None, None), **(options or {})}, args, kwargs)
+        options, known = taken_out(
+            {KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs
+        )
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
         if known.timeout_s:
             travel["method_s"] = known.timeout_s
@@ -174,7 +176,7 @@ class RemoteCalls:
         exchange = self._link.make(name, timeout_s, changes=True, lasts=lasts)
         exchange.what = f"agent {target!r}, {method}"
         exchange.request_id = options.get("request_id", "")
-        starting = cast("Starting | None", known.starts)
+        starting = cast("StartOptions | None", known.starts)
         words = starting and starting.at_once()
         if starting is None or words is not None:
             self._link.send(exchange, ((*message, words),))
@@ -182,7 +184,7 @@ class RemoteCalls:
             self._link.spawn(self._send_owned(exchange, message, starting))
         return exchange, known.signature
 
-    async def _send_owned(self, exchange: Exchange, message: Args, starting: Starting) -> None:
+    async def _send_owned(self, exchange: Exchange, message: Args, starting: StartOptions) -> None:
         try:
             words = await starting(self._now() + self._link.timeout_s)
             self._link.send(exchange, ((*message, words),))
@@ -212,7 +214,9 @@ class RemoteCalls:
         """Keep a guaranteed tell in this client until the agent has acknowledged it."""
         self._link.check()
         target, method, args, kwargs, options = call
-        options, known = taken_out({KNOWN: Known(None, None), **(options or {})}, args, kwargs)
+        options, known = taken_out(
+            {KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs
+        )
         body = encode_call(args, kwargs, method)
         if self._held >= frames.CALLS_MAX or self._held_bytes + len(body) > frames.CALLS_BYTES_MAX:
             raise Overloaded(
@@ -222,7 +226,7 @@ class RemoteCalls:
                 retry_after=FULL_RETRY_AFTER_S,
             )
         sent: Named = {name: options[name] for name in SENT if name in options}
-        sent[KNOWN] = Known(None, known.starts)
+        sent[KNOWN] = ProxyTypeInfo(None, known.starts)
         if options["delivery"] == "exactly_once":
             made = f"{self._link.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)

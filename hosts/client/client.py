@@ -108,7 +108,7 @@ def connect(
         if type(flag) is not bool:
             raise ConfigError(f"{name}= must be True or False, not {flag!r}")
     dialler = Dialler(hosts, token, ca, silence, discover)
-    return Connected(lambda: _Parts(Link(dialler, timeout, prefer_leader), ttl))
+    return RemoteClient(lambda: _Parts(Link(dialler, timeout, prefer_leader), ttl))
 
 
 class _Parts:
@@ -169,7 +169,7 @@ class _Parts:
             await self.link.close()
 
 
-class Connected(Client):
+class RemoteClient(Client):
     """The client that `connect` returns. `Client` documents the methods."""
 
     def __init__(self, make: Callable[[], _Parts]) -> None:

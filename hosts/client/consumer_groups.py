@@ -27,7 +27,7 @@ from quorate.hosts.queues.reports import CALL_S
 from quorate.hosts.queues.workers import SUSPECT_POLL_S
 from quorate.hosts.topics import remote_groups, rows
 from quorate.hosts.topics.consumers import Consumers, Process, hand_back_all
-from quorate.hosts.topics.remote_groups import ROUND_MESSAGES, Answer, State, Which
+from quorate.hosts.topics.remote_groups import ROUND_MESSAGES, Answer, ConsumerGroupId, State
 
 WAIT_S: Final = 5.0
 """How long one request waits for a message. The next one has a fresh state."""
@@ -42,12 +42,12 @@ class RemoteGroups:
         self.transport, self.leases = transport, leases
         self.process = Process(transport, transport.link.loop, apart)
         self.is_leaving = self.is_stopped = False
-        self._shares = WeakValueDictionary[Which, RemoteShare]()
+        self._shares = WeakValueDictionary[ConsumerGroupId, RemoteShare]()
         """A share lasts for as long as it has a member or a running task."""
-        self.generations = Counter[Which]()
+        self.generations = Counter[ConsumerGroupId]()
         """They outlast the shares, because the cluster refuses a lower one under the same lease."""
 
-    def share(self, which: Which) -> RemoteShare:
+    def share(self, which: ConsumerGroupId) -> RemoteShare:
         if (share := self._shares.get(which)) is None:
             share = self._shares[which] = RemoteShare(self, which)
             sigterm.protect(self)
@@ -79,7 +79,7 @@ class RemoteGroups:
 class RemoteShare(Consumers):
     """A client's part in one consumer group."""
 
-    def __init__(self, groups: RemoteGroups, which: Which) -> None:
+    def __init__(self, groups: RemoteGroups, which: ConsumerGroupId) -> None:
         super().__init__(groups.process, *which)
         self._groups, self._which, self._link = groups, which, groups.transport.link
         self.is_leaving = groups.is_leaving

@@ -29,7 +29,7 @@ from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, Turn, put_outcome
+from quorate.hosts.queues.reports import CALL_S, PutOptions, Report, Shown, Turn, put_outcome
 from quorate.hosts.queues.workers import Workers
 
 log = logging.getLogger("quorate.queues")
@@ -127,7 +127,9 @@ class RemoteJobs:
                     queue,
                 )
 
-    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: How) -> Shown | None:
+    async def put(
+        self, left_s: float, queue: str, id_: str, data: bytes, how: PutOptions
+    ) -> Shown | None:
         """See `Jobs.put`. Every release has the call for a job without a key or an expiry."""
         is_plain = how.key is None and how.expires_s is None
         if not is_plain or (how.declared and not self._is_old()):
@@ -142,7 +144,7 @@ class RemoteJobs:
         return await self._link.change("jobs.put", left_s, queue, id_, data, how[:3])
 
     async def put_many(
-        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: How
+        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: PutOptions
     ) -> int | tuple[int, list[Shown]]:
         return await self._new_call("put_many()", "jobs.put_many", left_s, queue, jobs, tuple(how))
 

@@ -11,9 +11,9 @@ from contextlib import suppress
 from typing import Any, Never, TypeVar, Unpack, cast
 
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.pagination import LocalPages, Page, following
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
 from quorate.hosts.agents.runs.rows import check_channel
@@ -30,7 +30,7 @@ from quorate.hosts.agents.runs.timeline import PAGE_ENTRIES_MAX, check_page
 from quorate.hosts.agents.runs.watch import RunPieces, RunWatch
 from quorate.hosts.api.table import WIRE_PREFIX
 from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
-from quorate.hosts.client.subscriptions import Following, wait_for
+from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.validation import check_id
@@ -101,13 +101,13 @@ class RemoteRun(Run[R]):
             raise value
         return value if self._made is None else self._made(value)
 
-    async def send(self, name: str, value: Any = None, **change: Unpack[Change]) -> None:
+    async def send(self, name: str, value: Any = None, **change: Unpack[WriteKeywords]) -> None:
         self.heard = await self._way.order("run.send", self.id, name, value, **change)
 
-    async def cancel(self, **change: Unpack[Change]) -> None:
+    async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
         self.heard = await self._way.order("run.cancel", self.id, **change)
 
-    async def retry(self, step: str = "", **change: Unpack[Change]) -> None:
+    async def retry(self, step: str = "", **change: Unpack[WriteKeywords]) -> None:
         self.heard = await self._way.order("run.retry", self.id, step, **change)
 
     async def delete(self, *, timeout: float | None = None) -> bool:
@@ -117,12 +117,12 @@ class RemoteRun(Run[R]):
         return answer["deleted"]
 
     def watch(self, *, after: int = 0) -> RunWatch:
-        return cast(RunWatch, Following(self._way.link, "run.watch", self.id, cursor=after))
+        return cast(RunWatch, RemoteStream(self._way.link, "run.watch", self.id, cursor=after))
 
     def pieces(self, *, after: int = 0, channel: str = "") -> RunPieces:
         check_channel(channel)
         stream = (self.id, channel) if channel else self.id  # earlier releases take only an ID
-        return cast(RunPieces, Following(self._way.link, "run.pieces", stream, cursor=after))
+        return cast(RunPieces, RemoteStream(self._way.link, "run.pieces", stream, cursor=after))
 
 
 def _schedule(row: Any) -> Schedule:
@@ -141,7 +141,7 @@ class RemoteRuns(Runs):
     def __init__(self, way: RemoteTransport) -> None:
         self._way = way
 
-    async def _order(self, name: str, call: _Call, change: Change, *more: Any) -> Any:
+    async def _order(self, name: str, call: _Call, change: WriteKeywords, *more: Any) -> Any:
         now = self._way.clock.monotonic
         until = now() + self._way.seconds(change.get("timeout"))
         body = encode_call(call.args, call.kwargs, call.method)
@@ -157,7 +157,7 @@ class RemoteRuns(Runs):
         delay: float = 0,
         key: str | None = None,
         key_limit: int | None = None,
-        **change: Unpack[Change],
+        **change: Unpack[WriteKeywords],
     ) -> Run[R]:
         taken = _taken(call, "runs.start()", misplaced)
         named = change.get("request_id") or taken.options.get("request_id")
@@ -180,15 +180,15 @@ class RemoteRuns(Runs):
         every: float | str,
         tz: str = "UTC",
         overlap: bool = True,
-        **change: Unpack[Change],
+        **change: Unpack[WriteKeywords],
     ) -> None:
         taken = _taken(call, "runs.schedule()", misplaced)
         await self._order("runs.schedule", taken, change, name, (every, tz, bool(overlap)))
 
-    async def forget(self, name: str, **change: Unpack[Change]) -> None:
+    async def forget(self, name: str, **change: Unpack[WriteKeywords]) -> None:
         await self._way.order("runs.forget", name, **change)
 
-    async def _set_paused(self, name: str, change: Change, *, is_paused: bool) -> None:
+    async def _set_paused(self, name: str, change: WriteKeywords, *, is_paused: bool) -> None:
         operation = "runs.pause_schedule" if is_paused else "runs.resume_schedule"
         await self._way.order(WIRE_PREFIX + operation, {"name": name}, **change)
 
@@ -209,7 +209,7 @@ class RemoteRuns(Runs):
     async def retention(self, *, timeout: float | None = None) -> float:
         return (await self._request("runs.retention", timeout))["seconds"]
 
-    async def set_retention(self, seconds: float, **change: Unpack[Change]) -> None:
+    async def set_retention(self, seconds: float, **change: Unpack[WriteKeywords]) -> None:
         fields = {"seconds": check_retention(seconds)}
         await self._way.order(WIRE_PREFIX + "runs.set_retention", fields, **change)
 
@@ -217,7 +217,7 @@ class RemoteRuns(Runs):
         return RemoteRun(self._way, check_id(id), None)
 
     def known(self, id_: str, options: dict[str, Any] | None) -> RemoteRun[Any]:
-        known: Known | None = (options or {}).get(KNOWN)
+        known: ProxyTypeInfo | None = (options or {}).get(KNOWN)
         signature = None if known is None else known.signature
         return RemoteRun(self._way, id_, None if signature is None else signature.made)
 

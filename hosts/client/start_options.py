@@ -19,7 +19,7 @@ Words = tuple[str, dict[str, Any]]
 """(kind, the options of `Agents.start`)"""
 
 
-class Starting:
+class StartOptions:
     """The client's counterpart of the `Starts` in a host's proxy."""
 
     def __init__(self, kind: str, start: Mapping[str, Any], leases: OwnerLeases) -> None:

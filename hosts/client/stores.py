@@ -35,7 +35,7 @@ Send = Callable[[float, bytes | None], Awaitable[tuple[Any, bytes]]]
 """(seconds left, the session's token) -> (the answer, its next token)"""
 
 
-class Minted(NamedTuple):
+class IssuedToken(NamedTuple):
     """A session token from a host. It is empty if the host could not create one."""
 
     made: bytes
@@ -59,7 +59,7 @@ class RemoteSession(Session):
 
     @property
     def token(self) -> bytes:
-        return Minted(self._token).token()
+        return IssuedToken(self._token).token()
 
     @property
     def is_read(self) -> bool:
@@ -148,7 +148,7 @@ class RemoteStore(Store):
             return self._way.order("store.change", *call, timeout=left_s, **again)
 
         *fields, token = await self._call(carry, options, method, args)
-        return Receipt._make((*fields, Minted(token)))
+        return Receipt._make((*fields, IssuedToken(token)))
 
     async def _look(self, method: str, options: dict[str, Any], *args: Any) -> Any:
         def carry(left_s: float, *call: Any) -> Awaitable[Any]:

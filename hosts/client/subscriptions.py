@@ -16,7 +16,7 @@ from quorate.hosts.client.connection import AGAIN_S, NEW_GROUP, Link
 from quorate.hosts.client.pending_call import Exchange
 
 
-class Following:
+class RemoteStream:
     """An async iterator over a remote stream. Garbage collection of it cancels the stream.
 
     Once the client has found a new group, the iterator raises `Compacted` until `resume` is called.

@@ -16,12 +16,12 @@ from quorate.core.retry import Retry
 from quorate.hosts.api.table import WIRE_PREFIX
 from quorate.hosts.client.connection import NEW_GROUP, Link
 from quorate.hosts.client.consumer_groups import RemoteGroups
-from quorate.hosts.client.stores import Minted, in_session
-from quorate.hosts.client.subscriptions import Following
+from quorate.hosts.client.stores import IssuedToken, in_session
+from quorate.hosts.client.subscriptions import RemoteStream
 from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.topics import dead_letters, rows
 from quorate.hosts.topics.members import Member
-from quorate.hosts.topics.remote_groups import Which
+from quorate.hosts.topics.remote_groups import ConsumerGroupId
 from quorate.hosts.topics.topic import Topic, TopicWatch, check_options, check_policy
 from quorate.hosts.topics.watch import Reader, place_of
 
@@ -56,7 +56,7 @@ class RemoteTopic(Topic[Any]):
             return self._answer(self._way.order("topic.publish", *call, timeout=left_s, **again))
 
         *fields, token = await in_session(session, send, self._way.seconds(timeout_s))
-        return Receipt._make((*fields, Minted(token)))
+        return Receipt._make((*fields, IssuedToken(token)))
 
     def watch(
         self,
@@ -71,16 +71,16 @@ class RemoteTopic(Topic[Any]):
         link, asked = self._way.link, (self._where, check_word(pattern, "pattern"))
         cursor = rows.behind(link.revision) if after is None else after
         if group:
-            which = Which(self.name, check_word(group, "group"), pattern)
+            which = ConsumerGroupId(self.name, check_word(group, "group"), pattern)
             return link.own_loop.call(partial(self._join, which, cursor, policy, timeout))
         is_from_oldest = not place_of(cursor)[0]
-        following = Following(link, "topic.watch", *asked, cursor=cast(Any, cursor))
+        following = RemoteStream(link, "topic.watch", *asked, cursor=cast(Any, cursor))
         if is_from_oldest and not link.loop.is_closed():  # the host fixes what "the oldest" is
             link.loop.call_soon_threadsafe(following.begin)
         return TopicWatch(RemoteReader(link, following), self._kind)
 
     def _join(
-        self, which: Which, cursor: int | str, retry: Retry, timeout_s: float | None
+        self, which: ConsumerGroupId, cursor: int | str, retry: Retry, timeout_s: float | None
     ) -> TopicWatch[Any]:
         first = place_of(cursor)[0]
         self._way.link.check()
@@ -122,7 +122,7 @@ class RemoteTopic(Topic[Any]):
 class RemoteReader(Reader):
     """Reads a topic's rows from a host, which sometimes sends only a cursor."""
 
-    def __init__(self, link: Link, following: Following) -> None:
+    def __init__(self, link: Link, following: RemoteStream) -> None:
         self._link = link
         self._following = following
 

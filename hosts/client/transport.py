@@ -11,15 +11,15 @@ from functools import partial
 from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 
 from quorate.core.clock import Clock, Scheduler, SystemClock
-from quorate.core.error_logging import LastingErrors
+from quorate.core.error_logging import PersistentErrors
 from quorate.core.errors import UsageError
 from quorate.core.group.group import ID_BITS
-from quorate.core.group.idempotency import Change, Named
-from quorate.core.group.large_values import Large
+from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
+from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.request_tracker import FORGET_TIMEOUT_S
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import check_timeout
-from quorate.core.group.wait_queue import Losable, Place
+from quorate.core.group.wait_queue import ClaimId, Losable
 from quorate.core.group.watch import Watch
 from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
@@ -27,7 +27,7 @@ from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.connection import Link, log
-from quorate.hosts.client.subscriptions import Following, wait_for
+from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -45,10 +45,10 @@ class RemoteTransport:
         self.scheduler = cast(Scheduler, link.loop)
         self.rng = link.rng
         self.own_loop = link.own_loop
-        self.once = Named(self, self._forget)
-        self.lasting = LastingErrors(self.clock.monotonic, lambda: True)
+        self.once = IdempotentProposer(self, self._forget)
+        self.lasting = PersistentErrors(self.clock.monotonic, lambda: True)
         self.lasting.report = partial(log.warning, "%s")
-        self.large = Large(self)
+        self.large = LargeValueTransfer(self)
         self._has_time_in = -1
         """The value of `group_changes` when a host last confirmed that there is cluster time."""
 
@@ -111,7 +111,7 @@ class RemoteTransport:
     async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any:
         return await self.link.read("leases.renew", timeout_s, leases)
 
-    async def wait_granted(self, place: Place, lease: Losable) -> int | None:
+    async def wait_granted(self, place: ClaimId, lease: Losable) -> int | None:
         waiting = asyncio.ensure_future(wait_for(self.link, "group.granted", *place))
 
         def on_lost(why: str) -> None:
@@ -130,13 +130,13 @@ class RemoteTransport:
     ) -> ElectionRecord | None:
         return await wait_for(self.link, "group.elected", name, seen, self.link.revision)
 
-    async def order(self, name: str, *args: Any, **change: Unpack[Change]) -> Any:
+    async def order(self, name: str, *args: Any, **change: Unpack[WriteKeywords]) -> Any:
         """Call a mutating method on the host.
 
         The client makes the retries under one request ID, so that they can continue on another
         host.
         """
-        if unknown := change.keys() - Change.__annotations__:
+        if unknown := change.keys() - WriteKeywords.__annotations__:
             raise UsageError(f"{name}: there is no option {min(unknown)!r}")
         named = change["request_id"] = self.once.name(change.get("request_id"), change.get("retry"))
         self.once.tracker.add_record(named, self._forget, named)
@@ -166,7 +166,7 @@ class RemoteWatch(Watch):
     ) -> None:
         link, self._large = way.link, way.large
         self._begin(space, prefix, first, link.revision)
-        self._pages: Following = Following(
+        self._pages: RemoteStream = RemoteStream(
             link, "group.watch", space, prefix, namespace, cursor=self._next
         )
 

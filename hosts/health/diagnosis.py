@@ -241,7 +241,7 @@ NETWORK: Final = (
 )
 
 
-class Found(NamedTuple):
+class DetectedProblem(NamedTuple):
     """A problem. The summary uses `what`, and the problem's own text adds a colon and `more`."""
 
     kind: str
@@ -300,7 +300,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
     }
 
 
-def _summary(found: Findings, problems: Sequence[Found]) -> str:
+def _summary(found: Findings, problems: Sequence[DetectedProblem]) -> str:
     if not problems:
         count = len(found.members)
         who = {1: "its only host answers", 2: "both hosts answer"}.get(
@@ -316,7 +316,7 @@ def _summary(found: Findings, problems: Sequence[Found]) -> str:
 # --- problems that stop strong calls --------------------------------------------------------------
 
 
-def of_the_asked(found: Findings) -> Iterator[Found]:
+def of_the_asked(found: Findings) -> Iterator[DetectedProblem]:
     """Yield the problems that keep the asked host from reporting on the others."""
     host, own = found.host, found.own
     if not own["in_service"]:
@@ -324,16 +324,18 @@ def of_the_asked(found: Findings) -> Iterator[Found]:
             "Fix the cause and restart the host. Ask another host about the rest of the cluster."
         )
         why = own["failure"] or own["state"]
-        yield Found("out_of_service", [host], f"host {host} is out of service", remedy, why)
+        yield DetectedProblem(
+            "out_of_service", [host], f"host {host} is out of service", remedy, why
+        )
     elif own["role"] == "removed":
         remedy = f"Stop it, or run `quorate member add {host} {own['address']}` on a member."
-        yield Found("no_member", [], f"host {host} was removed from the cluster", remedy)
+        yield DetectedProblem("no_member", [], f"host {host} was removed from the cluster", remedy)
     elif host not in found.members:
         remedy = (
             "Start the hosts that it waits for, or add it through a member: "
             f"`quorate member add {host} {own['address']}`."
         )
-        yield Found(
+        yield DetectedProblem(
             "no_member", [], f"host {host} is not a member of a cluster", remedy, own["waits_for"]
         )
 
@@ -345,7 +347,7 @@ def _able(found: Findings) -> list[str]:
     return sorted(set(found.voters) - {*found.absent, *unable})
 
 
-def _of_the_group(found: Findings) -> Iterator[Found]:
+def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
     voters, able = found.voters, _able(found)
     needed = len(voters) // 2 + 1
     effect = "strong reads and writes, locks and agent starts fail"
@@ -364,20 +366,22 @@ def _of_the_group(found: Findings) -> Iterator[Found]:
                 " If the others are running, this side is cut off by a network partition: ask "
                 "one of them. Only if they are permanently lost, run `quorate recover`."
             )
-        yield Found("no_quorum", able, what, remedy, copies or effect)
+        yield DetectedProblem("no_quorum", able, what, remedy, copies or effect)
     elif found.leader is None and copies:
         why, _, remedy = copies.partition(". ")
-        yield Found("no_leader", [], f"the cluster has no leader because {why}", f"{remedy}.")
+        yield DetectedProblem(
+            "no_leader", [], f"the cluster has no leader because {why}", f"{remedy}."
+        )
     elif found.leader is None:
         remedy = "An election takes a few seconds. If this persists, read the logs of the voters."
         why = found.own["waits_for"] or effect
-        yield Found("no_leader", [], "the cluster has no leader", remedy, why)
+        yield DetectedProblem("no_leader", [], "the cluster has no leader", remedy, why)
 
 
 # --- connectivity ---------------------------------------------------------------------------------
 
 
-def _of_the_absent(found: Findings) -> Iterator[Found]:
+def _of_the_absent(found: Findings) -> Iterator[DetectedProblem]:
     last = len(_able(found)) == len(found.voters) // 2 + 1
     for host in found.absent:
         risk = "losing one more voter stops the cluster" if last and host in found.voters else ""
@@ -391,11 +395,13 @@ def _of_the_absent(found: Findings) -> Iterator[Found]:
                 "network."
             )
             what = f"host {host} is connected but does not answer"
-            yield Found("silent", [host], what, remedy, risk)
+            yield DetectedProblem("silent", [host], what, remedy, risk)
         elif heard or reached:
             how = f"it reaches {_names(heard)}" if heard else f"it is reached by {_names(reached)}"
             what = f"host {host} is connected in one direction only"
-            yield Found("cut_off", [host], what, NETWORK, f"{how}, but not the other way round")
+            yield DetectedProblem(
+                "cut_off", [host], what, NETWORK, f"{how}, but not the other way round"
+            )
         else:
             remedy = f"Start host {host}, or repair the network connection to it."
             if found.leader is not None:
@@ -403,30 +409,30 @@ def _of_the_absent(found: Findings) -> Iterator[Found]:
                     f" If it is permanently lost, run `quorate member remove {host}`, which gives "
                     "up the store data that only it has."
                 )
-            yield Found("down", [host], f"host {host} is down or cut off", remedy, risk)
+            yield DetectedProblem("down", [host], f"host {host} is down or cut off", remedy, risk)
 
 
-def _of_links(found: Findings) -> Iterator[Found]:
+def _of_links(found: Findings) -> Iterator[DetectedProblem]:
     for one, other in combinations(sorted({*found.reports, *found.older}), 2):
         cut = [pair for pair in ((one, other), (other, one)) if found.is_cut(*pair)]
         if len(cut) == 2:
             what = f"hosts {one} and {other} cannot reach each other"
-            yield Found("cut", cut[0], what, NETWORK)
+            yield DetectedProblem("cut", cut[0], what, NETWORK)
         elif cut:
             what = "host {} does not reach {}".format(*cut[0])
-            yield Found("cut", cut[0], what, NETWORK, "the other direction works")
+            yield DetectedProblem("cut", cut[0], what, NETWORK, "the other direction works")
 
 
 # --- problems of hosts that answered --------------------------------------------------------------
 
 
-def _of_host(found: Findings, host: str, report: Report) -> Iterator[Found]:
+def _of_host(found: Findings, host: str, report: Report) -> Iterator[DetectedProblem]:
     disk = report["disk"]
     if report["storage_full"] or report["stores_full"]:
         remedy = (
             "Free some space, or check whether the disk hangs. The host then resumes automatically."
         )
-        yield Found(
+        yield DetectedProblem(
             "disk_full", [host], f"the disk of host {host} is full or not accepting writes", remedy
         )
     else:
@@ -434,12 +440,14 @@ def _of_host(found: Findings, host: str, report: Report) -> Iterator[Found]:
         if disk and disk["free_bytes"] < _low_bytes(disk):
             what = f"the disk of host {host} has only {disk['free_bytes'] >> 20} MiB left"
             remedy = "Free some space, or enlarge the disk. `quorate disk usage` shows the data."
-            yield Found("disk_low", [host], what, remedy)
+            yield DetectedProblem("disk_low", [host], what, remedy)
     ahead_s = report.get("clock_ahead_s", 0)
     if abs(ahead_s) >= CLOCK_APART_S:
         how = f"{_span(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'}"
         what = f"the clock of host {host} is {how} that of {found.host}"
-        yield Found("clock", [host], what, "Synchronize the clocks of all hosts with NTP.")
+        yield DetectedProblem(
+            "clock", [host], what, "Synchronize the clocks of all hosts with NTP."
+        )
 
 
 def _low_bytes(disk: dict[str, int]) -> float:
@@ -448,7 +456,7 @@ def _low_bytes(disk: dict[str, int]) -> float:
     return max(share_bytes, LOW_BYTES + disk.get("copy_bytes", 0))
 
 
-def _of_lag(found: Findings, host: str, report: Report) -> Iterator[Found]:
+def _of_lag(found: Findings, host: str, report: Report) -> Iterator[DetectedProblem]:
     remedy = "It catches up automatically. If it does not, check its disk, load and network."
     peers = report["store_peers"].values()
     updates = sum(peer["behind_updates"] or 0 for peer in peers if peer["connected"])
@@ -459,19 +467,23 @@ def _of_lag(found: Findings, host: str, report: Report) -> Iterator[Found]:
         if sync_s < SLOW_SYNC_S:
             what = f"the disk of host {host} is much slower than those of the other hosts"
         remedy = "Check the disk's load and its I/O limits, or replace it."
-        yield Found("disk_slow", [host], what, remedy, effect)
+        yield DetectedProblem("disk_slow", [host], what, remedy, effect)
     elif stalled:
-        yield Found("behind", [host], f"host {host} is stalled", remedy, f"{stalled}, so {effect}")
+        yield DetectedProblem(
+            "behind", [host], f"host {host} is stalled", remedy, f"{stalled}, so {effect}"
+        )
     elif (lag := found.lag(host) or 0) >= BEHIND_ENTRIES:
-        yield Found("behind", [host], f"host {host} is {lag:,} entries behind", remedy)
+        yield DetectedProblem("behind", [host], f"host {host} is {lag:,} entries behind", remedy)
     elif report["leader"] and report["waits_for"]:
-        yield Found("behind", [host], f"host {host} has no vote yet", remedy, report["waits_for"])
+        yield DetectedProblem(
+            "behind", [host], f"host {host} has no vote yet", remedy, report["waits_for"]
+        )
     elif updates >= BEHIND_UPDATES:
         what = f"the stores of host {host} are {updates:,} updates behind"
-        yield Found("behind", [host], what, remedy)
+        yield DetectedProblem("behind", [host], what, remedy)
 
 
-def _of_rollbacks(found: Findings) -> Iterator[Found]:
+def _of_rollbacks(found: Findings) -> Iterator[DetectedProblem]:
     """Yield the hosts whose state shows damage, or lacks a version that an earlier state has."""
     versions = {
         host: (report["command_version"], report["applied_index"])
@@ -486,25 +498,27 @@ def _of_rollbacks(found: Findings) -> Iterator[Found]:
                 "Run `quorate upgrade finalize`, which repairs it, and restart any host that then "
                 "stops."
             )
-            yield Found("damaged", [host], what, remedy)
+            yield DetectedProblem("damaged", [host], what, remedy)
 
 
-def _of_stores(found: Findings) -> Iterator[Found]:
+def _of_stores(found: Findings) -> Iterator[DetectedProblem]:
     removed = [host for host in found.own.get("store_owners", ()) if host not in found.members]
     if removed:
         what = f"store keys have fewer copies since the removal of {_names(removed)}"
         remedy = "They are being copied to their new owners. Wait before you stop another host."
-        yield Found("keys_moving", [], what, remedy)
+        yield DetectedProblem("keys_moving", [], what, remedy)
 
 
-def _of_request_ids(found: Findings) -> Iterator[Found]:
+def _of_request_ids(found: Findings) -> Iterator[DetectedProblem]:
     ratio = max(report.get("request_ids_ratio", 0) for report in found.reports.values())
     if ratio >= REQUESTS_CROWDED_RATIO:
         remedy = "They expire within two hours. Where `retry=` is enough, omit `request_id=`."
-        yield Found("request_ids", [], f"the room for request IDs is {ratio:.0%} full", remedy)
+        yield DetectedProblem(
+            "request_ids", [], f"the room for request IDs is {ratio:.0%} full", remedy
+        )
 
 
-def _of_certificates(host: str, report: Report) -> Iterator[Found]:
+def _of_certificates(host: str, report: Report) -> Iterator[DetectedProblem]:
     for key, whose in (("certificates", "host"), ("admin_certificates", "the admin API of")):
         about: dict[str, Any] = report[key] or {}
         for which in about.get("ending", ()):
@@ -512,30 +526,32 @@ def _of_certificates(host: str, report: Report) -> Iterator[Found]:
             when = f"expires in {_span(left_s)}" if left_s > 0 else f"expired {_span(-left_s)} ago"
             what = f"the {'certificate' if which == 'own' else which} of {whose} {host} {when}"
             remedy = "Replace its file with a new one. The host reloads the file automatically."
-            yield Found("certificate", [host], what, remedy, "new connections need a valid one")
+            yield DetectedProblem(
+                "certificate", [host], what, remedy, "new connections need a valid one"
+            )
         if about.get("problem"):
             what = f"the changed TLS files of {whose} {host} are not used"
             remedy = "Install a matching certificate and key before the host restarts."
-            yield Found("certificate", [host], what, remedy, about["problem"])
+            yield DetectedProblem("certificate", [host], what, remedy, about["problem"])
 
 
-def _of_lasting_errors(host: str, report: Report) -> Iterator[Found]:
+def _of_lasting_errors(host: str, report: Report) -> Iterator[DetectedProblem]:
     shown = report.get("lasting_errors", [])[:LASTING_ERRORS_SHOWN]
     remedy = "It is retried automatically. Fix the cause that the error names."
     for one in shown:
         what = f"{one['what']} has been failing on host {host} for {_span(one['for_s'])}"
-        yield Found("lasting_error", [host], what, remedy, one["error"].rstrip("."))
+        yield DetectedProblem("lasting_error", [host], what, remedy, one["error"].rstrip("."))
     if more := report.get("lasting_errors_count", 0) - len(shown):
         what = f"host {host} has {_count(more, 'more lasting error')}"
-        yield Found("lasting_error", [host], what, "The log of that host names each one.")
+        yield DetectedProblem("lasting_error", [host], what, "The log of that host names each one.")
 
 
-def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[Found]:
+def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[DetectedProblem]:
     for missing in stalled.get("missing_classes", ()):
         cause, _, remedy = missing["reason"].partition(". ")
         runs = f" with {_count(missing['runs'], 'open run')}" if missing["runs"] else ""
         what = f"{_count(missing['agents'], 'agent')}{runs} cannot run"
-        yield Found("agents_unplaced", [], what, f"{remedy}.", cause)
+        yield DetectedProblem("agents_unplaced", [], what, f"{remedy}.", cause)
     if count := stalled.get("suspended"):
         what = f"{_count(count, 'run')} {'is' if count == 1 else 'are'} suspended"
         reasons = [f"{run['id']!r} ({run['reason']:.400})" for run in stalled["examples"]]
@@ -545,10 +561,10 @@ def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[Found]:
             "it with `quorate run cancel ID`. `quorate run list --status suspended` lists them "
             "all."
         )
-        yield Found("runs_suspended", [], what, remedy, ", ".join(reasons) + more)
+        yield DetectedProblem("runs_suspended", [], what, remedy, ", ".join(reasons) + more)
 
 
-def _of_queues(unserved: Sequence[dict[str, Any]]) -> Iterator[Found]:
+def _of_queues(unserved: Sequence[dict[str, Any]]) -> Iterator[DetectedProblem]:
     for queue in unserved[:QUEUES_SHOWN]:
         jobs = _count(sum(one["ready"] for one in queue["unserved"]), "ready job")
         what = f"queue {queue['name']!r} has {jobs} and no worker"
@@ -562,24 +578,28 @@ def _of_queues(unserved: Sequence[dict[str, Any]]) -> Iterator[Found]:
             f"`quorate queue purge {name}`."
         )
         more = f"the oldest was enqueued {_span(queue['oldest_s'])} ago"
-        yield Found("queue_unserved", [], what, remedy, more)
+        yield DetectedProblem("queue_unserved", [], what, remedy, more)
     if rest := unserved[QUEUES_SHOWN:]:
         what = f"ready jobs have no worker in {_count(len(rest), 'more queue')}"
-        yield Found("queue_unserved", [], what, "The dashboard's Queues view marks each one.")
+        yield DetectedProblem(
+            "queue_unserved", [], what, "The dashboard's Queues view marks each one."
+        )
 
 
-def _of_agents(found: Findings) -> Iterator[Found]:
+def _of_agents(found: Findings) -> Iterator[DetectedProblem]:
     agents, without_class = found.agents or {}, (found.stalled or {}).get("without_class", 0)
     if found.are_all_drained:
         what = "no agent can be placed, because every host is drained"
-        yield Found("agents_unplaced", [], what, "Run `quorate hosts undrain ID` for a host.")
+        yield DetectedProblem(
+            "agents_unplaced", [], what, "Run `quorate hosts undrain ID` for a host."
+        )
     elif (unplaced := agents.get("unplaced", 0) - without_class) > 0:
         what = f"no host runs {_count(unplaced, 'agent')}"
         remedy = (
             "If this persists, start or undrain a host that has the class and free capacity: see "
             "`quorate hosts list` and `quorate agent classes`."
         )
-        yield Found("agents_unplaced", [], what, remedy)
+        yield DetectedProblem("agents_unplaced", [], what, remedy)
     if agents.get("failed"):
         what = f"{_count(agents['failed'], 'agent')} crashed too often to be restarted"
         names = ", ".join(map(repr, agents["failed_names"]))
@@ -588,7 +608,7 @@ def _of_agents(found: Findings) -> Iterator[Found]:
             "`quorate agent list --status failed` lists them all. Fix the cause, then stop and "
             "start each agent."
         )
-        yield Found("agents_failed", [], what, remedy, names + more)
+        yield DetectedProblem("agents_failed", [], what, remedy, names + more)
 
 
 # --- formatting -----------------------------------------------------------------------------------

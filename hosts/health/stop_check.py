@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.errors import NotFound
-from quorate.hosts.health.diagnosis import BEHIND_ENTRIES, Findings, Found, of_the_asked
+from quorate.hosts.health.diagnosis import BEHIND_ENTRIES, DetectedProblem, Findings, of_the_asked
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.stores.replica_coverage import find_shortage
 
@@ -21,7 +21,7 @@ async def ok_to_stop(
         problems = _of_voters(found, host)
         others = set(found.members) - {host, *found.absent}
         if short := await find_shortage(runtime, host, others, timeout_s):
-            problems.append(Found(short.kind, [host], short.what, short.remedy))
+            problems.append(DetectedProblem(short.kind, [host], short.what, short.remedy))
     return {
         "ok": not problems,
         "text": f"Host {host} is {'not ' if problems else ''}safe to stop.",
@@ -29,7 +29,7 @@ async def ok_to_stop(
     }
 
 
-def _of_voters(found: Findings, host: str) -> list[Found]:
+def _of_voters(found: Findings, host: str) -> list[DetectedProblem]:
     others, needed = set(found.voters) - {host}, len(found.voters) // 2 + 1
     able = {one for one in others if _is_caught_up(found, one)}
     # The next leader needs its own links to a majority.
@@ -43,7 +43,7 @@ def _of_voters(found: Findings, host: str) -> list[Found]:
         remedy = f"Wait until these are up and have caught up: {missing}. See `quorate health`."
     else:
         remedy = "Repair the links between the other voters. See `quorate reachability`."
-    return [Found("no_quorum", sorted(others - able), what, remedy)]
+    return [DetectedProblem("no_quorum", sorted(others - able), what, remedy)]
 
 
 def _is_caught_up(found: Findings, host: str) -> bool:

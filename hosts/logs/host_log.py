@@ -12,7 +12,7 @@ from collections.abc import Hashable
 from typing import Any, Final, Literal
 
 from quorate.core.clock import Clock, Scheduler
-from quorate.core.error_logging import Lasting, Sometimes
+from quorate.core.error_logging import LogThrottle, RepeatFilter
 
 log = logging.getLogger("quorate.cluster")
 
@@ -31,8 +31,8 @@ class HostLog:
     def __init__(self, host_id: str, clock: Clock, scheduler: Scheduler) -> None:
         self._host_id, self._clock, self._scheduler = host_id, clock, scheduler
         self._events: deque[Event] = deque(maxlen=EVENTS_KEPT)
-        self._families: dict[str, Sometimes[Event]] = {}
-        self._lasting = Lasting()
+        self._families: dict[str, LogThrottle[Event]] = {}
+        self._lasting = RepeatFilter()
         self._number = 0
         self._closed = False
 
@@ -58,7 +58,7 @@ class HostLog:
         family = kind.partition(".")[0]
         if family not in self._families:
             later = self._scheduler.call_later
-            self._families[family] = Sometimes(self._write, _last_of, later, FAMILY_EVENTS_MAX)
+            self._families[family] = LogThrottle(self._write, _last_of, later, FAMILY_EVENTS_MAX)
         if len(text) > TEXT_CHARS_MAX:
             text = text[: TEXT_CHARS_MAX - 1] + "…"
         where = {"at": self._clock.wall(), "host": self._host_id, "level": level}

@@ -20,7 +20,7 @@ from quorate.core.raft.members import Configuration
 from quorate.core.storage.permissions import new_file
 from quorate.core.wire import address as addresses
 from quorate.core.wire.links import Links
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.datadir import folder as folders
 from quorate.hosts.settings.config import Settings
 
@@ -32,13 +32,13 @@ MEMBER_AT = "member_at"
 """The handshake key for the log index of a member's newest configuration."""
 
 
-def about_membership(host_id: str, journal: Journal) -> About:
+def about_membership(host_id: str, journal: Journal) -> PeerMetadata:
     """Return the handshake fields about this host's membership, or {} if it is not a member."""
     index, configuration = journal.configuration_at(journal.last_index)
     return {MEMBER_AT: index} if host_id in configuration else {}
 
 
-def was_added_since(journal: Journal, about: About) -> bool:
+def was_added_since(journal: Journal, about: PeerMetadata) -> bool:
     """Return whether an unknown peer is a member of this group by a newer configuration.
 
     A host that was down while members were added must accept them. Otherwise it could neither
@@ -49,7 +49,7 @@ def was_added_since(journal: Journal, about: About) -> bool:
     return is_same_group and isinstance(theirs, int) and theirs > ours
 
 
-def was_removed(journal: Journal, peer: str, about: About) -> bool:
+def was_removed(journal: Journal, peer: str, about: PeerMetadata) -> bool:
     """Return whether an unknown peer belonged to this group until a committed change."""
     index, configuration = journal.configuration_at(journal.last_index)
     is_same_group = bool(journal.group) and about.get("group") == journal.group
@@ -122,7 +122,7 @@ class OwnAddress:
             return self._found
         return addresses.join(host, port or addresses.parse(self._listening)[1])
 
-    def about(self) -> About:
+    def about(self) -> PeerMetadata:
         """Return the handshake fields about this host's address."""
         own = self.address
         return {} if own is None else {ADDRESS: own}
@@ -210,7 +210,7 @@ class PeerBook:
         if self._timer is None and not self._stopped:
             self._timer = self._call_later(self.TRY_S, self._on_timer)
 
-    def on_about(self, peer: str, about: About) -> None:
+    def on_about(self, peer: str, about: PeerMetadata) -> None:
         """Record the address that an authenticated peer advertises.
 
         A connection that is just being established finishes first. The new address is dialled only
@@ -237,7 +237,7 @@ class PeerBook:
             if peer in self._members and not self._mesh.is_up(peer):
                 self._mesh.add_peer(peer, address)
 
-    def on_stranger(self, peer: str, about: About) -> None:
+    def on_stranger(self, peer: str, about: PeerMetadata) -> None:
         """Accept an authenticated but unknown peer while this host is waiting to join a group.
 
         Such a peer is a member that is adding this host.
@@ -245,7 +245,7 @@ class PeerBook:
         if not self._joined:
             self.admit(peer, about)
 
-    def admit(self, peer: str, about: About) -> None:
+    def admit(self, peer: str, about: PeerMetadata) -> None:
         """Accept an unknown peer, until a configuration without it is adopted."""
         if self._stopped:
             return

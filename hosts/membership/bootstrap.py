@@ -27,7 +27,7 @@ from quorate.core.wire.links import Links
 from quorate.hosts.datadir.diverged import has_quarantined
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.logs.reporter import listed
-from quorate.hosts.membership.readiness import About, waits_for, waits_for_copies
+from quorate.hosts.membership.readiness import PeerMetadata, waits_for, waits_for_copies
 from quorate.hosts.settings.config import Settings
 
 FOUND = "found"
@@ -49,7 +49,12 @@ class Verdict:
 
 
 def decide(
-    me: str, folder: str, answers: Mapping[str, About | None], *, ahead: bool, waited_s: float
+    me: str,
+    folder: str,
+    answers: Mapping[str, PeerMetadata | None],
+    *,
+    ahead: bool,
+    waited_s: float,
 ) -> Verdict:
     """Decide whether this host creates the group now.
 
@@ -94,7 +99,7 @@ def decide(
     return Verdict(folders={**dict.fromkeys(missing, ""), **empty, me: folder})
 
 
-def _is_empty(about: About) -> bool:
+def _is_empty(about: PeerMetadata) -> bool:
     return bool(about.get("empty")) and isinstance(about.get("folder"), str)
 
 
@@ -158,7 +163,7 @@ class Bootstrap:
             "found": int(self._settings.found),
         }
 
-    def why_not(self, peer: str, about: About) -> str:
+    def why_not(self, peer: str, about: PeerMetadata) -> str:
         """Return the reason to reject a peer, or "".
 
         Hosts of different groups reject each other.
@@ -172,7 +177,7 @@ class Bootstrap:
             "until you know which holds your data"
         )
 
-    def _about(self, peer: str) -> About | None:
+    def _about(self, peer: str) -> PeerMetadata | None:
         """Return a peer's handshake fields, or None if it is not connected."""
         assert self._mesh is not None
         return self._mesh.about(peer) or ({} if self._mesh.is_up(peer) else None)

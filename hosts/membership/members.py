@@ -23,7 +23,7 @@ from quorate.core.errors import (
     Timeout,
     Unavailable,
 )
-from quorate.core.group.idempotency import Change as Again
+from quorate.core.group.idempotency import WriteKeywords as Again
 from quorate.core.group.rpc import Reply
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
 from quorate.core.retry import Retry

@@ -9,14 +9,14 @@ from collections.abc import Callable, Collection, Mapping
 
 from quorate.core.raft.members import Configuration
 
-About = Mapping[str, str | int]
+PeerMetadata = Mapping[str, str | int]
 
 
 def waits_for(
     me: str,
     folder: str,
     configuration: Configuration,
-    about: Callable[[str], About | None],
+    about: Callable[[str], PeerMetadata | None],
     *,
     leader: str | None,
     doubt: str,
@@ -41,7 +41,7 @@ def waits_for_copies(
     me: str,
     folder: str,
     configuration: Configuration,
-    about: Callable[[str], About | None],
+    about: Callable[[str], PeerMetadata | None],
     copies: Collection[str],
 ) -> str | None:
     """Explain why no leader can be elected while the folders of `copies` may be outdated.
@@ -65,7 +65,7 @@ def waits_for_copies(
 
 
 def _missing_voters(
-    me: str, folder: str, configuration: Configuration, about: Callable[[str], About | None]
+    me: str, folder: str, configuration: Configuration, about: Callable[[str], PeerMetadata | None]
 ) -> tuple[list[str], list[str]]:
     """Return the voters that are unreachable, and those that returned with another data folder."""
     away: list[str] = []
@@ -80,7 +80,7 @@ def _missing_voters(
 
 
 def _for_a_majority(
-    me: str, folder: str, configuration: Configuration, about: Callable[[str], About | None]
+    me: str, folder: str, configuration: Configuration, about: Callable[[str], PeerMetadata | None]
 ) -> str | None:
     away, lost = _missing_voters(me, folder, configuration, about)
     if len(configuration.voters) - len(away) - len(lost) >= configuration.quorum:

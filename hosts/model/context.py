@@ -1,4 +1,4 @@
-"""`AgentWorld`: the dependencies that a host or the simulator gives to the agent components.
+"""`AgentContext`: the dependencies that a host or the simulator gives to the agent components.
 
 The components take the clock, the random generator, the connections and the Raft group only from
 this object.
@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.consistency.cache.cached import Cache
 from quorate.consistency.store.stores import HostStores
-from quorate.core.error_logging import LastingErrors
+from quorate.core.error_logging import PersistentErrors
 from quorate.core.group.group import Group
 from quorate.core.wire.limits import Lane
 
@@ -24,7 +24,7 @@ class Send(Protocol):
     def __call__(self, peer: str, message: dict[str, Any], lane: Lane, /) -> bool: ...
 
 
-class Reading(NamedTuple):
+class LoadSample(NamedTuple):
     """One measurement of the machine's load."""
 
     cpu_machine: float
@@ -40,7 +40,7 @@ class Reading(NamedTuple):
     cores: int
 
 
-Probe = Callable[[], Reading]
+Probe = Callable[[], LoadSample]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ class AgentSettings:
 
 
 @dataclass(frozen=True, slots=True)
-class AgentWorld:
+class AgentContext:
     """The environment of the agent components. Time is `group.clock`, and randomness
     `group.rng`.
     """
@@ -96,6 +96,6 @@ class AgentWorld:
     settings: AgentSettings = AgentSettings()
 
     @property
-    def lasting(self) -> LastingErrors:
+    def lasting(self) -> PersistentErrors:
         """Where background loops report the errors that they retry."""
         return self.group.lasting

@@ -50,7 +50,7 @@ class TakenBack(str):
         return f"TakenBack({self.pieces})"
 
 
-class Manner(NamedTuple):
+class DurableOptions(NamedTuple):
     """A decorator with which quorate's own classes configure a durable method."""
 
     own_ids: bool = False
@@ -67,8 +67,8 @@ class Manner(NamedTuple):
         return method
 
 
-def manner_of(method: object) -> Manner:
-    return getattr(method, MANNER, None) or Manner()
+def manner_of(method: object) -> DurableOptions:
+    return getattr(method, MANNER, None) or DurableOptions()
 
 
 def fitting_id(text: str) -> str:

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from quorate.core.error_logging import FAILING_ITEMS_MAX
 from quorate.core.errors import QuorateError
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 
 T = TypeVar("T")
 
@@ -23,7 +23,7 @@ class LeaderTask:
     namespaces: tuple[str, ...] = ()
     """If set, rounds stop once these namespaces are empty, after one final round."""
 
-    def __init__(self, world: AgentWorld, name: str) -> None:
+    def __init__(self, world: AgentContext, name: str) -> None:
         self._world = world
         self._group = world.group
         self._name = name

@@ -37,7 +37,7 @@ class Status(Enum):
     """No longer on this host: it stopped or moved, or the host lost its lease."""
 
 
-class Happening(Enum):
+class LifecycleEvent(Enum):
     """An event that changes an agent's status."""
 
     STARTED = "started"
@@ -59,9 +59,9 @@ class Happening(Enum):
     """The host lost its lease, or the agent is now bound elsewhere."""
 
 
-S, H = Status, Happening
+S, H = Status, LifecycleEvent
 
-TABLE: Final[dict[tuple[Status, Happening], Status]] = {
+TABLE: Final[dict[tuple[Status, LifecycleEvent], Status]] = {
     (S.STARTING, H.STARTED): S.ACTIVE,
     (S.STARTING, H.BROKE): S.FAILED,
     (S.ACTIVE, H.IDLE): S.PASSIVE,
@@ -81,7 +81,7 @@ TABLE: Final[dict[tuple[Status, Happening], Status]] = {
 """(status, event) -> next status."""
 
 
-def next_status(status: Status, happening: Happening) -> Status:
+def next_status(status: Status, happening: LifecycleEvent) -> Status:
     """Return the next status. Raises `InvariantBroken` for a transition that is not in the
     table.
     """
@@ -93,6 +93,6 @@ def next_status(status: Status, happening: Happening) -> Status:
     return found
 
 
-def may(status: Status, happening: Happening) -> bool:
+def may(status: Status, happening: LifecycleEvent) -> bool:
     """Return whether the table allows this transition."""
     return (status, happening) in TABLE

@@ -46,7 +46,7 @@ class Message(Generic[T]):
     """The trace context, for `quorate.traced(message)`."""
 
 
-class Handled(NamedTuple):
+class HandlerOptions(NamedTuple):
     """The arguments of one `on` decorator."""
 
     topic: str
@@ -92,7 +92,7 @@ def on(
         raise UsageError(f"agent={agent!r}: the only supported placeholder is {KEY}")
     if KEY in agent and pattern.count("*") != 1:
         raise UsageError(f"agent={agent!r} needs a pattern with one star, not {pattern!r}")
-    handled = Handled(topic, pattern, agent, retry_of(retry) or Retry(1))
+    handled = HandlerOptions(topic, pattern, agent, retry_of(retry) or Retry(1))
 
     def mark(method: F) -> F:
         if method.__name__.startswith("_") or inspect.isasyncgenfunction(method):
@@ -110,7 +110,7 @@ def on(
     return mark
 
 
-def handled_by(method: object) -> tuple[Handled, ...]:
+def handled_by(method: object) -> tuple[HandlerOptions, ...]:
     return getattr(method, ON, ())
 
 

@@ -17,10 +17,10 @@ from quorate.core.errors import Stopped
 from quorate.core.group.signal import Advance
 from quorate.hosts.partition.reconciliation import (
     OVERWRITTEN,
-    Apart,
     ChangedKeys,
     Diverged,
     ExchangeLike,
+    PartitionPositions,
     Reconciliation,
     Vector,
     Version,
@@ -98,7 +98,7 @@ class Partition:
         self._reports: deque[Reconciliation] = deque(maxlen=REPORTS_KEPT)
         self._changed = ChangedKeys(CHANGED_KEYS_MAX)
         self._positions: deque[tuple[float, Vector]] = deque()
-        self._apart: dict[str, Apart] = {}
+        self._apart: dict[str, PartitionPositions] = {}
         self._met: deque[Diverged] = deque(maxlen=CHANGED_KEYS_MAX)
         self._notification = Advance(make_future)
         self._timer: Timer | None = None
@@ -261,7 +261,7 @@ class Partition:
             for peer in event.peers:
                 held = self.stores.held_by(peer)
                 here = {a: max(earlier.get(a, 0), held.get(a, 0)) for a in {*earlier, *held}}
-                self._apart.setdefault(peer, Apart(here, there, actors))
+                self._apart.setdefault(peer, PartitionPositions(here, there, actors))
         self._interrupt(event, now)
 
     def _last_number(self) -> int:
@@ -344,7 +344,7 @@ class Partition:
             else:
                 report.on_merged(Diverged(*place, f"crdt {kind}", "merged", None, ()))
 
-    def _sides(self, report: Reconciliation) -> list[Apart]:
+    def _sides(self, report: Reconciliation) -> list[PartitionPositions]:
         return [self._apart[peer] for peer in report.peers if peer in self._apart]
 
     def stop(self) -> None:

@@ -236,7 +236,7 @@ class ChangedKeys:
 Vector = Mapping[int, int]
 
 
-class Apart(NamedTuple):
+class PartitionPositions(NamedTuple):
     """The replication positions from the time when a peer became unreachable."""
 
     here: Vector

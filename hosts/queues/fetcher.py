@@ -19,7 +19,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S
-from quorate.hosts.queues.isolation import Isolation, Place
+from quorate.hosts.queues.isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source, Turn, size_of
 
 T = TypeVar("T")
@@ -43,10 +43,12 @@ class Process(Protocol):
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> Awaitable[list[Shown]]: ...
     async def exchange(self, queue: str, reports: Sequence[Report], take: Take) -> list[Shown]: ...
-    def hand_back(self, queue: str, jobs: Sequence[Any], place: Place | None = None) -> object: ...
+    def hand_back(
+        self, queue: str, jobs: Sequence[Any], place: IsolationSlot | None = None
+    ) -> object: ...
 
 
-class Feed:
+class JobFetcher:
     """The workers of one process that take jobs of one stage on the same terms.
 
     Args:
@@ -63,7 +65,7 @@ class Feed:
         self._workers, self._queue, self._terms, self._on_idle = workers, queue, terms, on_idle
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[asyncio.Future[Shown | None], None] = {}
-        self._unsent: deque[tuple[Report, Place]] = deque()
+        self._unsent: deque[tuple[Report, IsolationSlot]] = deque()
         self._confirmed: asyncio.Future[None] | None = None
         """Done when the reports in `_unsent` are confirmed."""
         self._woken: asyncio.Future[int | None] | None = None
@@ -93,7 +95,7 @@ class Feed:
                 self.wake()
             raise
 
-    def post(self, report: Report, place: Place) -> asyncio.Future[None]:
+    def post(self, report: Report, place: IsolationSlot) -> asyncio.Future[None]:
         """Send a report with the next request, and leave `place` when it is confirmed.
 
         Returns:
@@ -235,7 +237,7 @@ class Feed:
             if confirmed is not None:
                 confirmed.set_result(None)
 
-    async def _exchange(self, sent: list[tuple[Report, Place]], mode: int) -> None:
+    async def _exchange(self, sent: list[tuple[Report, IsolationSlot]], mode: int) -> None:
         # A worker's next job starts only after its last report, so that a crash cannot blame both.
         workers, count = self._workers, 0 if sent and self._unsent else self._wanted()
         take = self._terms._replace(count=count, taker=workers.new_id(), mode=mode)
@@ -256,7 +258,7 @@ class Feed:
         self._is_listed = len(jobs) < count
         self._hand_out(jobs, coming)
 
-    def _hand_out(self, jobs: list[Shown], coming: Place | None) -> None:
+    def _hand_out(self, jobs: list[Shown], coming: IsolationSlot | None) -> None:
         """Wake the workers of ordinary jobs first, so that a suspect sees them but not `coming`."""
         pairs = list(zip((one for one in self._waiting if not one.done()), jobs, strict=False))
         for waiter, job in pairs:

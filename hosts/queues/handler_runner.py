@@ -27,7 +27,7 @@ from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.remote_errors import class_name
 from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
-from quorate.hosts.queues.job import Home, Job
+from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.reports import Shown
 from quorate.hosts.queues.retries import with_retries
 
@@ -126,7 +126,7 @@ class _Attempt:
 class Worker:
     """Starts one task for each slot, a pair of a stage's number and the stage."""
 
-    def __init__(self, home: Home, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
+    def __init__(self, home: QueueRef, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
         self._home, self._limits, self._workers = home, limits, home.jobs.workers
         self.grace_s = GRACE_S if limits.grace_s is None else limits.grace_s
         self._loop = asyncio.get_running_loop()

@@ -12,7 +12,7 @@ from contextlib import suppress
 from quorate.core.group.crash_isolation import Suspects
 
 
-class Place:
+class IsolationSlot:
     """The presence of one job in a process, from before its claim until its end."""
 
     def __init__(self, isolation: Isolation) -> None:
@@ -29,8 +29,8 @@ class Isolation:
 
     def __init__(self, suspects: Suspects) -> None:
         self.suspects = suspects
-        self._places: set[Place] = set()
-        self._suspect: Place | None = None
+        self._places: set[IsolationSlot] = set()
+        self._suspect: IsolationSlot | None = None
         self._changed = asyncio.Event()
 
     def is_open(self) -> bool:
@@ -41,19 +41,19 @@ class Isolation:
         while self._suspect is not None and not self.is_open():
             await self._wait(self._suspect.until - _now())
 
-    def enter(self, *, is_suspect: bool) -> Place:
+    def enter(self, *, is_suspect: bool) -> IsolationSlot:
         """Add a job. It and a suspect exclude each other until `alone_s` after its `start`."""
-        place = Place(self)
+        place = IsolationSlot(self)
         self._places.add(place)
         if is_suspect:
             self._suspect = place
         return place
 
-    def is_alone(self, place: Place) -> bool:
+    def is_alone(self, place: IsolationSlot) -> bool:
         now = _now()
         return all(other is place or other.until <= now for other in self._places)
 
-    async def wait_alone(self, place: Place, timeout_s: float) -> bool:
+    async def wait_alone(self, place: IsolationSlot, timeout_s: float) -> bool:
         """Wait until the other jobs have ended. Return False if `timeout_s` passed first."""
         until = _now() + timeout_s
         while not self.is_alone(place):
@@ -62,12 +62,12 @@ class Isolation:
             await self._wait(until - _now())
         return True
 
-    def start(self, place: Place, alone_s: float) -> None:
+    def start(self, place: IsolationSlot, alone_s: float) -> None:
         """Start the job's time limit. Call it after all waits, so that they do not use it up."""
         place.until = _now() + alone_s
         self._changed.set()
 
-    def remove(self, place: Place) -> None:
+    def remove(self, place: IsolationSlot) -> None:
         self._places.discard(place)
         self.suspects.leave(place)
         if self._suspect is place:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, Unpac
 
 from quorate.core import codec, typed
 from quorate.core.errors import JobFailed, UsageError
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
 from quorate.hosts.model.validation import VALUE_BYTES_MAX, describe_large, encoded
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Home(NamedTuple):
+class QueueRef(NamedTuple):
     """The queue to which a job handle belongs."""
 
     way: GroupTransport
@@ -32,7 +32,7 @@ class Home(NamedTuple):
     name: str
     type: Any
 
-    async def stored(self, data: bytes, change: Change) -> bytes:
+    async def stored(self, data: bytes, change: WriteKeywords) -> bytes:
         """Return an encoded value as a command carries it. A large one is uploaded first."""
         if len(data) <= VALUE_BYTES_MAX:
             return data
@@ -89,7 +89,7 @@ class Job(Awaitable[Any], Generic[T]):
         ```
     """
 
-    def __init__(self, home: Home, shown: Shown) -> None:
+    def __init__(self, home: QueueRef, shown: Shown) -> None:
         self._home = home
         self._data: bytes = shown["data"]
         self._taken = False
@@ -146,7 +146,7 @@ class Job(Awaitable[Any], Generic[T]):
         self.token, self._taken = token, True
         return self
 
-    async def _settle(self, verb: Verb, said: Any, change: Change) -> None:
+    async def _settle(self, verb: Verb, said: Any, change: WriteKeywords) -> None:
         home = self._home
         if not self._taken:
             raise UsageError(f"job {self.id!r} was not taken here: use queue.take(), or cancel()")
@@ -156,7 +156,7 @@ class Job(Awaitable[Any], Generic[T]):
         )
         home.jobs.workers.on_settled(home.name, self.id, self.token, verb)
 
-    async def done(self, result: Any = None, **change: Unpack[Change]) -> None:
+    async def done(self, result: Any = None, **change: Unpack[WriteKeywords]) -> None:
         """Complete the job.
 
         Args:
@@ -174,7 +174,9 @@ class Job(Awaitable[Any], Generic[T]):
             data = await self._home.stored(data, change)
         await self._settle("done", data, change)
 
-    async def fail(self, reason: str, *, again: bool = True, **change: Unpack[Change]) -> None:
+    async def fail(
+        self, reason: str, *, again: bool = True, **change: Unpack[WriteKeywords]
+    ) -> None:
         """Report that this attempt has failed.
 
         The job is retried after a backoff, or dead-lettered if this was its last attempt. The call
@@ -192,7 +194,7 @@ class Job(Awaitable[Any], Generic[T]):
         """
         await self._settle("fail" if again else "give up", reason, change)
 
-    async def extend(self, **change: Unpack[Change]) -> None:
+    async def extend(self, **change: Unpack[WriteKeywords]) -> None:
         """Restart the `ttl` of the take, to keep the job for longer.
 
         Args:
@@ -206,7 +208,7 @@ class Job(Awaitable[Any], Generic[T]):
         """
         await self._settle("extend", None, change)
 
-    async def release(self, *, delay: float = 0, **change: Unpack[Change]) -> None:
+    async def release(self, *, delay: float = 0, **change: Unpack[WriteKeywords]) -> None:
         """Hand the job back without counting an attempt. It keeps its position in the queue.
 
         Args:
@@ -220,7 +222,7 @@ class Job(Awaitable[Any], Generic[T]):
         """
         await self._settle("release", checks.seconds("delay", delay, 0), change)
 
-    async def retry(self, **change: Unpack[Change]) -> None:
+    async def retry(self, **change: Unpack[WriteKeywords]) -> None:
         """Requeue a failed job and reset its attempt count.
 
         Args:
@@ -236,7 +238,7 @@ class Job(Awaitable[Any], Generic[T]):
         named = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
         await once.again(lambda s: home.jobs.retry(s, home.name, self.id, named or ""), **change)
 
-    async def cancel(self, **change: Unpack[Change]) -> None:
+    async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
         """Delete the job, unless it is done. The result of a worker that has the job is rejected.
 
         Args:

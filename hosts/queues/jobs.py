@@ -33,7 +33,7 @@ from quorate.hosts.queues import checks
 from quorate.hosts.queues.batches import Batches
 from quorate.hosts.queues.legacy import JobsMoved, OldWrites
 from quorate.hosts.queues.legacy_workers import OldWorkers
-from quorate.hosts.queues.reports import CALL_S, How, Report, Shown, size_of
+from quorate.hosts.queues.reports import CALL_S, PutOptions, Report, Shown, size_of
 from quorate.hosts.queues.retries import with_retries
 from quorate.hosts.queues.waits import Waits
 from quorate.hosts.queues.workers import Workers
@@ -48,7 +48,7 @@ LOOK_QUEUES: Final = 200
 PAGE_BYTES: Final = 2 * 1024 * 1024
 STATISTICS_QUEUES_MAX: Final = 2000
 """`statistics` covers the first this many queues by name."""
-PLAIN: Final = How("normal", 0, None)[:-1]
+PLAIN: Final = PutOptions("normal", 0, None)[:-1]
 Put = tuple[NewJob, dict[str, Any] | None]
 """A job, and the options that its handle declares."""
 NotAdded = Shown | Literal["full"]
@@ -128,7 +128,7 @@ class Jobs:
         return bool(self._waits)
 
     def on_applied(self, changed: Mapping[str, list[str]]) -> None:
-        """Wake the callers that the last applied entry concerns. See `Effects.job_changes`."""
+        """Wake the callers that the last applied entry concerns. See `WriteBatch.job_changes`."""
         if self._is_switched:
             if changed:
                 self._waits.on_changed(changed)
@@ -159,7 +159,9 @@ class Jobs:
                 left_s = await self._require_commands(left_s, "key_limit=")
             await self._write(left_s, lambda writes, s: writes.set_rules(s, queue, given))
 
-    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: How) -> Shown | None:
+    async def put(
+        self, left_s: float, queue: str, id_: str, data: bytes, how: PutOptions
+    ) -> Shown | None:
         """Add a job, or return the stored one if the ID is known. Raises `Overloaded`.
 
         The queue's name, the ID and the size must be valid.
@@ -177,7 +179,7 @@ class Jobs:
         return outcome
 
     async def put_many(
-        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: How
+        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: PutOptions
     ) -> tuple[int, list[Shown]]:
         """Add jobs as in `put`, with one command.
 
@@ -208,7 +210,7 @@ class Jobs:
                 outcomes[at] = self._shown(queue, jobs[at][0], *found)
         return outcomes
 
-    async def options_for_outbox(self, left_s: float, how: How) -> Options | None:
+    async def options_for_outbox(self, left_s: float, how: PutOptions) -> Options | None:
         """Validate the options of jobs that leave with a turn's commit. See `outbox.py`."""
         options = _options(how)
         await self._require_commands(left_s, "a job with delivery=")
@@ -444,7 +446,7 @@ class Jobs:
             self._gathered = None
 
 
-def _options(how: How) -> Options | None:
+def _options(how: PutOptions) -> Options | None:
     if how[:-1] == PLAIN:
         return None
     delay_ms = int(1000 * checks.seconds("delay", how.delay_s, 0))

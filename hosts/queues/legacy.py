@@ -49,7 +49,7 @@ FIELDS: Final = JobRow._fields.index("key")
 """How many fields of a job these rows hold."""
 
 
-class Seen(NamedTuple):
+class JobSnapshot(NamedTuple):
     """A job as it was read. `row` is None if the job does not exist."""
 
     queue: str
@@ -61,8 +61,8 @@ class Seen(NamedTuple):
         return f"{self.queue}*{self.id}"
 
 
-def look(machine: Machine, queue: str, id_: str) -> Seen:
-    return Seen(queue, id_, machine.jobs.row(queue, id_))
+def look(machine: Machine, queue: str, id_: str) -> JobSnapshot:
+    return JobSnapshot(queue, id_, machine.jobs.row(queue, id_))
 
 
 def counted(machine: Machine, queue: str, what: str) -> int:
@@ -75,7 +75,7 @@ def lane(queue: str, stage: int, priority: int | str = "") -> str:
     return f"{queue}*{stage:02x}{priority}"
 
 
-def _places(seen: Seen, row: JobRow | None) -> dict[tuple[str, str], int]:
+def _places(seen: JobSnapshot, row: JobRow | None) -> dict[tuple[str, str], int]:
     """Return a job's index rows, as (key, namespace) -> duration in milliseconds or 0."""
     if row is None or row.status == "failed":
         return {}
@@ -105,7 +105,7 @@ def _counts(old: JobRow | None, new: JobRow | None) -> list[str]:
 
 
 def change(
-    seen: Seen, new: JobRow | None, value: bytes | None = None, also: Sequence[Command] = ()
+    seen: JobSnapshot, new: JobRow | None, value: bytes | None = None, also: Sequence[Command] = ()
 ) -> Command:
     """Build a transaction that sets the job to `new`, or deletes it if `new` is None.
 
@@ -171,7 +171,7 @@ class OldWrites(Writes):
         until = now() + left_s
         return lambda: max(0.0, until - now())
 
-    def _look(self, queue: str, id_: str) -> Seen:
+    def _look(self, queue: str, id_: str) -> JobSnapshot:
         if self._group.machine.log_version >= JOBS_VERSION:
             raise JobsMoved("the group has just switched to its job commands: try again")
         return look(self._group.machine, queue, id_)
@@ -184,7 +184,7 @@ class OldWrites(Writes):
         return bool(results.raise_for(answer, "a job")[1])
 
     async def _change(
-        self, seen: Seen, new: JobRow | None, left: Left, value: bytes | None = None
+        self, seen: JobSnapshot, new: JobRow | None, left: Left, value: bytes | None = None
     ) -> bool:
         return await self._commit(change(seen, new, value), left)
 
@@ -226,7 +226,7 @@ class OldWrites(Writes):
         new = JobRow(priority, self._last_us, carried).delayed(delay_ms / 1000, now_ms)
         while True:
             room = commands.compare(f"{queue}*put", "version", "<", self._puts_max(queue), COUNTS)
-            command = change(Seen(queue, id_), new, data, [room])
+            command = change(JobSnapshot(queue, id_), new, data, [room])
             if await self._commit(command, left) or self._look(queue, id_).row is not None:
                 return True
             if counted(self._group.machine, queue, "put") >= self._puts_max(queue):
@@ -384,7 +384,7 @@ class OldWrites(Writes):
         return bool(self._due(1))
 
     async def sweep(self, left_s: float) -> None:
-        left, changes = self._deadline(left_s), list[tuple[Seen, JobRow | None]]()
+        left, changes = self._deadline(left_s), list[tuple[JobSnapshot, JobRow | None]]()
         for key in self._due(PAGE_ROWS):
             row = (seen := self._look(*key.split("*")[-2:])).row
             assert row is not None
@@ -415,7 +415,10 @@ class OldWrites(Writes):
             async for take, row in self._running()
             if take in over or row.process in processes
         ]
-        jobs_of, changes = Counter(row.process for _, row in found), list[tuple[Seen, JobRow]]()
+        jobs_of, changes = (
+            Counter(row.process for _, row in found),
+            list[tuple[JobSnapshot, JobRow]](),
+        )
         for take, row in found:
             if take in over:
                 is_shared = row.is_shared or (row.process != 0 and jobs_of[row.process] > 1)
@@ -424,7 +427,7 @@ class OldWrites(Writes):
             else:
                 new = row._replace(is_shared=True)
             if new != row and row.status == "running":
-                changes.append((Seen(*take[:2], row), new))
+                changes.append((JobSnapshot(*take[:2], row), new))
         await _all(self._change(seen, new, left) for seen, new in changes)
 
 

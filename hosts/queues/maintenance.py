@@ -20,7 +20,7 @@ from quorate.hosts.queues.writes import Running, Writes
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 PAGE_ROWS: Final = 500
 TAKEOVER_S: Final = 2.0
@@ -33,7 +33,7 @@ ROUND_S: Final = 0.2
 class Maintenance(LeaderTask):
     """Maintains all queues while this host is the leader."""
 
-    def __init__(self, world: AgentWorld, jobs: Jobs) -> None:
+    def __init__(self, world: AgentContext, jobs: Jobs) -> None:
         super().__init__(world, "queue maintenance")
         self._jobs = jobs
         self._takes = Countdown(self._group)

@@ -16,19 +16,19 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
 
 from quorate.core import codec
 from quorate.core.errors import NoQuorum, QuorateError, UsageError
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
 from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
 from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.queues import checks
-from quorate.hosts.queues.job import Home, Job
-from quorate.hosts.queues.reports import CALL_S, How, Shown
+from quorate.hosts.queues.job import Job, QueueRef
+from quorate.hosts.queues.reports import CALL_S, PutOptions, Shown
 from quorate.hosts.queues.writes import read_job, size_of_job
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.queues.jobs import Jobs
 
 T = TypeVar("T")
@@ -56,9 +56,9 @@ def committing_turn(delivery: str | None) -> Turn | None:
 async def put_in_run(
     queue: str,
     values: Sequence[bytes],
-    how: How,
-    change: Change,
-    put: Callable[[Change], Awaitable[object]],
+    how: PutOptions,
+    change: WriteKeywords,
+    put: Callable[[WriteKeywords], Awaitable[object]],
 ) -> str:
     """Call `put` once for all executions of the running body or step.
 
@@ -86,7 +86,7 @@ class JobOutbox(LeaderTask):
 
     namespaces = (OUTBOX,)
 
-    def __init__(self, world: AgentWorld, jobs: Jobs) -> None:
+    def __init__(self, world: AgentContext, jobs: Jobs) -> None:
         super().__init__(world, "the outbox of jobs")
         self._jobs = jobs
         self._number = 0
@@ -103,10 +103,10 @@ class JobOutbox(LeaderTask):
         self,
         left_s: float,
         turn: Turn,
-        home: Home,
+        home: QueueRef,
         values: Sequence[bytes],
         stored: Sequence[bytes],
-        how: How,
+        how: PutOptions,
     ) -> list[Job[Any]]:
         """Add jobs to a turn's commit. After an error, none has been added.
 
@@ -212,7 +212,7 @@ class JobOutbox(LeaderTask):
 class _TurnJob(Job[T]):
     """A job that exists only once its turn has committed."""
 
-    def __init__(self, home: Home, shown: Shown, turn: Turn) -> None:
+    def __init__(self, home: QueueRef, shown: Shown, turn: Turn) -> None:
         super().__init__(home, shown)
         self._turn = turn
 
@@ -227,6 +227,6 @@ class _TurnJob(Job[T]):
         self._check_turn_ended()
         return super().__await__()
 
-    async def cancel(self, **change: Unpack[Change]) -> None:
+    async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
         self._check_turn_ended()
         await super().cancel(**change)

@@ -20,7 +20,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import Page, Pages
@@ -29,9 +29,9 @@ from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
-from quorate.hosts.queues.job import Home, Job
+from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.outbox import JobOutbox, RunJob, committing_turn, put_in_run
-from quorate.hosts.queues.reports import How, Shown, chunks, put_outcome
+from quorate.hosts.queues.reports import PutOptions, Shown, chunks, put_outcome
 from quorate.hosts.queues.retries import with_retries
 
 if TYPE_CHECKING:
@@ -113,7 +113,7 @@ class Queue(Generic[T]):
         self.name = checks.name(name)
         self._way, self._jobs, self._retry = way, jobs, retry_of(retry)
         self._stages = [one if isinstance(one, Stage) else Stage(one) for one in stages or ()]
-        self._home = Home(way, jobs, name, type)
+        self._home = QueueRef(way, jobs, name, type)
         given: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max, "key_limit": key_limit}
         # `on` and `stages_on` are sent only if they are used: earlier releases refuse them.
         if self._retry is not None:
@@ -145,7 +145,7 @@ class Queue(Generic[T]):
         key: str | None = None,
         expires: float | None = None,
         delivery: Literal["exactly_once"] | None = None,
-        **change: Unpack[Change],
+        **change: Unpack[WriteKeywords],
     ) -> Job[T]:
         """Add a job, and wait until a majority of the hosts has it on disk.
 
@@ -176,7 +176,7 @@ class Queue(Generic[T]):
                 have happened.
         """
         data = self._encoded(value)
-        how = How(priority, delay, tracing.capture(), key, expires, self._rules or None)
+        how = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         if (turn := committing_turn(delivery)) is not None:
             return (await self._put_with(turn, [data], how, change))[0]
         put = partial(self._put, data, how)
@@ -184,7 +184,7 @@ class Queue(Generic[T]):
             return RunJob(self._home, {"id": id_, "data": data, "key": key})
         return await put(change)
 
-    async def _put(self, data: bytes, how: How, change: Change) -> Job[T]:
+    async def _put(self, data: bytes, how: PutOptions, change: WriteKeywords) -> Job[T]:
         id_ = change["request_id"] = self._id(change.get("request_id"))
         stored = data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change)
 
@@ -224,7 +224,7 @@ class Queue(Generic[T]):
         key: str | None = None,
         expires: float | None = None,
         delivery: Literal["exactly_once"] | None = None,
-        **change: Unpack[Change],
+        **change: Unpack[WriteKeywords],
     ) -> Sequence[Job[T]]:
         """Add one job for each value, in order, with one commit for up to 1,024 jobs.
 
@@ -253,7 +253,7 @@ class Queue(Generic[T]):
         """
         if isinstance(values, str | bytes | dict) or not hasattr(values, "__iter__"):
             raise UsageError("put_many() takes a list of values; use put() for a single value")
-        how = How(priority, delay, tracing.capture(), key, expires, self._rules or None)
+        how = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         data = [self._encoded(value) for value in values]
         if (turn := committing_turn(delivery)) is not None:
             return await self._put_with(turn, data, how, change)
@@ -265,7 +265,9 @@ class Queue(Generic[T]):
             ]
         return await put(change)
 
-    async def _put_many(self, values: list[bytes], how: How, change: Change) -> Sequence[Job[T]]:
+    async def _put_many(
+        self, values: list[bytes], how: PutOptions, change: WriteKeywords
+    ) -> Sequence[Job[T]]:
         named = change["request_id"] = self._id(change.get("request_id"))
         jobs = [(f"{named}:{at}", data) for at, data in enumerate(values)]
         checks.job_id(jobs[-1][0] if jobs else named)
@@ -307,7 +309,7 @@ class Queue(Generic[T]):
             raise
 
     async def _put_with(
-        self, turn: Turn, values: Sequence[bytes], how: How, change: Change
+        self, turn: Turn, values: Sequence[bytes], how: PutOptions, change: WriteKeywords
     ) -> Sequence[Job[T]]:
         """Add jobs to the commit of a turn."""
         if change.get("request_id") is not None:
@@ -367,7 +369,7 @@ class Queue(Generic[T]):
                 shown = await _load_taken(self._home, shown)
             return Job[T](self._home, shown).taken_with(shown["token"])
 
-        return _Taking(take)
+        return _JobIterator(take)
 
     async def _declare(self) -> None:
         if self._unsaid:
@@ -530,7 +532,7 @@ async def declare_for_http(queue: Queue[T], timeout_s: float) -> None:
     await queue._say_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
 
-async def _load_taken(home: Home, shown: Shown) -> Shown:
+async def _load_taken(home: QueueRef, shown: Shown) -> Shown:
     """Load the large value of a job that was just taken. Hand the job back if that fails."""
     try:
         return await home.wait_for_value(shown)
@@ -606,7 +608,7 @@ async def hand_back_for_http(queue: Queue[T], job: Job[T]) -> None:
     await home.jobs.settle(home.way.seconds(None), home.name, job.id, job.token, ("release", None))
 
 
-class _Taking(AsyncIterator[Job[T]]):
+class _JobIterator(AsyncIterator[Job[T]]):
     """The iterator of `take`. It is not a generator, because a cancelled wait would end one."""
 
     def __init__(self, take: Callable[[], Awaitable[Job[T]]]) -> None:

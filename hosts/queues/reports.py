@@ -25,7 +25,7 @@ ITEM_BYTES: Final = 2400
 """An upper bound on the size of a report without its result."""
 
 
-class How(NamedTuple):
+class PutOptions(NamedTuple):
     """The options of a put. Clients of earlier releases send the first three."""
 
     priority: str
@@ -66,7 +66,7 @@ def put_outcome(answer: int | tuple[int, list[Shown]]) -> tuple[int, list[Shown]
     return (answer, []) if isinstance(answer, int) else answer
 
 
-def chunks(jobs: Sequence[tuple[str, bytes]], how: How) -> list[list[tuple[str, bytes]]]:
+def chunks(jobs: Sequence[tuple[str, bytes]], how: PutOptions) -> list[list[tuple[str, bytes]]]:
     """Split new jobs, each an ID and a value, into lists that fit one command."""
     found: list[list[tuple[str, bytes]]] = []
     size_bytes, extra_bytes = 0, 512 + len(codec.dumps(how.carried))

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from quorate.core.error_logging import LastingErrors
+from quorate.core.error_logging import PersistentErrors
 from quorate.core.errors import RemovedFromCluster, Stopped, StorageFailed, Unavailable
 from quorate.core.retry import OutcomeTracker
 
@@ -14,7 +14,9 @@ T = TypeVar("T")
 AGAIN_S: Final = 0.1
 
 
-async def with_retries(lasting: LastingErrors, what: str, attempt: Callable[[], Awaitable[T]]) -> T:
+async def with_retries(
+    lasting: PersistentErrors, what: str, attempt: Callable[[], Awaitable[T]]
+) -> T:
     """Repeat `attempt` until the cluster answers, or until this host or client has stopped.
 
     `what` names the work in the report of a lasting error.

@@ -19,8 +19,8 @@ from quorate.core.machine.jobs.job_rows import Verb, unset_options
 from quorate.core.tasks import shield
 from quorate.hosts.queues import checks, sigterm
 from quorate.hosts.queues.consumers import Roster
-from quorate.hosts.queues.fetcher import Feed
-from quorate.hosts.queues.isolation import Isolation, Place
+from quorate.hosts.queues.fetcher import JobFetcher
+from quorate.hosts.queues.isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source
 from quorate.hosts.queues.retries import with_retries
 
@@ -39,7 +39,7 @@ BY_HAND_ALONE_RATIO: Final = 1 / 30
 a batch, so the wait must be short."""
 
 
-class Running(Protocol):
+class WorkerHandle(Protocol):
     """The parts of `Worker` that `Workers` uses."""
 
     grace_s: float
@@ -50,7 +50,7 @@ class Running(Protocol):
 
 
 class _Held(NamedTuple):
-    place: Place
+    place: IsolationSlot
     ttl_s: float
     expiry: asyncio.TimerHandle
 
@@ -64,10 +64,10 @@ class Workers:
         self._way, self.source = way, source
         self.roster = Roster(way.clock.monotonic)
         self.isolation = Isolation(suspects or Suspects())
-        self._feeds: dict[tuple[str, Take], Feed] = {}
+        self._feeds: dict[tuple[str, Take], JobFetcher] = {}
         self._declared: dict[str, list[dict[str, Any]]] = {}
         """By queue, the options of the handles that are taking jobs."""
-        self._running: dict[Running, None] = {}
+        self._running: dict[WorkerHandle, None] = {}
         self._held: dict[tuple[str, str, int], _Held] = {}
         """The jobs that `take()` gave to the program, by queue, ID and token."""
         self._tasks: dict[asyncio.Task[Any], None] = {}
@@ -125,13 +125,13 @@ class Workers:
         waiter = own ^ (ttl_ms << 2 | confirm) or 1
         return Take(stage, 1, ttl_ms, 0, process, waiter, confirm)
 
-    def feed(self, queue: str, terms: Take) -> Feed:
+    def feed(self, queue: str, terms: Take) -> JobFetcher:
         """Return the feed for these terms. Use it at once, because an idle feed ends."""
         key = (queue, terms)
         if (feed := self._feeds.get(key)) is None:
             self._way.own_loop.check()
             self._check_open()
-            feed = self._feeds[key] = Feed(self, queue, terms, lambda: self._feeds.pop(key))
+            feed = self._feeds[key] = JobFetcher(self, queue, terms, lambda: self._feeds.pop(key))
         return feed
 
     def on_connected(self) -> None:
@@ -145,7 +145,7 @@ class Workers:
 
     async def take(
         self, queue: str, terms: Take, alone_s: float, *, wait: bool = True
-    ) -> tuple[Shown, Place] | None:
+    ) -> tuple[Shown, IsolationSlot] | None:
         """Take a job for this process.
 
         Args:
@@ -185,7 +185,7 @@ class Workers:
                 return admitted, place
 
     async def _admit(
-        self, queue: str, terms: Take, job: Shown, place: Place, alone_s: float
+        self, queue: str, terms: Take, job: Shown, place: IsolationSlot, alone_s: float
     ) -> Shown | None:
         """Isolate a job whose worker has died before, and only then let its attempt count.
 
@@ -285,12 +285,14 @@ class Workers:
         return self.source.exchange(left_s, queue, reports, take)
 
     def hand_back(
-        self, queue: str, jobs: Sequence[Any], place: Place | None = None
+        self, queue: str, jobs: Sequence[Any], place: IsolationSlot | None = None
     ) -> asyncio.Task[None]:
         """Release jobs that were not started, and then leave `place`."""
         return self.spawn(self._release(queue, jobs, place))
 
-    async def _release(self, queue: str, jobs: Sequence[Shown], place: Place | None) -> None:
+    async def _release(
+        self, queue: str, jobs: Sequence[Shown], place: IsolationSlot | None
+    ) -> None:
         reports: list[Report] = [(job["id"], job["token"], "release", None) for job in jobs]
         try:
             await with_retries(
@@ -316,7 +318,7 @@ class Workers:
 
         await with_retries(self._way.lasting, f"the update of a job of queue {queue!r}", attempt)
 
-    def _hold(self, key: tuple[str, str, int], place: Place, ttl_s: float) -> None:
+    def _hold(self, key: tuple[str, str, int], place: IsolationSlot, ttl_s: float) -> None:
         expiry = asyncio.get_running_loop().call_later(ttl_s, self.on_settled, *key, "release")
         self._held[key] = _Held(place, ttl_s, expiry)
 
@@ -331,7 +333,9 @@ class Workers:
 
     # --- running and stopping ---------------------------------------------------------------------
 
-    async def run(self, start: Callable[[], Running], queue: str, stages: Sequence[int]) -> None:
+    async def run(
+        self, start: Callable[[], WorkerHandle], queue: str, stages: Sequence[int]
+    ) -> None:
         """Run a worker until this call is cancelled, and start it again after each `resume`.
 
         `stages` has the stage of each of the worker's slots.
@@ -354,7 +358,7 @@ class Workers:
             finally:
                 await self._end(worker)
 
-    async def _end(self, worker: Running) -> None:
+    async def _end(self, worker: WorkerHandle) -> None:
         """Stop a worker. Reports that the cluster has not confirmed go on in the background."""
         worker.stop(is_cancelled=True)
         try:

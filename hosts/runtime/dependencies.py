@@ -21,7 +21,7 @@ from quorate.hosts.agents.placement.load import SystemProbe
 from quorate.hosts.backup.copies import Copies, OpenStores
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.model.context import Probe
-from quorate.hosts.stalls.suspend_detector import Waking
+from quorate.hosts.stalls.suspend_detector import SuspendDetector
 
 
 class Waker(Protocol):
@@ -31,7 +31,7 @@ class Waker(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Seams:
+class HostDependencies:
     """The operating system services that a host uses."""
 
     clock: Clock = field(default_factory=SystemClock)
@@ -42,6 +42,8 @@ class Seams:
     """Takes the same arguments as `DataFolder`."""
     make_copies: Callable[[DataFolder, OpenStores], Copies] = Copies
     make_probe: Callable[[], Probe] = SystemProbe
-    make_waking: Callable[[asyncio.AbstractEventLoop, Callable[[], object]], Waker] = Waking
+    make_waking: Callable[[asyncio.AbstractEventLoop, Callable[[], object]], Waker] = (
+        SuspendDetector
+    )
     faults: StorageFaults = NO_FAULTS
     """Hooks around every disk commit, for fault injection."""

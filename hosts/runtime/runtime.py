@@ -36,7 +36,7 @@ from quorate.core.raft.state import Results
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.heartbeat_threads import LISTENS
 from quorate.core.wire.links import Links
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.core.wire.relay import RELAY, Relay
 from quorate.hosts.agents.engine import MESSAGES as AGENT_MESSAGES
 from quorate.hosts.agents.engine import AgentEngine
@@ -57,9 +57,9 @@ from quorate.hosts.membership.addresses import (
 )
 from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
 from quorate.hosts.membership.copied_folders import Stalemate
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.partition.stores import PartitionStores
-from quorate.hosts.runtime.dependencies import Seams, Waker
+from quorate.hosts.runtime.dependencies import HostDependencies, Waker
 from quorate.hosts.runtime.wiring import (
     UPDATES_LANE,
     URGENT_REQUESTS,
@@ -98,7 +98,7 @@ class Runtime(Hooks):
         folder: DataFolder,
         loop: asyncio.AbstractEventLoop,
         on_fatal: OnFatal,
-        seams: Seams | None = None,
+        seams: HostDependencies | None = None,
     ) -> None:
         self.host_id = host_id
         self.settings = settings
@@ -112,7 +112,7 @@ class Runtime(Hooks):
         self.driver: RaftDriver | None = None
         self._on_fatal = on_fatal
         self.loop = loop
-        self.seams = seams or Seams()
+        self.seams = seams or HostDependencies()
         self.clock: Clock = self.seams.clock
         self._rng = self.seams.rng
         self._quiet = False
@@ -209,7 +209,7 @@ class Runtime(Hooks):
         joins = settings.join or settings.peers_name is not None
         waits = joins and not journal.configuration_at(journal.last_index)[1].members
 
-        def on_stranger(peer: str, about: About) -> bool:
+        def on_stranger(peer: str, about: PeerMetadata) -> bool:
             if waits:
                 self.book.on_stranger(peer, about)
             if self.group.leader is None and was_added_since(journal, about):
@@ -316,7 +316,7 @@ class Runtime(Hooks):
             self.history.start()
             self.compactor.start()
 
-    def tell(self) -> About:
+    def tell(self) -> PeerMetadata:
         """Return this host's handshake fields."""
         member = about_membership(self.host_id, self.folder.journal)
         features = {
@@ -328,7 +328,7 @@ class Runtime(Hooks):
         }
         return {**self.bootstrap.about(), **self.own_address.about(), **member, **features}
 
-    def _on_about(self, peer: str, about: About) -> None:
+    def _on_about(self, peer: str, about: PeerMetadata) -> None:
         self.book.on_about(peer, about)
         self.bootstrap.on_peer(peer)
 
@@ -550,10 +550,10 @@ class Runtime(Hooks):
         self.changes.stop()
 
 
-def _agent_world(host: Runtime) -> AgentWorld:
+def _agent_world(host: Runtime) -> AgentContext:
     """Return the components that agents use. They exist before the agent engine is built."""
     settings = host.settings
-    return AgentWorld(
+    return AgentContext(
         host_id=host.host_id,
         cluster=settings.cluster,
         group=host.group,

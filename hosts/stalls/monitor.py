@@ -19,7 +19,7 @@ from quorate.core.raft.driver import RaftDriver
 from quorate.core.wire import heartbeat_threads
 from quorate.core.wire.links import Links
 from quorate.core.wire.mesh import Mesh
-from quorate.core.wire.peer_metadata import About
+from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.agents.engine import AgentEngine
 from quorate.hosts.agents.health.watchdog import Watchdog
 from quorate.hosts.runtime.wiring import auth_of
@@ -41,7 +41,7 @@ class StandingHost(Protocol):
     driver: RaftDriver | None
     agents: AgentEngine
 
-    def tell(self) -> About:
+    def tell(self) -> PeerMetadata:
         """Return this host's handshake fields."""
         ...
 

@@ -18,7 +18,7 @@ from quorate.core.forks import keep_from_children
 STEP_S: Final = 0.25
 
 
-class Waking:
+class SuspendDetector:
     """Calls `on_woke()` in the first loop iteration after a suspension of at least two `STEP_S`.
 
     Only Linux has a suitable timer. Elsewhere nothing is detected, and overdue work waits for the

@@ -12,7 +12,7 @@ from quorate.consistency.ring.coordinator import CoordinatorConfig, RingCoordina
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.ports import HostReport
 from quorate.consistency.ring.rebalancer import Mover, MoverConfig, MoverHooks
-from quorate.consistency.store.context import StoreContext, Surroundings
+from quorate.consistency.store.context import StoreContext, StoreDependencies
 from quorate.consistency.store.stores import HostStores
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import QuorateError, StorageFailed, StorageFull
@@ -21,7 +21,7 @@ from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.members import Configuration
 from quorate.core.wire.links import Links
 from quorate.hosts.datadir.folder import DataFolder
-from quorate.hosts.runtime.dependencies import Seams
+from quorate.hosts.runtime.dependencies import HostDependencies
 from quorate.hosts.settings.config import Settings
 
 STORE = "st"
@@ -51,7 +51,7 @@ class StoreHost(Protocol):
     @property
     def configuration(self) -> Configuration: ...
     @property
-    def seams(self) -> Seams: ...
+    def seams(self) -> HostDependencies: ...
 
     def on_fatal(self, error: BaseException) -> None: ...
 
@@ -62,7 +62,7 @@ class StoreNotifier(MoverHooks):
     def send(self, peer: str, message: dict[str, Any], bulk: bool) -> bool:
         raise NotImplementedError
 
-    def world(self) -> Surroundings:
+    def world(self) -> StoreDependencies:
         raise NotImplementedError
 
 

@@ -16,7 +16,7 @@ from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.rebalancer import Mover
 from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE
-from quorate.consistency.store.context import Surroundings, Watcher
+from quorate.consistency.store.context import StoreDependencies, Watcher
 from quorate.consistency.store.key_versions import KeyVersion
 from quorate.consistency.store.stores import HostStores
 from quorate.consistency.store.tombstones import TombstoneCollector
@@ -149,10 +149,10 @@ class Stores(StoreNotifier):
                 tell()
         return found
 
-    def world(self) -> Surroundings:
+    def world(self) -> StoreDependencies:
         """Return the host services that the stores use."""
         host, settings = self._host, self._host.settings
-        return Surroundings(
+        return StoreDependencies(
             cluster=settings.cluster,
             secret=settings.secret,
             is_up=host.mesh.is_up,

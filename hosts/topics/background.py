@@ -19,7 +19,7 @@ from quorate.core.errors import Stopped, Unavailable
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import TXN_OPS_MAX
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.topics import rows
 
@@ -46,7 +46,7 @@ def size_of(write: Command | rows.Stored) -> int:
 class BackgroundWork:
     """The background jobs of one host's topics."""
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         self.world = world
         self.group = world.group
         self._running: dict[BackgroundJob, asyncio.Task[None]] = {}

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from copy import copy
 from typing import Any, Final
 
-from quorate.consistency.store.keyspace import Wanted
+from quorate.consistency.store.keyspace import UpdateRequest
 from quorate.consistency.store.receipts import Receipt, new_receipt, new_version
 from quorate.core.errors import QuorateError
 from quorate.core.group.loop_guard import OwnLoop
@@ -25,16 +25,16 @@ DEADLINES_APART_S: Final = 0.02
 
 Draft = tuple[str, bytes, Carried]
 """(subject, encoded value, trace context)"""
-Write = Callable[[str, list[Draft], Wanted], Awaitable[Receipt]]
+Write = Callable[[str, list[Draft], UpdateRequest], Awaitable[Receipt]]
 """Writes messages to a topic, and returns the receipt of the first."""
 
 
-class Gathering:
+class MessageBatch:
     """The messages of one write."""
 
     __slots__ = ("callers", "drafts", "first_until", "size_bytes", "task", "until", "wanted")
 
-    def __init__(self, wanted: Wanted) -> None:
+    def __init__(self, wanted: UpdateRequest) -> None:
         self.wanted, self.first_until, self.until = wanted, wanted.until, wanted.until
         self.drafts: dict[asyncio.Future[Receipt], Draft] = {}
         self.size_bytes = self.callers = 0
@@ -46,14 +46,16 @@ class Gatherer:
 
     def __init__(self, loop: OwnLoop, write: Write) -> None:
         self._loop, self._write = loop, write
-        self._open: dict[str, Gathering] = {}
+        self._open: dict[str, MessageBatch] = {}
         self._running: set[asyncio.Task[None]] = set()
 
     def is_waiting(self, topic: str) -> bool:
         """Return whether a write to the topic is about to start, which others must not overtake."""
         return topic in self._open
 
-    async def publish(self, topic: str, draft: Draft, wanted: Wanted, *, alone: bool) -> Receipt:
+    async def publish(
+        self, topic: str, draft: Draft, wanted: UpdateRequest, *, alone: bool
+    ) -> Receipt:
         """Write a message together with others, unless it must be `alone`."""
         future, one, until = self._loop.create_future(), self._open.get(topic), wanted.until
         size_bytes = PACK_BYTES + 1 if alone else len(draft[1])
@@ -67,7 +69,7 @@ class Gatherer:
             or one.wanted[2:] != wanted[2:]
             or abs(until - one.first_until) > DEADLINES_APART_S / 2
         ):
-            one = self._open[topic] = Gathering(wanted)
+            one = self._open[topic] = MessageBatch(wanted)
             task = self._loop.create_task(self._run(topic, one), "publish")
             self._running.add(task)
             task.add_done_callback(self._running.discard)
@@ -84,7 +86,7 @@ class Gatherer:
                 one.task.cancel()  # which withdraws a command that was not sent yet
             raise
 
-    async def _run(self, topic: str, one: Gathering) -> None:
+    async def _run(self, topic: str, one: MessageBatch) -> None:
         if self._open.get(topic) is one:
             del self._open[topic]
         one.task = asyncio.current_task()

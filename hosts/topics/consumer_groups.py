@@ -38,7 +38,7 @@ PASSED_OVER_ROWS_MAX: Final = 8
 """The number of other processes that one transaction removes from the line."""
 
 
-class Sharing(NamedTuple):
+class GroupContext(NamedTuple):
     """What consumer groups need of their host."""
 
     background: BackgroundWork
@@ -47,8 +47,8 @@ class Sharing(NamedTuple):
     give_up: Callable[[Row, str], None]
     """Reports that a message was dead-lettered, and why."""
     process: Process
-    shares: dict[tuple[str, str], Share]
-    """The shares that the host notifies of changes, by `Share.key`."""
+    shares: dict[tuple[str, str], GroupConsumer]
+    """The shares that the host notifies of changes, by `GroupConsumer.key`."""
 
 
 class Round:
@@ -71,10 +71,10 @@ class Round:
         return len(self.writes) >= ROUND_WRITES or self.copied_bytes >= ROUND_BYTES // 8
 
 
-class Share(Consumers):
+class GroupConsumer(Consumers):
     """This host's part in one consumer group."""
 
-    def __init__(self, host: Sharing, topic: str, name: str, pattern: str) -> None:
+    def __init__(self, host: GroupContext, topic: str, name: str, pattern: str) -> None:
         super().__init__(host.process, topic, name, pattern)
         self._host, self.background = host, host.background
         self._pattern = Pattern(pattern)

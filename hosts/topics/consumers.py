@@ -1,7 +1,7 @@
 """The members of one consumer group in one process, which is a host or a client.
 
 Members only record here what they want and how their messages ended. A subclass commits that in
-rounds: `Share` on a host, and `RemoteShare` on a client.
+rounds: `GroupConsumer` on a host, and `RemoteShare` on a client.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def missed(topic: str, group: str) -> Compacted:
     )
 
 
-class Taker(Protocol):
+class GroupMember(Protocol):
     """A member of the group."""
 
     retry: Retry
@@ -79,8 +79,8 @@ class Consumers(ABC):
         self._lease = 0
         self.first: int | None = None
         """Where the group starts if it does not exist yet."""
-        self.asking: dict[Taker, None] = {}
-        self.working: dict[Taker, None] = {}
+        self.asking: dict[GroupMember, None] = {}
+        self.working: dict[GroupMember, None] = {}
         """The members that are in `work()`."""
         self.held: dict[int, float] = {}
         """Position -> when a member got the message."""

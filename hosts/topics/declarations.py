@@ -69,7 +69,7 @@ def _handlers_of(cls: AgentClass, kept: Mapping[str, Handler]) -> dict[str, Hand
     return found
 
 
-class Declared:
+class PendingDeclarations:
     """One host's declarations that are still to be written."""
 
     def __init__(self, background: BackgroundWork) -> None:

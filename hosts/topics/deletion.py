@@ -17,10 +17,10 @@ from quorate.core.machine import commands
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork
-from quorate.hosts.topics.declarations import Declared
+from quorate.hosts.topics.declarations import PendingDeclarations
 from quorate.hosts.topics.message_index import Logs
 from quorate.hosts.topics.retention import Retention
-from quorate.hosts.topics.unsequenced import Early
+from quorate.hosts.topics.unsequenced import UnsequencedMessages
 
 REMEMBERED_MS: Final = 7 * 24 * 3600 * 1000
 """How long a deleted topic's last position stays, for old cursors and for its consumer groups."""
@@ -34,8 +34,8 @@ class Deleter:
         self,
         background: BackgroundWork,
         logs: Logs,
-        early: Early,
-        declared: Declared,
+        early: UnsequencedMessages,
+        declared: PendingDeclarations,
         retention: Retention,
     ) -> None:
         self._background, self._logs, self._early = background, logs, early

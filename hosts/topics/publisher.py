@@ -13,10 +13,10 @@ from typing import Any, Final
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import options as store_options
-from quorate.consistency.store.keyspace import Wanted
+from quorate.consistency.store.keyspace import UpdateRequest
 from quorate.consistency.store.members import check_session, needs_check
 from quorate.consistency.store.receipts import Receipt, Version
-from quorate.consistency.store.store import Parts
+from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
@@ -30,16 +30,16 @@ from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, size_of
 from quorate.hosts.topics.batching import Draft, Gatherer
-from quorate.hosts.topics.declarations import Declared
+from quorate.hosts.topics.declarations import PendingDeclarations
 from quorate.hosts.topics.rows import Row, Stored
-from quorate.hosts.topics.unsequenced import STORE, Early
+from quorate.hosts.topics.unsequenced import STORE, UnsequencedMessages
 
 OPTIONS: Final = ("consistency", "session", "wait_for", "durable", "timeout", "request_id", "retry")
 DEFAULTS: Final = store_options.Defaults()
 PLAIN_OPTIONS: Final = frozenset(("consistency", "session", "timeout"))
 PLAIN_LEVELS: Final = ("strong", "eventual")
-_PLAIN: Final = Wanted("strong", 0.0)[2:]
-_new_wanted: Final = maker(Wanted)
+_PLAIN: Final = UpdateRequest("strong", 0.0)[2:]
+_new_wanted: Final = maker(UpdateRequest)
 
 
 def draft_of(topic: str, subject: str, value: Any, kind: type[Any] | None) -> Draft:
@@ -55,7 +55,9 @@ def _thing_of(row: Stored) -> str:
 class Publisher:
     """Publishes the messages of one host."""
 
-    def __init__(self, background: BackgroundWork, early: Early, declared: Declared) -> None:
+    def __init__(
+        self, background: BackgroundWork, early: UnsequencedMessages, declared: PendingDeclarations
+    ) -> None:
         self._background, self._early, self._declared = background, early, declared
         self._group = background.group
         self.cluster: Callable[[], object] = lambda: self
@@ -68,7 +70,7 @@ class Publisher:
         self._wait_ended = Advance(self._group.own_loop.create_future)
 
     @cached_property
-    def _store(self) -> Parts:
+    def _store(self) -> StoreComponents:
         request_handler = self._background.world.request_handler()
         request_handler.store(STORE, replicas=REPLICAS_MAX_HOSTS, resolver="lww")
         parts = request_handler.parts(STORE)
@@ -108,7 +110,7 @@ class Publisher:
         if not self._store.agreed:
             await self._store.ready(until)
         self.total += 1
-        await self._here(row, Wanted("eventual", until))
+        await self._here(row, UpdateRequest("eventual", until))
 
     async def publish(self, topic: str, draft: Draft, options: Any) -> Receipt:
         """See `Topic.publish`."""
@@ -137,7 +139,7 @@ class Publisher:
             return await self._write(topic, [draft], wanted)
         return await self._gatherer.publish(topic, draft, wanted, alone=alone)
 
-    async def _wanted(self, topic: str, options: Any) -> Wanted:
+    async def _wanted(self, topic: str, options: Any) -> UpdateRequest:
         store = self._store
         plane = store.core.plane
         if options:
@@ -161,7 +163,7 @@ class Publisher:
             del waiting[ticket]
             self._wait_ended.notify()
 
-    async def _write(self, topic: str, drafts: list[Draft], wanted: Wanted) -> Receipt:
+    async def _write(self, topic: str, drafts: list[Draft], wanted: UpdateRequest) -> Receipt:
         """Write messages together, and return the receipt of the first."""
         write = self._strongly if wanted.level == "strong" else self._here
         if len(drafts) > 1:
@@ -180,11 +182,13 @@ class Publisher:
             attempt, timeout=plane.left(wanted.until), request_id=id_, retry=wanted.retry
         )
 
-    async def _once(self, row: Row, wanted: Wanted) -> Receipt:
+    async def _once(self, row: Row, wanted: UpdateRequest) -> Receipt:
         """Publish under a request ID, which an earlier call may have used at the other level."""
         store = self._store
         if self._group.once.is_done(_thing_of(row), wanted.request_id):
-            again = Wanted("strong", wanted.until, wanted.session, request_id=wanted.request_id)
+            again = UpdateRequest(
+                "strong", wanted.until, wanted.session, request_id=wanted.request_id
+            )
             return (await self._strongly(row, again))._replace(asked=wanted.level)
         if wanted.level != "strong":
             return await self._here(row, wanted)
@@ -192,7 +196,7 @@ class Publisher:
             return await self._when_placed(row, wanted)
         return await self._strongly(row, wanted)
 
-    async def _when_placed(self, row: Row, wanted: Wanted) -> Receipt:
+    async def _when_placed(self, row: Row, wanted: UpdateRequest) -> Receipt:
         """Wait until a message that was published without the group has its position in it."""
         core, group = self._store.core, self._group
         plane = core.plane
@@ -223,7 +227,7 @@ class Publisher:
         theirs: Publisher = holder.host.services.topics.publisher
         return turn if not holder.anonymous and theirs.cluster() == self.cluster() else None
 
-    def _with_commit(self, turn: Turn, row: Row, wanted: Wanted) -> Any:
+    def _with_commit(self, turn: Turn, row: Row, wanted: UpdateRequest) -> Any:
         holder: Any = turn.activation
         if wanted.request_id:
             raise UsageError(
@@ -237,7 +241,7 @@ class Publisher:
         buffer.tell(rows.key_of(rows.MESSAGE, row.topic, row.id), data, rows.NAMESPACE)
         return buffer.receipt
 
-    async def _here(self, row: Stored, wanted: Wanted) -> Receipt:
+    async def _here(self, row: Stored, wanted: UpdateRequest) -> Receipt:
         writes = self._store.writes
         await wait_for_actor(self._store.core.plane, wanted.until)
         if wanted.session is not None:
@@ -248,7 +252,7 @@ class Publisher:
         actor, last, stamp = receipt.version
         return receipt._replace(version=Version(actor, last + 1 - len(row.subjects), stamp))
 
-    async def _strongly(self, row: Stored, wanted: Wanted) -> Receipt:
+    async def _strongly(self, row: Stored, wanted: UpdateRequest) -> Receipt:
         core, group = self._store.core, self._group
         plane = core.plane
         store_options.refuse_local_options(core.what(row.topic), wanted)

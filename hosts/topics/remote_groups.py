@@ -28,7 +28,7 @@ from quorate.core.retry import Retry
 from quorate.core.retry_policy import is_retried, retry_after_s
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.attempts import Claim, Failure
-from quorate.hosts.topics.consumer_groups import Round, Share, Sharing
+from quorate.hosts.topics.consumer_groups import GroupConsumer, GroupContext, Round
 from quorate.hosts.topics.consumers import Process
 from quorate.hosts.topics.rows import Row
 
@@ -43,7 +43,7 @@ Answer = tuple[list[tuple[int, bytes | None]], tuple[int, int] | None]
 """The claimed messages by position, and the position and attempts of a suspect among them."""
 
 
-class Which(NamedTuple):
+class ConsumerGroupId(NamedTuple):
     """Identifies a consumer group."""
 
     topic: str
@@ -103,10 +103,12 @@ class _Absent:
     def interrupt(self) -> None: ...
 
 
-class DelegatedShare(Share):
+class DelegatedShare(GroupConsumer):
     """Another process's part in a consumer group, for the duration of one request."""
 
-    def __init__(self, host: Sharing, which: Which, state: State, passed: int) -> None:
+    def __init__(
+        self, host: GroupContext, which: ConsumerGroupId, state: State, passed: int
+    ) -> None:
         group = host.background.group
         process = Process(group, host.process.loop, Suspects())
         super().__init__(host._replace(process=process), *which)
@@ -222,7 +224,7 @@ class DelegatedShare(Share):
         return await super()._commit(plan, ends)
 
 
-class Delegated:
+class RemoteGroupRequests:
     """The requests of other processes that are open on this host."""
 
     def __init__(self) -> None:
@@ -231,7 +233,9 @@ class Delegated:
         """Saves each request from scanning the messages that match no pattern again."""
 
     @contextmanager
-    def share(self, host: Sharing, which: Which, state: State) -> Generator[DelegatedShare]:
+    def share(
+        self, host: GroupContext, which: ConsumerGroupId, state: State
+    ) -> Generator[DelegatedShare]:
         key = (which.topic, rows.id_of(which.group, which.pattern))
         share = DelegatedShare(host, which, state, self._passed.get(key, 0))
         self.open.setdefault(key, {})[share] = None

@@ -19,16 +19,16 @@ from quorate.core.machine import commands, results
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.consumers import missed
-from quorate.hosts.topics.remote_groups import DelegatedShare, Policy, State, Which
+from quorate.hosts.topics.remote_groups import ConsumerGroupId, DelegatedShare, Policy, State
 
 TOKEN_CHARS_MAX: Final = 2000
-Delegate = Callable[[Which, State], AbstractContextManager[DelegatedShare]]
+Delegate = Callable[[ConsumerGroupId, State], AbstractContextManager[DelegatedShare]]
 
 
 class Take(NamedTuple):
     """A message that a worker holds."""
 
-    which: Which
+    which: ConsumerGroupId
     policy: Policy
     lease: int
     position: int = 0
@@ -55,7 +55,7 @@ def take_of(topic: str, token: str) -> Take:
         shape = tuple[tuple[str, str, str], Policy, int, int]
         which, policy, lease, position = typed.read(plain, shape, "a token")
         if which[0] == topic and 0 < lease < 1 << 63:
-            return Take(Which(*which), policy, lease, position)
+            return Take(ConsumerGroupId(*which), policy, lease, position)
     raise UsageError(
         f"invalid token {token!r:.60}: use the `token` that came with a message of topic {topic!r}"
     )
@@ -66,12 +66,12 @@ class Takes:
 
     def __init__(self, background: BackgroundWork, delegate: Delegate) -> None:
         self._background, self._group, self._delegate = background, background.group, delegate
-        self._turns = WeakValueDictionary[Which, asyncio.Lock]()
+        self._turns = WeakValueDictionary[ConsumerGroupId, asyncio.Lock]()
         """Workers claim one at a time, so that a new message does not cost each of them a lease."""
 
     async def take(
         self,
-        which: Which,
+        which: ConsumerGroupId,
         policy: Policy,
         *,
         first: int | None,
@@ -112,12 +112,12 @@ class Takes:
                 break
         return None
 
-    async def _wait(self, which: Which, state: State, until: float) -> bool:
+    async def _wait(self, which: ConsumerGroupId, state: State, until: float) -> bool:
         with self._delegate(which, state) as share:
             return await share.wait(until - self._group.clock.monotonic())
 
     async def _claim(
-        self, which: Which, policy: Policy, ttl_s: float
+        self, which: ConsumerGroupId, policy: Policy, ttl_s: float
     ) -> tuple[Take, rows.Row] | None:
         take = Take(which, policy, self._group.new_id())
         grant = commands.lease_grant(int(ttl_s * 1000), take.lease)

@@ -16,7 +16,7 @@ from quorate.core.errors import OutcomeUnknown
 from quorate.core.machine.records import Event
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, Step
-from quorate.hosts.topics.declarations import AGENT_EVENTS, Declared
+from quorate.hosts.topics.declarations import AGENT_EVENTS, PendingDeclarations
 from quorate.hosts.topics.publisher import Publisher
 from quorate.hosts.topics.rows import OWN_TOPIC, Row
 
@@ -31,7 +31,7 @@ class OwnEvents:
     """Publishes the cluster's events from one host."""
 
     def __init__(
-        self, background: BackgroundWork, declared: Declared, publisher: Publisher
+        self, background: BackgroundWork, declared: PendingDeclarations, publisher: Publisher
     ) -> None:
         self._background, self._declared, self._publisher = background, declared, publisher
         self._group = background.group

@@ -19,23 +19,28 @@ from quorate.core.errors import InvariantBroken
 from quorate.core.group.leases import Lease
 from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.retry import Retry
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.topics import group_index, rows
 from quorate.hosts.topics.background import BackgroundWork
-from quorate.hosts.topics.consumer_groups import Share, Sharing
+from quorate.hosts.topics.consumer_groups import GroupConsumer, GroupContext
 from quorate.hosts.topics.consumers import Process, hand_back_all
-from quorate.hosts.topics.declarations import Declared
+from quorate.hosts.topics.declarations import PendingDeclarations
 from quorate.hosts.topics.deletion import Deleter
 from quorate.hosts.topics.members import Member
 from quorate.hosts.topics.message_index import Logs
 from quorate.hosts.topics.publisher import Publisher
-from quorate.hosts.topics.remote_groups import Delegated, DelegatedShare, State, Which
+from quorate.hosts.topics.remote_groups import (
+    ConsumerGroupId,
+    DelegatedShare,
+    RemoteGroupRequests,
+    State,
+)
 from quorate.hosts.topics.retention import Retention
 from quorate.hosts.topics.routing import Router
 from quorate.hosts.topics.stateless_workers import Takes
 from quorate.hosts.topics.system_events import OwnEvents
-from quorate.hosts.topics.unsequenced import Early
+from quorate.hosts.topics.unsequenced import UnsequencedMessages
 from quorate.hosts.topics.watch import Place, Reader
 
 PAGE_TOPICS: Final = 16
@@ -52,24 +57,24 @@ class Topics:
     this host on the topic "quorate".
     """
 
-    def __init__(self, world: AgentWorld, start: Callable[[str, str], Awaitable[object]]) -> None:
+    def __init__(self, world: AgentContext, start: Callable[[str, str], Awaitable[object]]) -> None:
         self._group = world.group
         self.background = background = BackgroundWork(world)
         self.logs = Logs(background)
-        self.declared = Declared(background)
-        self.early = Early(background, self.logs, self.declared.wait)
+        self.declared = PendingDeclarations(background)
+        self.early = UnsequencedMessages(background, self.logs, self.declared.wait)
         self.publisher = Publisher(background, self.early, self.declared)
         self.events = OwnEvents(background, self.declared, self.publisher)
         self.emit = self.events.emit
         self._router = Router(background, self.logs, start, self.events.give_up)
         self._retention = Retention(background, self.logs, self._router)
         self.deleter = Deleter(background, self.logs, self.early, self.declared, self._retention)
-        self._shares: dict[tuple[str, str], Share] = {}
+        self._shares: dict[tuple[str, str], GroupConsumer] = {}
         """The shares that follow the log. One whose group was deleted leaves until it is used."""
-        self._known_shares = WeakValueDictionary[tuple[str, str], Share]()
+        self._known_shares = WeakValueDictionary[tuple[str, str], GroupConsumer]()
         """Also those that only a member refers to: two for one group would undo their claims."""
         self._process = Process(world.group, world.loop, world.group.suspects)
-        self._delegated = Delegated()
+        self._delegated = RemoteGroupRequests()
         self.takes = Takes(background, self.delegated)
         self._is_leaving = False
         self.session: Callable[[], Awaitable[Lease]] = _no_session
@@ -99,13 +104,15 @@ class Topics:
         """Return a new member of a consumer group, which starts at `place` if it is new."""
         first, key = self._start_of(topic, place)[0], (topic, rows.id_of(group, pattern))
         if (share := self._known_shares.get(key)) is None:
-            share = self._known_shares[key] = Share(self._sharing(), topic, group, pattern)
+            share = self._known_shares[key] = GroupConsumer(self._sharing(), topic, group, pattern)
             share.is_leaving = self._is_leaving
         return Member(share, first, retry, timeout_s)
 
-    def delegated(self, which: Which, state: State) -> AbstractContextManager[DelegatedShare]:
+    def delegated(
+        self, which: ConsumerGroupId, state: State
+    ) -> AbstractContextManager[DelegatedShare]:
         """Act for a client or an HTTP worker in a consumer group. Raises `UsageError`."""
-        for word, what in zip(which, Which._fields, strict=True):
+        for word, what in zip(which, ConsumerGroupId._fields, strict=True):
             check_word(word, what)
         if which.topic == rows.OWN_TOPIC:
             self.declared.events()
@@ -113,8 +120,8 @@ class Topics:
             state = {**state, "first": self._start_of(which.topic, (first, {}))[0]}
         return self._delegated.share(self._sharing(), which, state)
 
-    def _sharing(self) -> Sharing:
-        return Sharing(
+    def _sharing(self) -> GroupContext:
+        return GroupContext(
             self.background,
             self.logs,
             self.session,
@@ -197,7 +204,7 @@ class Topics:
         elif kind == rows.WANTED and value and self._group.leads:
             self._router.on_wanted(name)
 
-    def _shares_of(self, key: tuple[str, str]) -> list[Share]:
+    def _shares_of(self, key: tuple[str, str]) -> list[GroupConsumer]:
         own = [self._shares[key]] if key in self._shares else []
         return [*own, *self._delegated.open.get(key, ())]
 

@@ -51,7 +51,7 @@ class Strand:
         return self.waiting[-1].last_number if self.waiting else self.placed
 
 
-class Early:
+class UnsequencedMessages:
     """One host's unpositioned messages. `declared()` waits until the group has its handlers."""
 
     def __init__(self, background: BackgroundWork, logs: Logs, declared: Work) -> None:

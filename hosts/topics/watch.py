@@ -20,7 +20,7 @@ from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.message_index import Log, Logs, Waiter
 from quorate.hosts.topics.rows import Row
-from quorate.hosts.topics.unsequenced import Early
+from quorate.hosts.topics.unsequenced import UnsequencedMessages
 
 CURSOR: Final = re.compile(r"[0-9]{1,19}(\.[0-9a-f]{16}-[0-9]{1,19}){0,1000}")
 BEHIND_S: Final = 0.05
@@ -45,7 +45,7 @@ class Reader:
         self,
         background: BackgroundWork,
         logs: Logs,
-        early: Early,
+        early: UnsequencedMessages,
         *,
         topic: str,
         pattern: str,

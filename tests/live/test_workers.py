@@ -12,7 +12,7 @@ import pytest
 import quorate
 from quorate.hosts.admin.rpc import connection
 from quorate.hosts.client.queues import RemoteJobs
-from quorate.hosts.queues.fetcher import Feed
+from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.jobs import Jobs
 from tests.hosts.client.world import PATIENT, Line, connected, hosts, ports, scenario, served, until
 
@@ -58,8 +58,8 @@ async def until_waiting(host):
 
 @scenario
 async def test_workers_on_clients_and_hosts_get_their_jobs_with_the_put(monkeypatch):
-    accept, offers, done = Feed._accept, [], Counter()
-    monkeypatch.setattr(Feed, "_accept", lambda *args: offers.append(accept(*args)))
+    accept, offers, done = JobFetcher._accept, [], Counter()
+    monkeypatch.setattr(JobFetcher, "_accept", lambda *args: offers.append(accept(*args)))
 
     def work(name, where):
         async def handle(_):

@@ -20,7 +20,7 @@ from quorate.core.clock import SystemClock
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.storage.faults import SwitchedFaults
 from quorate.hosts.host import Host
-from quorate.hosts.runtime.dependencies import Seams
+from quorate.hosts.runtime.dependencies import HostDependencies
 
 Order = Mapping[str, Any]
 Answer = dict[str, Any]
@@ -64,7 +64,7 @@ class FaultyDisk(SwitchedFaults):
 
 def prepare(host: Host) -> None:
     """Give a host a disk and a clock that support faults. Call this before `host.start`."""
-    host.seams = Seams(clock=JumpingClock(), faults=FaultyDisk())
+    host.seams = HostDependencies(clock=JumpingClock(), faults=FaultyDisk())
 
 
 def _disk(host: Host) -> FaultyDisk:

@@ -187,9 +187,9 @@ class _Simulation:
 
     def _hooks(self) -> list[Change]:
         """Return hooks that time the faults, and tell a body's teardown from its cancellation."""
-        commit, leave = Bindings.commit, execution.Running.leave
+        commit, leave = Bindings.commit, execution.RunExecution.leave
 
-        def on_leave(run: execution.Running, *args: Any, **kwargs: Any) -> None:
+        def on_leave(run: execution.RunExecution, *args: Any, **kwargs: Any) -> None:
             if (history := self._history_in(run.id)) is not None and run.id == history.run_id:
                 history.leave()
             leave(run, *args, **kwargs)
@@ -209,7 +209,7 @@ class _Simulation:
 
         return [
             (Bindings, "commit", on_commit),
-            (execution.Running, "leave", on_leave),
+            (execution.RunExecution, "leave", on_leave),
             (local_runs, "IN_MEMORY_S", self._setup.in_memory_s),
         ]
 

@@ -29,11 +29,11 @@ class SeeingStore(Store):
     def __init__(self, store: Store) -> None:
         super().__init__(store._parts, store._defaults)
 
-    async def seen(self, key: str, options: dict[str, Any]) -> reads.Seen:
+    async def seen(self, key: str, options: dict[str, Any]) -> reads.ReadResult:
         """The view that `get` and `get_entry` take their answer from."""
         asked: ReadOptions = {name: options[name] for name in options.keys() - {"timeout"}}  # type: ignore[assignment]
         if self._parts.agreed and self._reads.at_once(key, asked) is not None:
-            return reads.Seen(self._core.view(key), self._plane.host_id)
+            return reads.ReadResult(self._core.view(key), self._plane.host_id)
         return await self._read(key, options)
 
 

@@ -19,7 +19,7 @@ from quorate.consistency.ring.placement import Ring
 from quorate.consistency.store.context import StoreContext
 from quorate.core import codec
 from quorate.core.machine.results import is_failed
-from quorate.core.machine.timestamped_records import Stamped
+from quorate.core.machine.timestamped_records import TimestampedRecords
 from quorate.hosts.host import Host
 from quorate.hosts.membership.members import Members
 from quorate.hosts.stores import components as store_parts
@@ -32,8 +32,8 @@ def witnesses(watch: Watch) -> tuple[Change, ...]:
     class Replica(WitnessedReplica):
         told = watch
 
-    send, put, conflict = Stores.send, Stamped.put, StoreContext.on_conflict
-    leave, remove, put_many = Host.leave, Members.remove, Stamped.put_many
+    send, put, conflict = Stores.send, TimestampedRecords.put, StoreContext.on_conflict
+    leave, remove, put_many = Host.leave, Members.remove, TimestampedRecords.put_many
 
     def told_send(stores: Any, peer: str, message: dict[str, Any], bulk: bool) -> bool:
         if len(codec.dumps(message)) > MESSAGE_BYTES_MAX:
@@ -72,8 +72,8 @@ def witnesses(watch: Watch) -> tuple[Change, ...]:
         (Host, "leave", told_leave),
         (store_parts, "StoreReplica", Replica),
         (Stores, "send", told_send),
-        (Stamped, "put", told_put),
-        (Stamped, "put_many", told_put_many),
+        (TimestampedRecords, "put", told_put),
+        (TimestampedRecords, "put_many", told_put_many),
         (StoreContext, "on_conflict", told_conflict),
     )
 

@@ -13,7 +13,7 @@ from typing import Any, Final, Self
 from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import BreakerOpen, UsageError
 from quorate.core.group.coordination_rows import check_name, check_number
-from quorate.core.group.guards.circuit import Circuit, Passage, State
+from quorate.core.group.guards.circuit import AdmittedCall, Circuit, State
 from quorate.core.group.guards.guard_state import Options
 from quorate.core.group.guards.guards import Guards
 from quorate.core.machine import argument_checks
@@ -57,7 +57,7 @@ class Breaker:
         if not all(isinstance(one, type) and issubclass(one, BaseException) for one in kinds):
             raise UsageError(f"on= must be an exception class or a tuple of them, not {on!r:.60}")
         self._on = on
-        self._inside: dict[object, list[tuple[Circuit, Passage]]] = {}
+        self._inside: dict[object, list[tuple[Circuit, AdmittedCall]]] = {}
 
     async def state(self, *, timeout: float | None = None) -> State:
         """Read the breaker's state.

@@ -27,7 +27,7 @@ PROBE_WAIT_MIN_S: Final = 0.5
 State = Literal["closed", "open", "half_open"]
 
 
-class Passage(NamedTuple):
+class AdmittedCall(NamedTuple):
     """An admitted call. Its outcome is ignored if the breaker has opened or closed since
     (`spell`).
     """
@@ -124,19 +124,19 @@ class Circuit(GuardState):
 
     # --- calls ------------------------------------------------------------------------------------
 
-    async def admit(self) -> Passage:
+    async def admit(self) -> AdmittedCall:
         """Admit a call, or raise `BreakerOpen`."""
         with suppress(Unavailable):
             self._see(await self.rows.read("local", LOOK_S))
             if self._is_open():
                 await self._deadlines.refresh(LOOK_S)
         if not self._is_open():
-            return Passage(self._spell, probe=False)
+            return AdmittedCall(self._spell, probe=False)
         if self._rest_left_s() <= 0:
             self._own_rest_until = self._now() + self._option("rest")
             self._probe_at = self._now()
             if await self._may_probe():
-                return Passage(self._spell, probe=True)
+                return AdmittedCall(self._spell, probe=True)
             self._probe_at = None
         left_s = max(0.0, self._rest_left_s())
         raise BreakerOpen(
@@ -158,7 +158,7 @@ class Circuit(GuardState):
                 return await self._rest(self._shared()[1], is_probe=True)
         return True
 
-    def on_ended(self, passage: Passage, failure: str | None) -> None:
+    def on_ended(self, passage: AdmittedCall, failure: str | None) -> None:
         """Record a call's outcome. `failure` is the reason, or None for a success."""
         if passage.spell != self._spell:
             return

@@ -21,13 +21,13 @@ from quorate.core.machine.limits import NAMES_PAGE_RECORDS, READ_RECORDS
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.records import AgentDown, AgentRecord, Reminder
 from quorate.core.machine.store import AGENTS, prefix_stop
-from quorate.core.machine.write_batch import AgentChange, Effects
+from quorate.core.machine.write_batch import AgentChange, WriteBatch
 
 
 class AgentReads:
     """The agent queries of `Machine`, which sets the attributes below."""
 
-    _fx: Effects
+    _fx: WriteBatch
     _agent_rows: AgentRows
     _agent_owners: AgentOwners
     _agent_links: AgentLinks

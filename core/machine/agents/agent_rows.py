@@ -17,7 +17,7 @@ from quorate.core.machine.limits import AGENT_FENCES_KEPT, AGENT_ROWS_MAX
 from quorate.core.machine.name_index import NameIndex
 from quorate.core.machine.records import AgentRecord, Reminder
 from quorate.core.machine.store import AGENT_ROWS, AGENTS
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 CHILD: Final = b"c"
 """An owned agent: name -> life."""
@@ -86,7 +86,7 @@ class AgentRows:
 
     __slots__ = ("_fences", "_fx", "_get", "count", "downs", "dying", "index")
 
-    def __init__(self, fx: Effects, count: int, downs: int, dying: int) -> None:
+    def __init__(self, fx: WriteBatch, count: int, downs: int, dying: int) -> None:
         self._fx = fx
         self._get = fx.get
         self._fences: dict[str, Fence] = {}

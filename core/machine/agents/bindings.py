@@ -26,7 +26,7 @@ from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import AGENT_ROWS_MAX
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import LEASE_EXPIRED, NOT_FOUND, Result, failed
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 
 class Agents:
@@ -36,7 +36,7 @@ class Agents:
 
     def __init__(
         self,
-        fx: Effects,
+        fx: WriteBatch,
         attachments: Attachments,
         rows: AgentRows,
         owners: AgentOwners,

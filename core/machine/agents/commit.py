@@ -25,8 +25,8 @@ from quorate.core.machine.results import (
     Result,
     failed,
 )
-from quorate.core.machine.timestamped_records import Stamped
-from quorate.core.machine.write_batch import TOLD, Effects
+from quorate.core.machine.timestamped_records import TimestampedRecords
+from quorate.core.machine.write_batch import TOLD, WriteBatch
 
 
 class _Marks(NamedTuple):
@@ -46,7 +46,7 @@ class AgentCommit:
     __slots__ = ("_attachments", "_fx", "_rows", "_write")
 
     def __init__(
-        self, fx: Effects, attachments: Attachments, rows: AgentRows, stamped: Stamped
+        self, fx: WriteBatch, attachments: Attachments, rows: AgentRows, stamped: TimestampedRecords
     ) -> None:
         self._fx = fx
         self._attachments = attachments

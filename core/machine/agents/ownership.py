@@ -28,7 +28,7 @@ from quorate.core.machine.results import (
     Result,
     failed,
 )
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 # --------------------------------------------------------------------------------------------------
 # Tracks the owners of agents. An owner is `agent:<name>` or `lease:<id>`.
@@ -51,7 +51,7 @@ def lease_owner(lease: int) -> str:
     return f"{LEASE_PREFIX}{lease}"
 
 
-def answer(fx: Effects, record: AgentRecord) -> list[Any]:
+def answer(fx: WriteBatch, record: AgentRecord) -> list[Any]:
     """Convert a record to nested lists, so that a stored result decodes to an equal value."""
     fx.carried_bytes = len(record.spec) + len(record.meta)
     row: list[Any] = list(record)
@@ -64,7 +64,7 @@ class AgentOwners:
 
     __slots__ = ("_attachments", "_fx", "_rows")
 
-    def __init__(self, fx: Effects, attachments: Attachments, rows: AgentRows) -> None:
+    def __init__(self, fx: WriteBatch, attachments: Attachments, rows: AgentRows) -> None:
         self._fx = fx
         self._attachments = attachments
         self._rows = rows
@@ -176,7 +176,7 @@ class AgentDeaths:
 
     __slots__ = ("_fx", "_owners", "_revision", "_rows", "_spent", "_waited", "_work", "things_max")
 
-    def __init__(self, fx: Effects, rows: AgentRows, owners: AgentOwners) -> None:
+    def __init__(self, fx: WriteBatch, rows: AgentRows, owners: AgentOwners) -> None:
         self._fx = fx
         self._rows = rows
         self._owners = owners
@@ -320,7 +320,7 @@ class AgentLinks:
 
     __slots__ = ("_deaths", "_fx", "_rows")
 
-    def __init__(self, fx: Effects, rows: AgentRows, deaths: AgentDeaths) -> None:
+    def __init__(self, fx: WriteBatch, rows: AgentRows, deaths: AgentDeaths) -> None:
         self._fx = fx
         self._rows = rows
         self._deaths = deaths

@@ -46,7 +46,7 @@ from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
 from quorate.core.machine.results import JOBS_MOVED, MALFORMED, NOT_FOUND, Result, failure_code
 from quorate.core.machine.store import JOBS, KV
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 Handler = Callable[[list[Any]], Result]
 
@@ -64,7 +64,7 @@ class Jobs:
 
     __slots__ = ("_due", "_fx", "_kv", "_table")
 
-    def __init__(self, fx: Effects, table: JobTable, due: DueJobs, kv: KvSpace) -> None:
+    def __init__(self, fx: WriteBatch, table: JobTable, due: DueJobs, kv: KvSpace) -> None:
         self._kv = kv
         self._fx = fx
         self._table = table

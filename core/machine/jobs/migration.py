@@ -17,7 +17,7 @@ from quorate.core.machine.jobs import job_commands, job_rows
 from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, Rules
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.store import KV
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 QUEUES: Final = "quorate.queues"
 JOBS: Final = "quorate.jobs"
@@ -40,7 +40,7 @@ class OldJobs:
 
     __slots__ = ("_emptied", "_fx", "_kv", "_start", "is_frozen")
 
-    def __init__(self, fx: Effects, kv: KvSpace, saved: Sequence[Any] = (False, 0, "")) -> None:
+    def __init__(self, fx: WriteBatch, kv: KvSpace, saved: Sequence[Any] = (False, 0, "")) -> None:
         self._fx = fx
         self._kv = kv
         self.is_frozen: bool = saved[0]

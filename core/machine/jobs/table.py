@@ -29,7 +29,7 @@ from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.store import JOBS, Store, prefix_stop
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 CACHED_STATES_MAX: Final = 16_384
 """The number of queues and keys in memory. The cache is cleared when it is full."""
@@ -49,7 +49,9 @@ Found = tuple[JobRow, bytes | None]
 class JobTable:
     """The table `jobs`. A command calls `begin`, then `open` and `write`, and then `end`."""
 
-    def __init__(self, fx: Effects, store: Store, kv: KvSpace, version: Callable[[], int]) -> None:
+    def __init__(
+        self, fx: WriteBatch, store: Store, kv: KvSpace, version: Callable[[], int]
+    ) -> None:
         self.version = version
         """Returns the command version of the group."""
         self._fx = fx

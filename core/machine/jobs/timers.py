@@ -11,7 +11,7 @@ from quorate.core.machine import limits
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.results import Result
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 
 
 class DueJobs:
@@ -19,7 +19,7 @@ class DueJobs:
 
     __slots__ = ("_fx", "_table", "_tick_ms")
 
-    def __init__(self, fx: Effects, table: JobTable, tick_ms: Callable[[], int]) -> None:
+    def __init__(self, fx: WriteBatch, table: JobTable, tick_ms: Callable[[], int]) -> None:
         self._fx = fx
         self._table = table
         self._tick_ms = tick_ms

@@ -21,7 +21,7 @@ from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.cancellation import nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import KeptLetter, find_letter
 from quorate.hosts.agents.messaging.options import CHECKS
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.generators import STREAM
@@ -90,7 +90,7 @@ def opened(
         raise kind(f"{NO_MESSAGE_OPTION}: {given!r:.200}") from error
     for key in options.keys() & ("timeout", "kept_s", "method_s"):
         options[key] = min(options[key], SECONDS_MAX)
-    known = options[KNOWN] = Known(None, None, options.pop("method_s", None))
+    known = options[KNOWN] = ProxyTypeInfo(None, None, options.pop("method_s", None))
     if words is not None:
         agents, now = call.host.agents, call.host.group.clock.monotonic
 

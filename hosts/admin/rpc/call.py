@@ -13,7 +13,7 @@ from inspect import signature
 from typing import Any, NamedTuple, get_type_hints
 
 from quorate.core import typed
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.hosts.client import frames
 from quorate.hosts.health.client_registry import ConnectedClient
@@ -48,7 +48,7 @@ class Call:
         """The seconds left until the call's deadline."""
         return max(0.001, self._until - self.host.group.clock.monotonic())
 
-    def change(self, request_id: str | None) -> Change:
+    def change(self, request_id: str | None) -> WriteKeywords:
         """Return the options for one attempt of a write. The client does the retries."""
         self.host.group.once.tracker.track(request_id, is_remote=True)
         return {"timeout": self.left_s, "request_id": request_id}
@@ -65,7 +65,7 @@ class Call:
         self._room.set()
 
 
-class Served(NamedTuple):
+class DispatchEntry(NamedTuple):
     """A dispatch table entry, invoked as `function(call, *arguments)`."""
 
     function: Callable[..., Awaitable[Any]]

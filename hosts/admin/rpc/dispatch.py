@@ -6,24 +6,26 @@ from pkgutil import resolve_name
 from typing import Any
 
 from quorate.hosts.admin import audit
-from quorate.hosts.admin.rpc.call import Call, Served
+from quorate.hosts.admin.rpc.call import Call, DispatchEntry
 from quorate.hosts.api import call as api
 from quorate.hosts.api import table
 from quorate.hosts.api.operation import Operation
 
 
-def dispatch_table() -> dict[str, Served]:
+def dispatch_table() -> dict[str, DispatchEntry]:
     """Return every call that a client may make, by its name on the wire."""
-    found: dict[str, Served] = {}
+    found: dict[str, DispatchEntry] = {}
     for name, one in table.client_calls().items():
-        found[name] = Served(resolve_name(f"{__package__}.{one.handler}"), one.writes, one.role)
+        found[name] = DispatchEntry(
+            resolve_name(f"{__package__}.{one.handler}"), one.writes, one.role
+        )
     for name, operation in table.operations().items():
         if operation.handler is not None:
             found[table.WIRE_PREFIX + name] = _by_name(operation)
     return found
 
 
-def _by_name(operation: Operation) -> Served:
+def _by_name(operation: Operation) -> DispatchEntry:
     identifying = dict.fromkeys(
         name
         for one in operation.fields
@@ -36,4 +38,4 @@ def _by_name(operation: Operation) -> Served:
         context = api.Call(call.host, call.role, call.left_s, request_id)
         return await context.perform(operation.name, fields)
 
-    return Served(serve, operation.writes, operation.needs)
+    return DispatchEntry(serve, operation.writes, operation.needs)

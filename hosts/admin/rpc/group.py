@@ -16,7 +16,7 @@ from quorate.core.errors import NoLeader, Unavailable, UsageError
 from quorate.core.group.kv import RANGE_KEYS_MAX
 from quorate.core.group.namespaces import is_reserved
 from quorate.core.group.ttl import require_start_ms
-from quorate.core.group.wait_queue import Kind, Place
+from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.machine import commands, ops
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
@@ -185,7 +185,7 @@ async def renew(call: Call, leases: list[int]) -> Any:
 
 
 async def granted(call: Call, kind: Kind, name: str, lease: int, owner: bytes) -> int | None:
-    place = Place(kind, name, lease, owner)
+    place = ClaimId(kind, name, lease, owner)
     if call.host.machine.claim_token(*place) is None:  # It may have used another member.
         await ready(call)
     return await call.host.group.wait_granted(place, None)

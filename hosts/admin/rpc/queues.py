@@ -15,7 +15,7 @@ from quorate.hosts.model.validation import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.consumers import CONSUMERS_MAX, Consumer, Kind
 from quorate.hosts.queues.jobs import PAGE_BYTES, Jobs, checked_report
-from quorate.hosts.queues.reports import How, Shown, Turn
+from quorate.hosts.queues.reports import PutOptions, Shown, Turn
 
 SILENT_WORKER_S: Final = 1.5
 """A client with an open call sends a pulse twice a second."""
@@ -36,7 +36,7 @@ async def set_rules(call: Call, queue: str, given: dict[str, Any]) -> None:
 
 async def put(call: Call, queue: str, id_: str, data: bytes, how: tuple[str, float, Any]) -> Any:
     return await _jobs(call).put(
-        call.left_s, checks.name(queue), *_checked_job(id_, data), How(*how)
+        call.left_s, checks.name(queue), *_checked_job(id_, data), PutOptions(*how)
     )
 
 
@@ -51,10 +51,12 @@ async def put_many(
         checks.rules(how[-1])
     jobs = [_checked_job(*job) for job in jobs]
     if len(jobs) == 1:  # it can share a command with the jobs of other calls
-        job = await _jobs(call).put(call.left_s, checks.name(queue), *jobs[0], How(*how))
+        job = await _jobs(call).put(call.left_s, checks.name(queue), *jobs[0], PutOptions(*how))
         count, known = 1, [job] if job else []
     else:
-        count, known = await _jobs(call).put_many(call.left_s, checks.name(queue), jobs, How(*how))
+        count, known = await _jobs(call).put_many(
+            call.left_s, checks.name(queue), jobs, PutOptions(*how)
+        )
     if not known or call.client.release in ("", OLD_RELEASE):  # earlier ones expect only the count
         return count
     return count, _fitting(known)

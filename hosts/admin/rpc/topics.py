@@ -12,7 +12,7 @@ from quorate.core.errors import Compacted, Unavailable
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.admin.rpc.group import CURSOR_S
 from quorate.hosts.settings.roles import demand
-from quorate.hosts.topics.remote_groups import State, Which
+from quorate.hosts.topics.remote_groups import ConsumerGroupId, State
 from quorate.hosts.topics.topic import Topic, check_options
 
 Options = dict[Literal["ttl", "messages_max", "bytes_max"], Any]
@@ -60,13 +60,13 @@ async def watch(call: Call, where: Where, pattern: str, after: int | str) -> Non
 
 
 async def wait(call: Call, which: tuple[str, str, str], state: State, seconds: float) -> bool:
-    with call.host.runtime.agents.parts.topics.delegated(Which(*which), state) as share:
+    with call.host.runtime.agents.parts.topics.delegated(ConsumerGroupId(*which), state) as share:
         return await share.wait(min(seconds, call.left_s))
 
 
 async def run_round(call: Call, which: tuple[str, str, str], options: Options, state: State) -> Any:
     topics = call.host.runtime.agents.parts.topics
-    with topics.delegated(Which(*which), state) as share:
+    with topics.delegated(ConsumerGroupId(*which), state) as share:
         if given := check_options(which[0], {**options}):
             topics.declared.options(which[0], given)
         return await share.run(call.left_s)

@@ -44,7 +44,7 @@ from quorate.hosts.model.failures import as_agent_error, text_of
 from quorate.hosts.model.fence import Fence
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.hooks import AgentHooks
-from quorate.hosts.model.lifecycle import Happening, Status, next_status
+from quorate.hosts.model.lifecycle import LifecycleEvent, Status, next_status
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import Message, Sender, Work
 from quorate.hosts.model.spec import Spec, meta_of
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.crashes import Crashes, Guard
     from quorate.hosts.agents.state.agent_state import AgentState
     from quorate.hosts.model.activation_protocol import Holder
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 WAIT_S: Final = 5.0
 COMMIT_TIMEOUT_S: Final = 5.0
@@ -71,7 +71,7 @@ EMPTY: Final[deque[Message]] = deque(maxlen=0)
 class ActivationHost(Protocol):
     """The services that an activation needs from its host."""
 
-    world: AgentWorld
+    world: AgentContext
     pace: TurnGate
     pools: Pools
     crashes: Crashes
@@ -252,7 +252,7 @@ class Activation:
         """Whether no turn is running and the mailbox is empty."""
         return self.turn is None and not self.queue and not self.shared_turns
 
-    def become(self, happening: Happening) -> None:
+    def become(self, happening: LifecycleEvent) -> None:
         """Change the status. All status changes go through this method."""
         self.status = next_status(self.status, happening)
 
@@ -515,7 +515,7 @@ class Activation:
             await self._hook(lambda agent: agent.on_start(), "on_start", marks)
         if "on_activate" in overrides:
             await self._hook(lambda agent: agent.on_activate(), "on_activate", [])
-        self.become(Happening.STARTED)
+        self.become(LifecycleEvent.STARTED)
         if not self.brought_up.done():
             self.brought_up.set_result(None)
         host.on_started(self)
@@ -898,7 +898,7 @@ class Activation:
         self.queue.clear()
         return taken
 
-    def drop(self, happening: Happening | None) -> list[Message]:
+    def drop(self, happening: LifecycleEvent | None) -> list[Message]:
         """End the activation immediately, without hooks. Returns the messages not yet started."""
         if happening is not None and self.status is not Status.GONE:
             self.become(happening)

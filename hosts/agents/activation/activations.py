@@ -31,7 +31,7 @@ from quorate.hosts.agents.activation.yielding import TurnGate
 from quorate.hosts.model.call_user_code import call_in_task
 from quorate.hosts.model.failed_starts import reason_of
 from quorate.hosts.model.failures import as_agent_error
-from quorate.hosts.model.lifecycle import Happening, Status
+from quorate.hosts.model.lifecycle import LifecycleEvent, Status
 from quorate.hosts.model.log_context import belong_to
 from quorate.hosts.model.message import Message, Work
 from quorate.hosts.model.names import home_of
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.state.states import AgentStates
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 ON_STOP_TIMEOUT_S: Final = 5.0
 ENDING_S: Final = 2.0
@@ -62,7 +62,7 @@ class Activations:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         classes: Classes,
         bindings: Bindings,
         directory: Directory,
@@ -202,7 +202,7 @@ class Activations:
         self._counts["start_failed"] += 1
         cause = as_agent_error(error)
         if isinstance(cause, Fenced) or activation.status is Status.GONE:
-            self.lose(activation, Happening.LOST)
+            self.lose(activation, LifecycleEvent.LOST)
             return
         starting = activation.record.status == "starting"
         hook = "on_start" if starting else "coming up"
@@ -211,9 +211,9 @@ class Activations:
         if not activation.brought_up.done():
             activation.brought_up.set_exception(failed)
             activation.brought_up.exception()
-        activation.become(Happening.BROKE)
+        activation.become(LifecycleEvent.BROKE)
         self._remove(activation)
-        for message in activation.drop(Happening.LOST):
+        for message in activation.drop(LifecycleEvent.LOST):
             if message.kind == "tell":
                 self.on_dead(activation.name, message, str(failed))
             message.fail(failed)
@@ -302,7 +302,7 @@ class Activations:
         self._counts["stopped"] += 1
         self._remove(activation)
         if activation.status is not Status.STOPPING:
-            activation.become(Happening.STOPS)
+            activation.become(LifecycleEvent.STOPS)
         waiting = activation.drop(None)
         for message in waiting:
             self._tell_dead(activation.name, message, reason)
@@ -331,7 +331,7 @@ class Activations:
                 self.world.on_problem(
                     f"agent {activation.name!r}: on_stop raised {as_agent_error(error)}"
                 )
-        activation.become(Happening.STOPPED)
+        activation.become(LifecycleEvent.STOPPED)
         keep_state = activation.cls.cls.keep_state
         self._states.on_died(activation.name, activation.life, keep_state=keep_state)
 
@@ -340,12 +340,12 @@ class Activations:
 
         Waiting messages are rerouted like later ones, so their proxies may start a new agent.
         """
-        activation.become(Happening.STOPS)
+        activation.become(LifecycleEvent.STOPS)
         if not activation.anonymous:
             self.send_back(activation.name, activation.take_queue())
         self._spawn(self._stop_binding(activation, reason))
 
-    def lose(self, activation: Activation, happening: Happening = Happening.LOST) -> None:
+    def lose(self, activation: Activation, happening: LifecycleEvent = LifecycleEvent.LOST) -> None:
         """End an activation that this host no longer owns, and reroute its waiting messages."""
         self._counts["lost"] += 1
         self._remove(activation)
@@ -446,7 +446,7 @@ class Activations:
             return False
         self._counts["passivated"] += 1
         self._remove(activation)
-        self.send_back(activation.name, activation.drop(Happening.IDLE))
+        self.send_back(activation.name, activation.drop(LifecycleEvent.IDLE))
         return True
 
     # --- shutdown ---------------------------------------------------------------------------------
@@ -464,7 +464,7 @@ class Activations:
         activations = list(self.here.values())
         for activation in activations:
             self._remove(activation)
-            for message in activation.drop(Happening.LOST):
+            for message in activation.drop(LifecycleEvent.LOST):
                 if message.kind == "tell":
                     self.on_dead(activation.name, message, "the host stopped")
                 message.fail(Fenced(f"agent {activation.name!r}: its host stopped"))

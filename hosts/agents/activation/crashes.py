@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.model.classes import AgentClass
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.turn import Turn
 
 CALL_S: Final = 5.0
@@ -80,7 +80,7 @@ class Activation(Protocol):
 class Crashes:
     """The suspect work of one host."""
 
-    def __init__(self, world: AgentWorld, bindings: Bindings, lease: HostLease) -> None:
+    def __init__(self, world: AgentContext, bindings: Bindings, lease: HostLease) -> None:
         self.world, self.bindings, self.lease = world, bindings, lease
         self.started: dict[Guard, None] = {}
         """The guards that are between `start` and the end of an attempt."""
@@ -406,7 +406,7 @@ class Guard:
 class _Collector(LeaderTask):
     """Deletes, on the leader, the records of work that ended without deleting its own."""
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         super().__init__(world, "collect crash records")
         self._from, self._next_at = "", 0.0
 

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.ownership.ownership import Ownership
     from quorate.hosts.agents.reminders.reminders import Fired, Reminders, Waiting
     from quorate.hosts.agents.reminders.timers import Timers
-    from quorate.hosts.agents.runs.local_runs import RunsHere
+    from quorate.hosts.agents.runs.local_runs import LocalRuns
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.agents.state.agent_state import AgentState
     from quorate.hosts.model.classes import Method
@@ -39,7 +39,7 @@ class AgentServices:
     reminders: Reminders
     timers: Timers
     ownership: Ownership
-    runs: RunsHere
+    runs: LocalRuns
     all_runs: Runs
     topics: Topics
     job_outbox: JobOutbox

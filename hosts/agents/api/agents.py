@@ -31,7 +31,7 @@ from quorate.core.errors import (
     UnknownClass,
     UsageError,
 )
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
@@ -63,7 +63,7 @@ from quorate.hosts.topics.topics import Topics
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.api.remote import Asking
+    from quorate.hosts.agents.api.remote import AgentRpc
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.directory.hosts import AgentHosts
@@ -74,7 +74,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.placement.placement import Placement
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.model.classes import AgentClass, Classes
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 A = TypeVar("A", bound=AgentHooks)
 C = TypeVar("C", bound=type[AgentHooks])
@@ -132,7 +132,7 @@ class Agents:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         *,
         classes: Classes,
         bindings: Bindings,
@@ -145,7 +145,7 @@ class Agents:
         ownership: Ownership,
         placement: Placement,
         migration: MigrationSource,
-        remote: Asking,
+        remote: AgentRpc,
         topics: Topics,
         reports: Callable[[], list[Any]],
         statistics: Callable[[], dict[str, Any]],
@@ -620,7 +620,7 @@ class Agents:
     # --- moving -----------------------------------------------------------------------------------
 
     async def move(
-        self, name: str, to: str, strategy: str | None = None, **change: Unpack[Change]
+        self, name: str, to: str, strategy: str | None = None, **change: Unpack[WriteKeywords]
     ) -> Location:
         """Migrate an agent to another host. Callers notice a pause, and messages stay in order.
 
@@ -651,7 +651,7 @@ class Agents:
             lambda left_s: self._migration.move(name, to, strategy, left_s), **change
         )
 
-    async def drain(self, host: str | None = None, **change: Unpack[Change]) -> int:
+    async def drain(self, host: str | None = None, **change: Unpack[WriteKeywords]) -> int:
         """Move all agents off a host, and place no agents there until `undrain`.
 
         The drain is stored in the cluster, so it outlasts restarts. The host may be down.
@@ -675,7 +675,7 @@ class Agents:
             lambda left_s: self._remote.drain(host or self._host_id, left_s), **change
         )
 
-    async def undrain(self, host: str | None = None, **change: Unpack[Change]) -> None:
+    async def undrain(self, host: str | None = None, **change: Unpack[WriteKeywords]) -> None:
         """Allow agents to be placed on a drained host again.
 
         Args:
@@ -688,13 +688,13 @@ class Agents:
         """
         await self._set(host, {"draining": False}, change)
 
-    async def _set(self, host: str | None, settings: dict[str, Any], change: Change) -> None:
+    async def _set(self, host: str | None, settings: dict[str, Any], change: WriteKeywords) -> None:
         await self._group.once.again(
             lambda left_s: self._remote.settings(host or self._host_id, settings, left_s), **change
         )
 
     async def set_labels(
-        self, labels: Mapping[str, str], host: str | None = None, **change: Unpack[Change]
+        self, labels: Mapping[str, str], host: str | None = None, **change: Unpack[WriteKeywords]
     ) -> None:
         """Replace the labels of a host, which `start(needs=)` selects on.
 
@@ -716,7 +716,7 @@ class Agents:
         self,
         capacity: Mapping[str, float],
         host: str | None = None,
-        **change: Unpack[Change],
+        **change: Unpack[WriteKeywords],
     ) -> None:
         """Replace the capacity of a host, from which `start(resources=)` reserves.
 
@@ -734,7 +734,7 @@ class Agents:
         """
         await self._set(host, {"capacity": dict(capacity)}, change)
 
-    async def reset_host(self, host: str | None = None, **change: Unpack[Change]) -> None:
+    async def reset_host(self, host: str | None = None, **change: Unpack[WriteKeywords]) -> None:
         """Undo `set_labels` and `set_capacity`, so that the host's own settings apply again.
 
         Args:

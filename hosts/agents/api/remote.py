@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.directory.hosts import AgentHosts
-    from quorate.hosts.agents.health.monitor import Supervisor
+    from quorate.hosts.agents.health.monitor import HealthMonitor
     from quorate.hosts.agents.migration.drain import Drain
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 DESCRIBE: Final = "agent.describe"
 DRAIN: Final = "agent.drain"
@@ -60,18 +60,18 @@ COMING_S: Final = 2.0
 """How long to wait for a reachable host to announce that it runs agents."""
 
 
-class Asking:
+class AgentRpc:
     """Sends this host's requests about agents, and answers those of other hosts."""
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         *,
         hosts: AgentHosts,
         directory: Directory,
         lease: HostLease,
         activations: Activations,
-        supervisor: Supervisor,
+        supervisor: HealthMonitor,
         goals: Goals,
         drain: Drain,
         is_moving: Callable[[str], bool],

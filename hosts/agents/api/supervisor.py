@@ -34,7 +34,7 @@ from quorate.hosts.model.names import check_name
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.reminders.timers import Timer
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 STRATEGIES: Final = ("one_for_one", "one_for_all", "rest_for_one")
 AGENTS_MAX: Final = 256
@@ -111,7 +111,7 @@ class Keeper(Agent):
         return record if record is not None and f"agent:{self.name}" in record.owners else None
 
     @property
-    def _world(self) -> AgentWorld:
+    def _world(self) -> AgentContext:
         return self._activation.host.world
 
     def _is_lost(self, name: str) -> bool:

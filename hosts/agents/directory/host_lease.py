@@ -37,7 +37,7 @@ from quorate.hosts.agents.directory.hosts import (
     row_value,
 )
 from quorate.hosts.model.classes import Classes
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.time_slicing import in_slices
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ Listener = Callable[[str], None]
 class HostLease:
     """Holds this host's lease, and publishes its labels, capacity, classes and draining flag."""
 
-    def __init__(self, world: AgentWorld, classes: Classes) -> None:
+    def __init__(self, world: AgentContext, classes: Classes) -> None:
         self._world = world
         self._group = world.group
         self._ttl_s = world.settings.lease_s

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from quorate.hosts.model.classes import AgentClass, Classes
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.timing import Goal, Timing
 
 log = logging.getLogger("quorate.goals")
@@ -55,7 +55,7 @@ class Goals:
     """The latency targets of one host. `emit(subject, value)` publishes a cluster event."""
 
     def __init__(
-        self, world: AgentWorld, classes: Classes, emit: Callable[[str, Any], None]
+        self, world: AgentContext, classes: Classes, emit: Callable[[str, Any], None]
     ) -> None:
         self._world = world
         self._classes = classes

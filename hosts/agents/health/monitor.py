@@ -18,9 +18,9 @@ from quorate.hosts.agents.health.restarts import Restarts
 from quorate.hosts.agents.health.rules import (
     CPU_HIGH_RATIO,
     LAG_HIGH_S,
-    Look,
-    Order,
-    Track,
+    HealthHistory,
+    HealthSample,
+    RemedyAction,
     evaluate,
 )
 from quorate.hosts.agents.health.state_copies import Backups, Corrupt
@@ -30,7 +30,7 @@ from quorate.hosts.model.lifecycle import Status
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 BEAT_S: Final = 0.2
 """How often `on_beat` is called."""
@@ -45,7 +45,7 @@ QUIET_LOOKS: Final = 10
 FINDINGS: Final = ("high_memory", "high_cpu", "unresponsive", "corrupted_state")
 
 
-class _Seen:
+class _MonitoredAgent:
     """The monitoring state of an agent that was recently busy, or that requests checks."""
 
     __slots__ = (
@@ -66,7 +66,7 @@ class _Seen:
     )
 
     def __init__(self, now: float, activation: Activation) -> None:
-        self.track = Track()
+        self.track = HealthHistory()
         self.at = now
         self.busy_s = _busy_s(activation, now)
         self.used_s = 0.0
@@ -83,12 +83,12 @@ class _Seen:
         self.corrupt = ""
 
 
-class Supervisor:
+class HealthMonitor:
     """The health checker of one host. `here` has the agents in its memory."""
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         here: Mapping[str, Activation],
         restarts: Restarts,
         backups: Backups,
@@ -98,7 +98,7 @@ class Supervisor:
         self._here = here
         self._restarts = restarts
         self._backups = backups
-        self._seen: dict[Activation, _Seen] = {}
+        self._seen: dict[Activation, _MonitoredAgent] = {}
         self._to_look_at: list[Activation] = []
         self._slice_agents = 0
         self._beat_at = 0.0
@@ -138,7 +138,7 @@ class Supervisor:
         if seen is None:
             if idle and cls.memory_mb is None and not _is_checked(activation):
                 return
-            seen = self._seen[activation] = _Seen(now, activation)
+            seen = self._seen[activation] = _MonitoredAgent(now, activation)
             return
         if now <= seen.at:
             return
@@ -152,7 +152,7 @@ class Supervisor:
             activation.meter = None
             self._seen.pop(activation, None)
 
-    def _measure(self, activation: Activation, seen: _Seen, now: float) -> Look:
+    def _measure(self, activation: Activation, seen: _MonitoredAgent, now: float) -> HealthSample:
         cls, turn = activation.cls.cls, activation.turn
         running_s, limit_s = 0.0, None
         if turn is not None:
@@ -163,7 +163,7 @@ class Supervisor:
         if cls.memory_mb is not None:
             allowed = int(cls.memory_mb * 1024 * 1024)
             self._weigh(activation, seen, now)
-        look = Look(
+        look = HealthSample(
             at=now,
             late=now < self._late_until,
             lag_s=max(self._lag_s, self._lag_before_s),
@@ -182,7 +182,7 @@ class Supervisor:
         seen.at = now
         return look
 
-    def _busy_ratio(self, activation: Activation, seen: _Seen, now: float) -> float:
+    def _busy_ratio(self, activation: Activation, seen: _MonitoredAgent, now: float) -> float:
         """Return the agent's fraction of the event loop's time since the last sample, if
         metered.
         """
@@ -201,7 +201,7 @@ class Supervisor:
         used_s, seen.used_s = meter.used_s - seen.used_s, meter.used_s
         return min(1.0, used_s / passed_s)
 
-    def _weigh(self, activation: Activation, seen: _Seen, now: float) -> None:
+    def _weigh(self, activation: Activation, seen: _MonitoredAgent, now: float) -> None:
         """Estimate the memory of the agent's attributes and its `state.local`."""
         if now - seen.weighed_at < WEIGH_S or self._weighed >= WEIGHED_AGENTS_MAX:
             return
@@ -218,10 +218,10 @@ class Supervisor:
         if isinstance(error, Corrupt) and not activation.anonymous:
             seen = self._seen.get(activation)
             if seen is None:
-                seen = self._seen[activation] = _Seen(self._now(), activation)
+                seen = self._seen[activation] = _MonitoredAgent(self._now(), activation)
             seen.suspect = True
 
-    def _check_later(self, activation: Activation, seen: _Seen, now: float) -> None:
+    def _check_later(self, activation: Activation, seen: _MonitoredAgent, now: float) -> None:
         """Queue a check of the state, and a copy, if one is due."""
         if seen.checking or activation.status is not Status.ACTIVE or activation.paused:
             return
@@ -242,7 +242,7 @@ class Supervisor:
         seen.checked_at = now
 
     async def _check(
-        self, activation: Activation, seen: _Seen, copies: bool, _: AgentHooks
+        self, activation: Activation, seen: _MonitoredAgent, copies: bool, _: AgentHooks
     ) -> None:
         if seen.suspect:
             seen.corrupt = await self._backups.check(activation)
@@ -255,7 +255,7 @@ class Supervisor:
         await self._backups.take(activation)
         seen.backed_up_commits = activation.commits + 1  # including this turn
 
-    def _on_checked(self, seen: _Seen, error: BaseException | None) -> None:
+    def _on_checked(self, seen: _MonitoredAgent, error: BaseException | None) -> None:
         seen.checking = False
         for activation, other in self._seen.items():
             if other is seen:
@@ -268,7 +268,7 @@ class Supervisor:
 
     # --- remedies ---------------------------------------------------------------------------------
 
-    def _do(self, activation: Activation, seen: _Seen, order: Order) -> None:
+    def _do(self, activation: Activation, seen: _MonitoredAgent, order: RemedyAction) -> None:
         name = activation.name
         if order.remedy == "throttle":
             rises = order.throttle_s > activation.throttle_s

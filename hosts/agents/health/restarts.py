@@ -29,13 +29,13 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import backoff_s
 from quorate.core.retry_policy import retry_after_s
-from quorate.hosts.agents.reminders.host import ThisHost
+from quorate.hosts.agents.reminders.host import DeliveryHost
 from quorate.hosts.agents.reminders.retries import said
 from quorate.hosts.model import failed_starts
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Work
 
 
@@ -101,9 +101,9 @@ class Restarts:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         bindings: Bindings,
-        this_host: ThisHost,
+        this_host: DeliveryHost,
         *,
         let_go: Callable[[Activation], None],
         vouch: Callable[[str, int, int], None],

@@ -39,7 +39,7 @@ TURN_GRACE_S: Final = 5.0
 STUCK_LOOKS: Final = 10
 
 
-class Look(NamedTuple):
+class HealthSample(NamedTuple):
     """One health sample of an agent."""
 
     at: float
@@ -66,7 +66,7 @@ class Look(NamedTuple):
     """Why its state is known to be corrupted; empty if it is not."""
 
 
-class Order(NamedTuple):
+class RemedyAction(NamedTuple):
     """A remedy to apply."""
 
     finding: Finding
@@ -76,7 +76,7 @@ class Order(NamedTuple):
     """The new minimum pause between turns."""
 
 
-class Track:
+class HealthHistory:
     """The history of one agent's samples."""
 
     __slots__ = (
@@ -116,11 +116,11 @@ class Track:
         return found
 
 
-def evaluate(track: Track, look: Look) -> list[Order]:
+def evaluate(track: HealthHistory, look: HealthSample) -> list[RemedyAction]:
     """Update `track` with a sample, and return the remedies to apply."""
     if look.corrupt:
-        return [Order("corrupted_state", "restore", look.corrupt)]
-    orders: list[Order | None] = [_memory(track, look)]
+        return [RemedyAction("corrupted_state", "restore", look.corrupt)]
+    orders: list[RemedyAction | None] = [_memory(track, look)]
     if not look.late:
         orders += [_cpu(track, look), _responding(track, look)]
     else:
@@ -133,7 +133,7 @@ def evaluate(track: Track, look: Look) -> list[Order]:
     return [order for order in orders if order is not None]
 
 
-def _memory(track: Track, look: Look) -> Order | None:
+def _memory(track: HealthHistory, look: HealthSample) -> RemedyAction | None:
     allowed = look.allowed_bytes
     if not allowed or look.used_bytes < MEMORY_FINE_RATIO * allowed:
         track.memory_high = False
@@ -148,14 +148,14 @@ def _memory(track: Track, look: Look) -> Order | None:
     track.cleaned_at = look.at
     if track.cleanups >= CLEANUPS_MAX and look.used_bytes > allowed:
         track.cleanups = 0
-        return Order(
+        return RemedyAction(
             "high_memory", "restart", f"{text}, even after {CLEANUPS_MAX} calls of on_cleanup"
         )
     track.cleanups += 1
-    return Order("high_memory", "clean_up", text)
+    return RemedyAction("high_memory", "clean_up", text)
 
 
-def _cpu(track: Track, look: Look) -> Order | None:
+def _cpu(track: HealthHistory, look: HealthSample) -> RemedyAction | None:
     if look.busy_ratio >= CPU_HIGH_RATIO and look.lag_s >= LAG_HIGH_S:
         track.cpu_high += 1
         track.cpu_fine = 0
@@ -174,10 +174,10 @@ def _cpu(track: Track, look: Look) -> Order | None:
     else:
         return None
     text = f"it uses {look.busy_ratio:.0%} of the loop, others wait up to {look.lag_s:.3f} s"
-    return Order("high_cpu", "throttle", text, track.throttle_s)
+    return RemedyAction("high_cpu", "throttle", text, track.throttle_s)
 
 
-def _responding(track: Track, look: Look) -> Order | None:
+def _responding(track: HealthHistory, look: HealthSample) -> RemedyAction | None:
     limit_s = look.turn_limit_s
     if limit_s is not None and look.running_s > limit_s + TURN_GRACE_S:
         track.overdue += 1
@@ -188,7 +188,7 @@ def _responding(track: Track, look: Look) -> Order | None:
     track.turns = look.turns
     if track.overdue > 1:
         track.overdue = 0
-        return Order(
+        return RemedyAction(
             "unresponsive",
             "restart",
             f"a turn has run for {look.running_s:.1f} s and does not end, although it was "
@@ -196,7 +196,7 @@ def _responding(track: Track, look: Look) -> Order | None:
         )
     if track.stuck >= STUCK_LOOKS:
         track.stuck = 0
-        return Order(
+        return RemedyAction(
             "unresponsive", "restart", f"{look.queued} messages are waiting, but no turn starts"
         )
     return None

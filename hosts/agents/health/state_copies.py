@@ -15,7 +15,7 @@ from quorate.core.errors import CorruptStorage, LimitExceeded
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.state.agent_state import AgentState
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 
 # --------------------------------------------------------------------------------------------------
@@ -128,7 +128,7 @@ class RestoreReport(NamedTuple):
 class Backups:
     """Takes and restores the state copies of one host's agents."""
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         self._world = world
         self._group = world.group
         self.reports: deque[RestoreReport] = deque(maxlen=REPORTS_KEPT)

@@ -14,9 +14,9 @@ from quorate.core.errors import Refused, UsageError
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.agents.state.deduplication import Answer, Once, encoded
+from quorate.hosts.agents.state.deduplication import Answer, Deduplicator, encoded
 from quorate.hosts.model.hooks import AgentHooks
-from quorate.hosts.model.lifecycle import Happening
+from quorate.hosts.model.lifecycle import LifecycleEvent
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.names import anonymous
 from quorate.hosts.model.spec import Spec
@@ -43,7 +43,7 @@ class NoState:
             f"self.state.{name}: an agent without a name has no state; start it under a name"
         )
 
-    def once(self, message: Message, names: tuple[str, ...]) -> Once:
+    def once(self, message: Message, names: tuple[str, ...]) -> Deduplicator:
         """Return a request deduplicator that keeps its results in memory."""
         return _InMemory(self._answers, message)
 
@@ -58,7 +58,7 @@ class NoState:
 
 
 class _InMemory:
-    """An in-memory implementation of `Once`."""
+    """An in-memory implementation of `Deduplicator`."""
 
     def __init__(self, answers: dict[str, bytes], message: Message) -> None:
         self._answers = answers
@@ -123,7 +123,7 @@ class Anonymous:
         if activation is None:
             return
         self._activations.take_away(name)
-        for message in activation.drop(Happening.LOST):
+        for message in activation.drop(LifecycleEvent.LOST):
             message.fail(Refused(f"agent {name!r} has ended"))
 
     def __len__(self) -> int:

@@ -16,7 +16,7 @@ from quorate.core.histogram import Histogram
 from quorate.core.value_checks import are_simple
 from quorate.hosts.agents.activation.attempts import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
-from quorate.hosts.agents.messaging.proxy_types import Known
+from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo
 from quorate.hosts.agents.messaging.routes import Route
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.message import Message
@@ -33,7 +33,7 @@ class Caller(Protocol):
     breakers: Breakers
     now: Callable[[], float]
 
-    def on_late(self, message: Sent, /) -> None:
+    def on_late(self, message: OutgoingMessage, /) -> None:
         """Handle a message whose deadline has passed."""
         ...
 
@@ -41,20 +41,20 @@ class Caller(Protocol):
         """Stop tracking a message that is no longer in flight."""
         ...
 
-    def put_off(self, message: Sent, wait_s: float, /) -> None:
+    def put_off(self, message: OutgoingMessage, wait_s: float, /) -> None:
         """Set the message's deadline to `wait_s` from now."""
         ...
 
-    def tell_host_of(self, message: Sent, envelope: list[Any], /) -> None:
+    def tell_host_of(self, message: OutgoingMessage, envelope: list[Any], /) -> None:
         """Send an envelope to the host that handles the message."""
         ...
 
-    def stop_turn(self, message: Sent, why: str, /) -> asyncio.Future[Any]:
+    def stop_turn(self, message: OutgoingMessage, why: str, /) -> asyncio.Future[Any]:
         """Stop and roll back the message's turn. The future resolves when the turn has ended."""
         ...
 
 
-class Sent(Message):
+class OutgoingMessage(Message):
     """A message that this host sent, which ends by itself at its deadline."""
 
     __slots__ = (
@@ -87,7 +87,7 @@ class Sent(Message):
         """The turn that waits for it."""
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
-        self.known: Known | None = None
+        self.known: ProxyTypeInfo | None = None
 
     def take_arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         """Store the arguments so that the turn shares nothing mutable with the caller.

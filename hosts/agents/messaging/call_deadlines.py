@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import AgentNotFound, OutcomeUnknown, UsageError
 from quorate.hosts.agents.activation.attempts import GUARANTEED
-from quorate.hosts.agents.messaging.call import Sent
+from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.guaranteed import Keepalive
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.agents.messaging.streams import Streams
     from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
 
 NEVER_S: Final = 7 * 86_400.0
@@ -33,12 +33,12 @@ AS_ASKED: Final = 0
 """A timeout value that keeps the caller's own timeout."""
 
 
-class Terms:
+class CallDeadlines:
     """Applies the terms of one host's asks. `speaks(host)` returns a host's protocol version."""
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         activations: Activations,
         streams: Streams,
         outbox: Outbox,
@@ -103,7 +103,7 @@ class Terms:
         self, activation: Activation, message: Message, timeout_s: float | None, *, changed: bool
     ) -> None:
         """Send the caller any terms that differ from its request, and register for cancellation."""
-        if isinstance(message, Sent):
+        if isinstance(message, OutgoingMessage):
             if timeout_s is not None:
                 message.allow(timeout_s)
             return

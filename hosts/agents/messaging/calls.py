@@ -27,10 +27,10 @@ from quorate.core.tracing import along, in_use
 from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.ask_retry import Repeats, Requested, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
-from quorate.hosts.agents.messaging.call import Sent
+from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.cancellation import GivingUp, end_asks, nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
-from quorate.hosts.agents.messaging.guaranteed import Guaranteed
+from quorate.hosts.agents.messaging.guaranteed import GuaranteedSender
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, MethodsHere, taken_out
 from quorate.hosts.agents.messaging.routing import Finder
@@ -46,11 +46,11 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.messaging.proxy_types import Interceptor, StartedRuns
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 TELL_KEPT_S: Final = 30.0
 """A tell that cannot be routed for this long becomes a dead letter."""
-S = TypeVar("S", bound=Sent)
+S = TypeVar("S", bound=OutgoingMessage)
 LEFT_KEPT: Final = 4096
 
 
@@ -59,7 +59,7 @@ class Calls:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         directory: Directory,
         tenancy: HostLease,
         activations: Activations,
@@ -108,7 +108,7 @@ class Calls:
         giving_up = self.giving_up = GivingUp(world, self._here, self._pending, outbox, directory)
         self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
         self.tell_host_of = giving_up.tell_host_of
-        self.guaranteed = Guaranteed(world, directory, self.ask, dead_letters)
+        self.guaranteed = GuaranteedSender(world, directory, self.ask, dead_letters)
         self.interceptor = interceptor
         self.runs: StartedRuns
         self.dispatch, self.forget = self.finder.dispatch, self.finder.forget
@@ -154,7 +154,7 @@ class Calls:
         self._send(target, message)
         return message
 
-    def _check_breaker(self, message: Sent, timeout_s: float) -> BreakerOpen | None:
+    def _check_breaker(self, message: OutgoingMessage, timeout_s: float) -> BreakerOpen | None:
         destination = message.target, message.method
         if destination not in self.breakers.failing or deadline_of(message) == math.inf:
             return None
@@ -220,7 +220,7 @@ class Calls:
         else:  # called from another thread
             self._own_loop.call_soon(lambda: self._send_for_thread(target, message))
 
-    def _send_for_thread(self, target: str, message: Sent) -> None:
+    def _send_for_thread(self, target: str, message: OutgoingMessage) -> None:
         try:
             self._send(target, message)
         except QuorateError as error:
@@ -234,7 +234,7 @@ class Calls:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
         options: dict[str, Any] | None,
-        make: type[S] = Sent,
+        make: type[S] = OutgoingMessage,
     ) -> S:
         if self._stopped is not None:
             raise self._stopped
@@ -272,7 +272,7 @@ class Calls:
                     turn.on_closed.append(lambda: self.giving_up.end_with(turn, message))
         return message
 
-    def _send(self, target: str, message: Sent) -> None:
+    def _send(self, target: str, message: OutgoingMessage) -> None:
         activation = self._here.get(target)
         if (
             activation is not None
@@ -344,7 +344,7 @@ class Calls:
                 return
             parts[7] = present
             host, epoch = "", 0
-        message = Sent(self, parts[2], "tell", parts[4], options=parts[10])
+        message = OutgoingMessage(self, parts[2], "tell", parts[4], options=parts[10])
         message.id, message.body = parts[1], parts[5]
         message.sender = Sender(self._host_id, parts[6], parts[7])
         message.deadline = self.now() + parts[9] / 1000
@@ -372,7 +372,7 @@ class Calls:
             )
         self.finder.on_peer_down(peer)
 
-    def on_late(self, message: Sent) -> None:
+    def on_late(self, message: OutgoingMessage) -> None:
         """Fail a message whose deadline has passed, or stop its turn first."""
         if message.ended:
             return

@@ -17,7 +17,7 @@ from quorate.core.errors import (
     QuorateError,
     Timeout,
 )
-from quorate.hosts.agents.messaging.call import Sent
+from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.turn import Turn
@@ -25,7 +25,7 @@ from quorate.hosts.model.turn import Turn
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 STOPPED_S: Final = 1.0
 
@@ -35,9 +35,9 @@ class GivingUp:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         here: dict[str, Activation],
-        pending: dict[int, Sent],
+        pending: dict[int, OutgoingMessage],
         outbox: Outbox,
         directory: Directory,
     ) -> None:
@@ -51,14 +51,14 @@ class GivingUp:
         self._pending = pending
         self._outbox = outbox
 
-    def put_off(self, message: Sent, wait_s: float) -> None:
+    def put_off(self, message: OutgoingMessage, wait_s: float) -> None:
         """Set the message's deadline to `wait_s` from now."""
         if message.bucket is not None:
             message.bucket.pop(message, None)
         message.deadline = self._clock() + wait_s
         message.bucket = self._deadlines.add(message.deadline, message)
 
-    def stop_turn(self, message: Sent, why: str) -> asyncio.Future[Any]:
+    def stop_turn(self, message: OutgoingMessage, why: str) -> asyncio.Future[Any]:
         """Stop and roll back the message's turn, and return a future for the outcome.
 
         The future gives `Cancelled`, the reply if that was already sent, or `OutcomeUnknown` if no
@@ -82,7 +82,7 @@ class GivingUp:
             message.fail(Cancelled(f"agent {message.target!r}, {message.method}: {why}"))
         return future
 
-    def late_error(self, message: Sent, what: str) -> QuorateError:
+    def late_error(self, message: OutgoingMessage, what: str) -> QuorateError:
         """Return the error for a call that is still on this host at its deadline."""
         activation = self._here.get(message.target)
         turn = None if activation is None else activation.turn_of(message)
@@ -94,12 +94,12 @@ class GivingUp:
             return Timeout(f"{what}: the call was not handled because {reason}")
         return Timeout(f"{what}: the call was not started by the deadline, and will not run")
 
-    def end_with(self, turn: Turn, message: Sent) -> None:
+    def end_with(self, turn: Turn, message: OutgoingMessage) -> None:
         """Stop an ask if the turn that sent it was stopped."""
         if turn.stopped is not None and not message.ended:
             self.stop_turn(message, "the turn that asked was stopped")
 
-    def tell_host_of(self, message: Sent, envelope: wire.Envelope) -> None:
+    def tell_host_of(self, message: OutgoingMessage, envelope: wire.Envelope) -> None:
         """Send an envelope to the host that handles the message."""
         self._outbox.add(message.peer, envelope)
 

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
     from quorate.hosts.model.turn import Turn
 
@@ -66,10 +66,10 @@ class _Begun(NamedTuple):
     turn: Turn
 
 
-class Circles:
+class DeadlockDetector:
     """The deadlock detector of one host. `look` is called a few times a second."""
 
-    def __init__(self, world: AgentWorld, directory: Directory, activations: Activations) -> None:
+    def __init__(self, world: AgentContext, directory: Directory, activations: Activations) -> None:
         self._host_id = world.host_id
         self._send_to = world.send
         self._now = world.group.clock.monotonic

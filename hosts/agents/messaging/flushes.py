@@ -14,7 +14,7 @@ from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.model import envelope as wire
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 FLUSH_TIMEOUT_S: Final = 1.0
 
@@ -33,7 +33,7 @@ class _Flush:
 class Flushes:
     """The flushes that one host is waiting for."""
 
-    def __init__(self, world: AgentWorld, outbox: Outbox) -> None:
+    def __init__(self, world: AgentContext, outbox: Outbox) -> None:
         self._world = world
         self._outbox = outbox
         self._waiting: dict[int, _Flush] = {}

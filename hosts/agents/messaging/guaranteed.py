@@ -35,9 +35,9 @@ from quorate.core.machine.write_batch import TOLD
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT, was_attempt
-from quorate.hosts.agents.messaging.call import Sent
+from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, DeadLetters, letter_id
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known, Starts, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, taken_out
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.durable_message import (
     DEAD,
@@ -54,12 +54,12 @@ from quorate.hosts.model.names import home_of
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
-    from quorate.core.error_logging import LastingErrors
+    from quorate.core.error_logging import PersistentErrors
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.messaging.ask_retry import Ask, Requested
     from quorate.hosts.agents.messaging.outbox import Outbox
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
 
 
@@ -72,13 +72,13 @@ ANSWER_MAX_S: Final = 600.0
 """The longest wait for a host of an earlier release, which does not extend deadlines."""
 
 
-class Acknowledging(NamedTuple):
+class RedeliveryLoop(NamedTuple):
     """The retry loop of one host or client."""
 
     now: Callable[[], float]
     jitter: Callable[[], float]
     stopped: Callable[[], bool]
-    lasting: LastingErrors
+    lasting: PersistentErrors
     timeout_s: float
 
     async def deliver(
@@ -159,14 +159,14 @@ EXTENSION_S: Final = 30.0
 class Keepalive:
     """Extends deadlines for the guaranteed tells that one host receives."""
 
-    def __init__(self, world: AgentWorld, outbox: Outbox) -> None:
+    def __init__(self, world: AgentContext, outbox: Outbox) -> None:
         self._now = world.group.clock.monotonic
         self._scheduler = world.group.scheduler
         self._outbox = outbox
 
     def watch(self, activation: Activation, message: Message) -> None:
         """Keep the sender of a message waiting until it ends or leaves this activation."""
-        if isinstance(message, Sent) or message.deadline - self._now() < 4 * FIRST_S:
+        if isinstance(message, OutgoingMessage) or message.deadline - self._now() < 4 * FIRST_S:
             self._extend(message)
         self._scheduler.call_later(FIRST_S, partial(self._check, activation, message))
 
@@ -179,7 +179,7 @@ class Keepalive:
 
     def _extend(self, message: Message) -> None:
         wait_s = max(EXTENSION_S, message.deadline - self._now())
-        if isinstance(message, Sent):
+        if isinstance(message, OutgoingMessage):
             message.allow(wait_s)
         elif message.origin is not None:
             message.deadline = self._now() + wait_s
@@ -215,11 +215,11 @@ class _Letter(NamedTuple):
     told_at: float = 0.0
 
 
-class Guaranteed:
+class GuaranteedSender:
     """The guaranteed tells that one host sends."""
 
     def __init__(
-        self, world: AgentWorld, directory: Directory, ask: Ask, dead_letters: DeadLetters
+        self, world: AgentContext, directory: Directory, ask: Ask, dead_letters: DeadLetters
     ) -> None:
         self._world = world
         self._group = world.group
@@ -234,7 +234,7 @@ class Guaranteed:
         self._tasks: set[asyncio.Task[None]] = set()
         self._waiting = 0
         self._stopped = False
-        self._acknowledging = Acknowledging(
+        self._acknowledging = RedeliveryLoop(
             self._group.clock.monotonic,
             self._group.rng.random,
             lambda: self._stopped,
@@ -268,7 +268,7 @@ class Guaranteed:
         args, kwargs = wire.isolated_call(args, kwargs, method)
         sent = tracing.along({name: options[name] for name in SENT if name in options}) or {}
         if starts is not None:
-            sent[KNOWN] = Known(None, starts)
+            sent[KNOWN] = ProxyTypeInfo(None, starts)
         if options["delivery"] == "exactly_once":
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)

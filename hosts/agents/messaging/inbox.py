@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.agents.messaging.outbox import Outbox
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 GIVEN_BACK_MAX_PAIRS: Final = 65_536
 FORWARD_S: Final = 60.0
@@ -47,7 +47,7 @@ class Peer:
 
     __slots__ = ("_host", "_incoming", "program")
 
-    def __init__(self, incoming: Incoming, host: str) -> None:
+    def __init__(self, incoming: Inbox, host: str) -> None:
         self._incoming = incoming
         self._host = host
         self.program = Sender(host)
@@ -61,12 +61,12 @@ class Peer:
         self._incoming.answer(self._host, id_, ok, value, degraded)
 
 
-class Incoming:
+class Inbox:
     """Dispatches the envelopes that one host receives."""
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         directory: Directory,
         lease: HostLease,
         activations: Activations,

@@ -21,7 +21,7 @@ from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.messaging.congestion import LinkAdmission
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.context import AgentWorld
+from quorate.hosts.model.context import AgentContext
 
 # --------------------------------------------------------------------------------------------------
 # Compresses large batches for distant hosts.
@@ -92,7 +92,7 @@ def _unread(envelope: wire.Envelope) -> None:
 class Outbox:
     """The outgoing envelopes of one host."""
 
-    def __init__(self, world: AgentWorld, speaks: Callable[[str], int]) -> None:
+    def __init__(self, world: AgentContext, speaks: Callable[[str], int]) -> None:
         """`speaks(host)` returns the agent protocol version of a host."""
         self._world = world
         self._speaks = speaks

@@ -30,7 +30,7 @@ Starts = Callable[[float], Awaitable[object]]
 """Starts a missing agent, with a monotonic deadline."""
 
 
-class Known(NamedTuple):
+class ProxyTypeInfo(NamedTuple):
     """The class information for one call."""
 
     signature: Signature | None
@@ -54,10 +54,12 @@ class KnownClass(NamedTuple):
     def options(self, method: str, options: dict[str, Any] | None) -> dict[str, Any] | None:
         """Return the options for calls of this method."""
         found = self.methods.get(method)
-        known = Known(None, self.starts)
+        known = ProxyTypeInfo(None, self.starts)
         if found is not None:
             renamed = found if found.former_names else None
-            known = Known(found.signature, self.starts, found.timeout_s, renamed, found.key_limit)
+            known = ProxyTypeInfo(
+                found.signature, self.starts, found.timeout_s, renamed, found.key_limit
+            )
         return {**(options or {}), KNOWN: known} if any(known) else options
 
 
@@ -133,7 +135,7 @@ class MethodsHere:
             return method
         return common_name(found.names, self._directory.accepted_methods(found.kinds))
 
-    def timeout_s(self, target: str, method: str, known: Known | None) -> float | None:
+    def timeout_s(self, target: str, method: str, known: ProxyTypeInfo | None) -> float | None:
         """Return the timeout that the method declares, if it is known."""
         if known is not None and known.timeout_s:  # known even before the agent exists
             return known.timeout_s
@@ -143,13 +145,13 @@ class MethodsHere:
 
 def taken_out(
     options: dict[str, Any], args: tuple[Any, ...], kwargs: dict[str, Any]
-) -> tuple[dict[str, Any], Known]:
+) -> tuple[dict[str, Any], ProxyTypeInfo]:
     """Split the options into those to send and the class information.
 
     Raises `UsageError` for arguments that the method would reject.
     """
     options = dict(options)
-    known: Known = options.pop(KNOWN)
+    known: ProxyTypeInfo = options.pop(KNOWN)
     if known.signature is not None:
         known.signature.check(args, kwargs)
     return options, known
@@ -158,7 +160,7 @@ def taken_out(
 async def started(messages: Iterable[object], until: float) -> bool:
     """Start the agent if one of the waiting messages knows how, and return whether one did."""
     for message in messages:
-        known: Known | None = getattr(message, "known", None)
+        known: ProxyTypeInfo | None = getattr(message, "known", None)
         if known is not None and known.starts is not None:
             try:
                 await known.starts(until)

@@ -29,7 +29,7 @@ from quorate.core.errors import (
 )
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.backlog import deadline_of
-from quorate.hosts.agents.messaging.call import Sent
+from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.flushes import Flushes
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy_types import started
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 AGAIN_S: Final = 0.003
 """The first backoff: roughly the time until a follower learns of a binding that the leader
@@ -64,7 +64,7 @@ class Finder:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         directory: Directory,
         tenancy: HostLease,
         activations: Activations,
@@ -86,7 +86,7 @@ class Finder:
         self._host_id = world.host_id
         self._program = Sender(world.host_id)
         self._next_id = world.group.rng.getrandbits(30) << wire.RUN_SHIFT
-        self.pending: dict[int, Sent] = {}
+        self.pending: dict[int, OutgoingMessage] = {}
         """Asks that were sent to other hosts, by number."""
         self.routes: dict[str, Route] = {}
         self.holds: dict[str, Hold] = {}
@@ -155,7 +155,7 @@ class Finder:
         route.used_at = self._clock()
         if message.kind == "ask":
             route.asks += 1
-            if isinstance(message, Sent):
+            if isinstance(message, OutgoingMessage):
                 message.peer = route.host
                 message.route = route
                 message.tells_before = route.tells
@@ -228,7 +228,7 @@ class Finder:
 
     def forget(self, message: Message, *, came_back: bool) -> None:
         """Stop tracking a message. `came_back` is true unless it is known to have arrived."""
-        if not isinstance(message, Sent):
+        if not isinstance(message, OutgoingMessage):
             return
         self.pending.pop(message.id, None)
         route, message.route = message.route, None

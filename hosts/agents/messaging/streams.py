@@ -25,7 +25,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.rpc import Reply
 from quorate.core.retry import OutcomeTracker
-from quorate.hosts.agents.messaging.call import Caller, Sent
+from quorate.hosts.agents.messaging.call import Caller, OutgoingMessage
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import Message, Origin
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.turn import Turn
 
 
@@ -53,7 +53,7 @@ WINDOW_BYTES: Final = 256 * 1024
 AGAIN_S: Final = 0.05
 
 
-class StreamAsk(Sent):
+class StreamAsk(OutgoingMessage):
     """An ask with a streamed reply. `cursor` is the number of items read from the whole stream."""
 
     __slots__ = (
@@ -86,7 +86,7 @@ class StreamAsk(Sent):
     # --- receiving --------------------------------------------------------------------------------
 
     def take(self, number: int, body: bytes) -> None:
-        """Accept the next item. An item after a gap is dropped, because `Pieces` resends it."""
+        """Accept the next item. An item after a gap is dropped, because the writer resends it."""
         if number == self._came + 1 and not self.ended:
             self._came = number
             self._pieces.append(body)
@@ -234,11 +234,11 @@ PIECE_BYTES: Final = 64
 """The approximate overhead of one item."""
 
 
-class Pieces:
+class StreamWriter:
     """The stream of one ask. As the message's `origin`, it sits between the turn and the caller."""
 
     def __init__(
-        self, world: AgentWorld, outbox: Outbox, message: Message, *, limit_s: float, kept: bool
+        self, world: AgentContext, outbox: Outbox, message: Message, *, limit_s: float, kept: bool
     ) -> None:
         """`limit_s` bounds the wait for the next item, and for the reader. 0 means no limit."""
         self._clock = world.group.clock.monotonic
@@ -427,15 +427,15 @@ Owner = tuple[str, int]
 class Streams:
     """The streams of one host."""
 
-    def __init__(self, world: AgentWorld, outbox: Outbox, speaks: Callable[[str], int]) -> None:
+    def __init__(self, world: AgentContext, outbox: Outbox, speaks: Callable[[str], int]) -> None:
         """`speaks(host)` returns the agent protocol version of a host."""
         self._speaks = speaks
         self._world = world
         self._clock = world.group.clock.monotonic
         self._outbox = outbox
-        self._readers: dict[tuple[str, int], tuple[Activation | None, Pieces]] = {}
+        self._readers: dict[tuple[str, int], tuple[Activation | None, StreamWriter]] = {}
         """(the reader's host, the number of its ask) -> its stream."""
-        self.kept: dict[Owner, dict[str, tuple[Activation | None, Pieces]]] = {}
+        self.kept: dict[Owner, dict[str, tuple[Activation | None, StreamWriter]]] = {}
         """Streams by request ID. One that finished on another host has no activation."""
         world.group.requests.handle(CARRY, self._on_carry)
 
@@ -466,7 +466,9 @@ class Streams:
             )
             message.fail(Compacted(text) if request_id else UsageError("after= needs a request_id"))
             return False
-        pieces = Pieces(self._world, self._outbox, message, limit_s=limit_s, kept=bool(request_id))
+        pieces = StreamWriter(
+            self._world, self._outbox, message, limit_s=limit_s, kept=bool(request_id)
+        )
         pieces.attach(reader, message.id, 0)
         message.origin = pieces
         self._readers[key] = activation, pieces
@@ -475,13 +477,13 @@ class Streams:
             self._make_room(mine)
         return True
 
-    def _goes_on(self, activation: Activation | None, pieces: Pieces) -> bool:
+    def _goes_on(self, activation: Activation | None, pieces: StreamWriter) -> bool:
         """Return whether a stream can be resumed: it is running, queued, or ended successfully."""
         if pieces.end is not None:
             return pieces.end[0]
         return activation is not None and activation.alive
 
-    def _make_room(self, mine: dict[str, tuple[Activation | None, Pieces]]) -> None:
+    def _make_room(self, mine: dict[str, tuple[Activation | None, StreamWriter]]) -> None:
         for id_, (_, pieces) in list(mine.items()):
             if len(mine) <= KEPT_STREAMS_MAX:
                 return
@@ -557,7 +559,7 @@ class Streams:
     def _on_carry(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, life, id_, method, count, rows = args
         message = Message("ask", str(method))
-        pieces = Pieces(self._world, self._outbox, message, limit_s=0, kept=True)
+        pieces = StreamWriter(self._world, self._outbox, message, limit_s=0, kept=True)
         pieces.restore(int(count), [bytes(row) for row in rows])
         self.kept.setdefault((str(name), int(life)), {})[str(id_)] = None, pieces
         reply(True)

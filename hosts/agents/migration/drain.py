@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.placement.candidates import Candidates
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 AT_ONCE_MOVES: Final = 32
 MOVE_TIMEOUT_S: Final = 10.0
@@ -41,7 +41,7 @@ class Drain:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         *,
         lease: HostLease,
         candidates: Candidates,

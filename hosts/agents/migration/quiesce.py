@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import codec
 from quorate.core.errors import Fenced, LimitExceeded, Timeout
 from quorate.hosts.agents.activation.backlog import deadline_of
-from quorate.hosts.model.lifecycle import Happening, Status
+from quorate.hosts.model.lifecycle import LifecycleEvent, Status
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -80,7 +80,7 @@ async def stand_still(
         what = "it has an open stream" if activation.streams() else "a turn ran too long"
         raise Timeout(f"agent {activation.name!r}: {what}, and it was not moved")
     if activation.status is Status.ACTIVE:
-        activation.become(Happening.LEAVES)
+        activation.become(LifecycleEvent.LEAVES)
     elif activation.status is not Status.MIGRATING:
         raise Fenced(f"agent {activation.name!r} is {activation.status.value}")
 

@@ -42,7 +42,7 @@ from quorate.hosts.agents.migration.quiesce import (
 )
 from quorate.hosts.agents.migration.target import COVER, FORGET, PREPARE
 from quorate.hosts.model.classes import CHOICES
-from quorate.hosts.model.lifecycle import Happening, Status
+from quorate.hosts.model.lifecycle import LifecycleEvent, Status
 from quorate.hosts.model.spec import spec_of
 
 if TYPE_CHECKING:
@@ -53,9 +53,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.directory.hosts import AgentHosts, HostRow
-    from quorate.hosts.agents.messaging.inbox import Incoming
+    from quorate.hosts.agents.messaging.inbox import Inbox
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 MOVE: Final = "agent.move"
 
@@ -87,7 +87,7 @@ class MigrationSource:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         bindings: Bindings,
         *,
         directory: Directory,
@@ -95,7 +95,7 @@ class MigrationSource:
         lease: HostLease,
         classes: Classes,
         activations: Activations,
-        inbox: Incoming,
+        inbox: Inbox,
         look_at_hosts: Callable[[], None],
         vouch: Callable[[str, int, int], None],
         carry: Callable[[str, int, str, float], Awaitable[None]],
@@ -352,7 +352,7 @@ class MigrationSource:
         self._moving.pop(name, None)
         if activation is not None and self._activations.here.get(name) is activation:
             if activation.status is Status.MIGRATING:
-                activation.become(Happening.STAYS)
+                activation.become(LifecycleEvent.STAYS)
             activation.take_back()
             activation.resume()
         self._inbox.stays(name)
@@ -384,7 +384,7 @@ class MigrationSource:
         self._counts["moved"] += 1
         self._vouch(name, former.epoch, record.epoch)
         activation = self._activations.take_away(name)
-        waiting = [] if activation is None else activation.drop(Happening.MOVED)
+        waiting = [] if activation is None else activation.drop(LifecycleEvent.MOVED)
         self._inbox.hand_on(name, record.host, record.epoch, waiting)
 
     # --- shutdown ---------------------------------------------------------------------------------

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 PREPARE: Final = "agent.prepare"
 COVER: Final = "agent.cover"
@@ -34,7 +34,7 @@ class MigrationTarget:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         *,
         lease: HostLease,
         classes: Classes,

@@ -19,7 +19,7 @@ from quorate.hosts.model.names import check_name
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 NOT_FOUND: Final = "not_found"
 MISSED: Final = "it ended while this host was far behind; the reason was not kept"
@@ -95,7 +95,7 @@ class Monitor:
 class Monitors:
     """The monitors of one host."""
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         self._group = world.group
         self.create_future = world.group.own_loop.create_future
         self.check_loop = world.group.own_loop.check

@@ -17,13 +17,13 @@ from quorate.hosts.agents.ownership.down_notices import DownNotices
 from quorate.hosts.agents.ownership.monitors import Monitor, Monitors
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.owners import leases_in, name_of, owners_of
-from quorate.hosts.agents.reminders.host import ThisHost
+from quorate.hosts.agents.reminders.host import DeliveryHost
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentDown
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 REASONS_KEPT: Final = 10_000
 
@@ -31,7 +31,7 @@ REASONS_KEPT: Final = 10_000
 class Ownership:
     """The ownership components of one host."""
 
-    def __init__(self, world: AgentWorld, bindings: Bindings, this_host: ThisHost) -> None:
+    def __init__(self, world: AgentContext, bindings: Bindings, this_host: DeliveryHost) -> None:
         self._group = world.group
         self._bindings = bindings
         self._reasons: OrderedDict[str, str] = OrderedDict()

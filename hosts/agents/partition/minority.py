@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.directory.hosts import AgentHosts
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 REPORTS_KEPT: Final = 1000
 
@@ -67,7 +67,7 @@ class Minority:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         *,
         directory: Directory,
         hosts: AgentHosts,

@@ -23,7 +23,7 @@ from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.placement.host_views import STALE_S, Load
-from quorate.hosts.model.context import Probe, Reading, Send
+from quorate.hosts.model.context import LoadSample, Probe, Send
 
 # --------------------------------------------------------------------------------------------------
 # Measures this host's load, and exchanges load reports with the other hosts.
@@ -104,7 +104,7 @@ class LoadMeter:
         self._look = self._scheduler.call_later(LAG_LOOK_S, on_look)
 
     def _measure(self, part: float) -> None:
-        reading: Reading = self._probe()
+        reading: LoadSample = self._probe()
         former = self._reports.get(self._id)
         cpu = max(reading.cpu_machine, reading.cpu_process)
         if former is not None:
@@ -302,10 +302,10 @@ class SystemProbe:
         self._process.cpu_percent()
         self._times = _times()
 
-    def __call__(self) -> Reading:
+    def __call__(self) -> LoadSample:
         memory = psutil.virtual_memory()
         allowed_bytes, full = self._groups.memory(memory.total)
-        return Reading(
+        return LoadSample(
             cpu_machine=self._cpu_machine(),
             cpu_process=_part(self._process.cpu_percent() / 100),
             memory=_part(max(memory.percent / 100, full)),

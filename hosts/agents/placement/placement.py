@@ -15,7 +15,7 @@ from quorate.hosts.agents.placement.failover import Replacer
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy
 from quorate.hosts.agents.placement.requirements import Demand, demand
-from quorate.hosts.model.context import Probe, Reading
+from quorate.hosts.model.context import LoadSample, Probe
 
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.hosts import AgentHosts
     from quorate.hosts.agents.placement.host_views import HostView
     from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.spec import Spec
 
 SWEEP_BEATS: Final = 25
@@ -34,9 +34,9 @@ FORGET_AFTER_S: Final = 30.0
 """Longer than the placer's backoff: a class that was not reported for this long had come back."""
 
 
-def nothing_measured() -> Reading:
+def nothing_measured() -> LoadSample:
     """Return an idle reading, for the simulator."""
-    return Reading(0.0, 0.0, 0.0, 0.0, 0.0, 1)
+    return LoadSample(0.0, 0.0, 0.0, 0.0, 0.0, 1)
 
 
 class Placement:
@@ -44,7 +44,7 @@ class Placement:
 
     def __init__(
         self,
-        world: AgentWorld,
+        world: AgentContext,
         bindings: Bindings,
         hosts: AgentHosts,
         classes: Classes,
@@ -175,7 +175,7 @@ class Placement:
 class MissingClasses:
     """Warns once for each period in which a class is missing. The leader's placer feeds it."""
 
-    def __init__(self, world: AgentWorld, hosts: AgentHosts) -> None:
+    def __init__(self, world: AgentContext, hosts: AgentHosts) -> None:
         self._world = world
         self._hosts = hosts
         self._seen: dict[str, tuple[float, float]] = {}

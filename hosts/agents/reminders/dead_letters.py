@@ -15,11 +15,11 @@ from quorate.hosts.model.durable_message import DEAD, DurableMessage, dead_key, 
 from quorate.hosts.model.turn import Turn
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 
 def keep_dead_hook(
-    world: AgentWorld,
+    world: AgentContext,
     turn: Turn,
     delivery: Delivery,
     told: DurableMessage,

@@ -23,7 +23,7 @@ from quorate.hosts.agents.activation.attempts import counts
 from quorate.hosts.agents.reminders import failure_counts
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key, Schedule
 from quorate.hosts.agents.reminders.fairness import SLOT_S, FairQueue
-from quorate.hosts.agents.reminders.host import ThisHost
+from quorate.hosts.agents.reminders.host import DeliveryHost
 from quorate.hosts.agents.reminders.retries import said, undelivered_ms
 from quorate.hosts.model.crashes import key_of
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.crashes import Guard
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
 
 DELIVERIES_PER_LOOK_MAX: Final = 1000
@@ -58,7 +58,7 @@ class Deliveries:
 
     what: str = "delivery"
 
-    def __init__(self, world: AgentWorld, this_host: ThisHost) -> None:
+    def __init__(self, world: AgentContext, this_host: DeliveryHost) -> None:
         self._world = world
         self._group = world.group
         self._this_host = this_host

@@ -22,7 +22,7 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, KeptLetter, letter_id
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
-from quorate.hosts.agents.reminders.host import ThisHost
+from quorate.hosts.agents.reminders.host import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Fired, fire
 from quorate.hosts.agents.reminders.retries import stored_retry
 from quorate.hosts.model.durable import fitting_id
@@ -45,7 +45,7 @@ from quorate.hosts.model.turn import Turn, current_turn
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord, KvRecord
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
 
 AT_ONCE_MS: Final = 0
@@ -64,7 +64,7 @@ class DurableMessages(Deliveries):
 
     what = "message"
 
-    def __init__(self, world: AgentWorld, this_host: ThisHost) -> None:
+    def __init__(self, world: AgentContext, this_host: DeliveryHost) -> None:
         super().__init__(world, this_host)
         self._handled: list[str] = []
         """Rows to be deleted."""

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class ThisHost:
+class DeliveryHost:
     """The host operations that deliveries use."""
 
     lease: Callable[[], int]

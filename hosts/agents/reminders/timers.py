@@ -18,7 +18,7 @@ from quorate.hosts.model.log_context import working
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
 
 EVERY_MIN_S: Final = 0.001
@@ -61,7 +61,7 @@ class Timer:
 class Timers:
     """The timers of all agents on one host."""
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         self._world = world
         self._now = world.group.clock.monotonic
         self._of: dict[Activation, dict[Timer, None]] = {}

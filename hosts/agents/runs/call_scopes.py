@@ -25,12 +25,12 @@ from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
-    from quorate.core.group.idempotency import Change
-    from quorate.hosts.agents.runs.output import Voice
+    from quorate.core.group.idempotency import WriteKeywords
+    from quorate.hosts.agents.runs.output import StepOutput
     from quorate.hosts.agents.runs.replay.history import History
     from quorate.hosts.agents.runs.replay.sequencer import Sequencer
 
-Put = Callable[["Change"], Awaitable[object]]
+Put = Callable[["WriteKeywords"], Awaitable[object]]
 Work = Callable[["StepScope"], Awaitable[Any]]
 
 
@@ -54,7 +54,7 @@ class Body(Protocol):
     def warn_of_arguments(self, name: str, /) -> None: ...
 
 
-current_step: ContextVar[tuple[Children, Job, Voice, Turn | None] | None] = ContextVar(
+current_step: ContextVar[tuple[Children, Job, StepOutput, Turn | None] | None] = ContextVar(
     "quorate_step", default=None
 )
 """Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
@@ -173,7 +173,7 @@ class StepScope:
     def _identity(self, name: str) -> int:
         return digest(f"{self._request_id} {name}")
 
-    async def put(self, name: str, content: str, change: Change, put: Put) -> str:
+    async def put(self, name: str, content: str, change: WriteKeywords, put: Put) -> str:
         """Put jobs or a message unless an earlier attempt has done so. Returns the request ID."""
         stored = self.children.link(name)
         # A body's call keeps its identity when `retry()` repeats its step.
@@ -357,7 +357,7 @@ class BodyScope:
 
         return await self._step(self.name(_result_label(id_), ""), result)
 
-    async def put(self, name: str, content: str, change: Change, put: Put) -> str:
+    async def put(self, name: str, content: str, change: WriteKeywords, put: Put) -> str:
         self._check_position(name, content, is_child=False)
         return await self._step(name, lambda step: step.put(name, content, change, put))
 

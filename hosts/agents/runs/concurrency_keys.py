@@ -36,7 +36,7 @@ CHANGES_AT_ONCE: Final = 20
 """How many runs one transaction admits, and how many it removes."""
 
 
-class Place(NamedTuple):
+class KeyClaim(NamedTuple):
     """A row of `PLACES`."""
 
     key: str
@@ -52,13 +52,13 @@ def check_key(key: object, key_limit: object) -> tuple[str, int]:
     return "" if key is None else check_id(key, "key=", KEY_BYTES_MAX), check_key_limit(key_limit)
 
 
-def place_of(machine: Machine, id_: str) -> Place | None:
+def place_of(machine: Machine, id_: str) -> KeyClaim | None:
     """Return the place of a run, if it has one."""
     record = machine.kv_get(id_, PLACES)
     if record is None:
         return None
     key, position = codec.loads(record.value)[:2]
-    return Place(key, position, record.mod_revision)
+    return KeyClaim(key, position, record.mod_revision)
 
 
 def has_slot(machine: Machine, id_: str) -> bool:
@@ -74,7 +74,7 @@ def has_runs(machine: Machine, key: str) -> bool:
     )
 
 
-def same_place(id_: str, place: Place | None) -> Command:
+def same_place(id_: str, place: KeyClaim | None) -> Command:
     """Return the comparison that a run's place has not changed."""
     return commands.compare(id_, "mod", "=", place.revision if place else 0, ns=PLACES)
 
@@ -117,7 +117,7 @@ def admission(machine: Machine, key: str, changed: Iterable[str]) -> Command | N
         unchanged = commands.compare(id_, "mod", "=", record.mod_revision if record else 0, ns=RUNS)
         return None if run is None or run.status in OVER else run, unchanged
 
-    def take_out(id_: str, place: Place, unchanged: Command) -> None:
+    def take_out(id_: str, place: KeyClaim, unchanged: Command) -> None:
         taken_out.add(id_)
         same.extend([unchanged, same_place(id_, place)])
         if place.position:

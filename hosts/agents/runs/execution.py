@@ -58,7 +58,7 @@ CHEAP_REPLAY_ROWS: Final = 50
 """A run that has replayed more rows stays in memory for longer."""
 
 
-class Running:
+class RunExecution:
     """One execution of a run.
 
     Args:
@@ -73,7 +73,7 @@ class Running:
         self,
         activation: Activation,
         journal: Journal,
-        on_over: Callable[[Running], None],
+        on_over: Callable[[RunExecution], None],
         known_patches: set[str],
         *,
         suspect: bool = False,

@@ -20,7 +20,7 @@ from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.model.leader_task import LeaderTask
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 KEYS_AT_ONCE: Final = 16
 REVIEW_ROWS: Final = 200
@@ -31,7 +31,7 @@ CALL_S: Final = 5.0
 class Admissions(LeaderTask):
     """The leader task that starts the runs which wait for a slot."""
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         super().__init__(world, "admit runs")
         self._changed = OrderedDict[str, OrderedDict[str, None]]()
         """The keys to look at, in turn, each with its runs that may have ended."""

@@ -23,7 +23,7 @@ from quorate.core.tracing import capture
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.runs import concurrency_keys
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
-from quorate.hosts.agents.runs.execution import Running
+from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.retention import closing
 from quorate.hosts.agents.runs.rows import (
@@ -49,9 +49,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.reminders.due_queue import Delivery, Key
-    from quorate.hosts.agents.reminders.host import ThisHost
+    from quorate.hosts.agents.reminders.host import DeliveryHost
     from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
 
 IN_MEMORY_S: Final = 30.0
@@ -65,23 +65,23 @@ SUSPENDED_MAX_S: Final = 60.0
 """The longest backoff between two attempts to replay a suspended run."""
 
 
-class RunsHere(Deliveries):
+class LocalRuns(Deliveries):
     """Starts and tracks the runs of one host's agents."""
 
     what = "run"
 
     def __init__(
         self,
-        world: AgentWorld,
-        this_host: ThisHost,
+        world: AgentContext,
+        this_host: DeliveryHost,
         bindings: Bindings,
         method_of: Callable[[str, str], Method | None],
     ) -> None:
         super().__init__(world, this_host)
         self._method_of = method_of
         self._bindings = bindings
-        self._live: dict[str, Running] = {}
-        self._of: dict[Activation, dict[str, Running]] = {}
+        self._live: dict[str, RunExecution] = {}
+        self._of: dict[Activation, dict[str, RunExecution]] = {}
         self._patches: dict[tuple[type, str], set[str]] = {}
         """The names that each durable method has passed to `patched` on this host."""
         self._resting: Timer | None = None
@@ -211,7 +211,7 @@ class RunsHere(Deliveries):
         for running in self._live.values():
             running.on_notification(None)
 
-    def _drop(self, running: Running) -> bool:
+    def _drop(self, running: RunExecution) -> bool:
         """Remove a run from memory, and return whether it was there."""
         if self._live.get(running.id) is not running:
             return False
@@ -262,7 +262,7 @@ class RunsHere(Deliveries):
             await self._hold_back(id_, run)
         elif id_ not in self._live:
             patches = self._patches.setdefault((activation.cls.cls, run.method), set())
-            self._live[id_] = Running(
+            self._live[id_] = RunExecution(
                 activation, journal, self._on_over, patches, suspect=delivery.suspect
             )
             self._of.setdefault(activation, {})[id_] = self._live[id_]
@@ -301,7 +301,7 @@ class RunsHere(Deliveries):
         else:
             super()._put_off(delivery)
 
-    def _on_over(self, running: Running) -> None:
+    def _on_over(self, running: RunExecution) -> None:
         """Handle a run that has ended, or that could not continue here."""
         self._drop(running)
         name = running.activation.name
@@ -356,7 +356,7 @@ class RunsHere(Deliveries):
     def _look_for_rest(self) -> None:
         self._spawn(self._unload_idle(list(self._live.values())), "unload idle runs")
 
-    async def _unload_idle(self, runs: list[Running]) -> None:
+    async def _unload_idle(self, runs: list[RunExecution]) -> None:
         try:
             for at in range(0, len(runs), UNLOADS_AT_ONCE):
                 for running in runs[at : at + UNLOADS_AT_ONCE]:
@@ -368,7 +368,7 @@ class RunsHere(Deliveries):
             self._resting = None
             self._plan_rest()
 
-    async def _rest(self, running: Running, until_ms: int) -> None:
+    async def _rest(self, running: RunExecution, until_ms: int) -> None:
         """Store when the run continues and unload it, unless it was woken meanwhile."""
         key = open_key(running.activation.name, running.id)
         record = self._group.machine.kv_get(key, OPEN_RUNS)

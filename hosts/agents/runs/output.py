@@ -49,7 +49,7 @@ def speaker_prefix(generation: int) -> str:
     return f"{OWN}{generation}/" if generation else ""
 
 
-class Pieces:
+class RunOutput:
     """The emitted items of one run on this host."""
 
     def __init__(self, machine: Machine, journal: Journal) -> None:
@@ -156,7 +156,7 @@ class Pieces:
                 task.cancel()
 
 
-class EventChannel(Pieces):
+class EventChannel(RunOutput):
     """A second stream of a run, with a cursor of its own, which holds the events of a chat.
 
     It has no size limit, because it only describes what the run has recorded. `context` is that of
@@ -190,12 +190,12 @@ def _heard(task: asyncio.Task[None]) -> None:
         task.exception()
 
 
-class Voice:
+class StepOutput:
     """The items that one attempt of one step emits."""
 
     __slots__ = ("_before", "_pieces", "_same", "_step", "over", "spoke")
 
-    def __init__(self, pieces: Pieces, step: str) -> None:
+    def __init__(self, pieces: RunOutput, step: str) -> None:
         self._pieces = pieces
         self._step = pieces.prefix + step
         self._before = pieces.of(self._step)

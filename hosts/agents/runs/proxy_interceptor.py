@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Known, Named, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, ProxyTypeInfo, taken_out
 from quorate.hosts.agents.runs.call_scopes import (
     BodyScope,
     StepScope,
@@ -73,8 +73,8 @@ def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Nam
     return {**options, "request_id": scope.request_id(scope.name("ask", content))}
 
 
-def _parts(to: To, args: Args, kwargs: Named) -> tuple[bytes, Known]:
-    known = taken_out({KNOWN: Known(None, None), **(to[3] or {})}, args, kwargs)[1]
+def _parts(to: To, args: Args, kwargs: Named) -> tuple[bytes, ProxyTypeInfo]:
+    known = taken_out({KNOWN: ProxyTypeInfo(None, None), **(to[3] or {})}, args, kwargs)[1]
     return encode_call(args, kwargs, to[2]), known
 
 
@@ -172,7 +172,7 @@ class ChildCall(Invocation):
         name = self._name(scope, child, child.asked_id)
         with OutcomeTracker(may_be_applied=True):  # the child may have started
             value = await scope.call(name, child)
-        known = cast("Known | None", (self._to[3] or {}).get(KNOWN))
+        known = cast("ProxyTypeInfo | None", (self._to[3] or {}).get(KNOWN))
         return value if known is None or known.signature is None else known.signature.made(value)
 
     async def __anext__(self) -> Any:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
     from quorate.core.machine.records import KvRecord
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 
 # --------------------------------------------------------------------------------------------------
@@ -147,7 +147,7 @@ class RunCleanup(LeaderTask):
 class RunCollector(RunCleanup):
     """The leader task that deletes expired runs."""
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         super().__init__(world, "collect runs")
         self._runs_from = ""
         self._index_at = 0.0
@@ -250,7 +250,7 @@ REVIEW_ROWS: Final = 200
 class OrphanedRuns(RunCleanup):
     """The leader task that cleans up open runs."""
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         super().__init__(world, "orphaned runs")
         self._term = -1
         """The term in which all agents with open runs were looked at."""

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, RunStarted, UsageError
 from quorate.core.group.coordination_rows import check_number
-from quorate.core.group.idempotency import Change
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
 from quorate.core.pagination import LocalPages, Page, Pages, paged
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, Known, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, taken_out
 from quorate.hosts.agents.runs import retention
 from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Listing, Order, Query
@@ -39,8 +39,8 @@ from quorate.hosts.model.validation import check_id, check_size
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.runs.index import RunIndex
-    from quorate.hosts.agents.runs.local_runs import RunsHere
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.agents.runs.local_runs import LocalRuns
+    from quorate.hosts.model.context import AgentContext
 
 R = TypeVar("R")
 PAGE_ROWS_MAX = 100_000
@@ -56,7 +56,7 @@ class _Call(NamedTuple):
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
     options: dict[str, Any]
-    known: Known
+    known: ProxyTypeInfo
     start_child: StartChild | None
 
 
@@ -81,7 +81,7 @@ def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bo
     to, args, kwargs, start_child = call.taken() if starts else Invocation.taken(call)
     _, name, method, options = to
     check_durable(name, method)
-    options, known = taken_out({KNOWN: Known(None, None), **(options or {})}, args, kwargs)
+    options, known = taken_out({KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs)
     return _Call(name, method, args, kwargs, options, known, start_child)
 
 
@@ -120,8 +120,8 @@ class Runs:
 
     def __init__(
         self,
-        world: AgentWorld,
-        here: RunsHere,
+        world: AgentContext,
+        here: LocalRuns,
         schedules: Schedules,
         directory: Directory,
         index: RunIndex,
@@ -214,7 +214,7 @@ class Runs:
         every: float | str,
         tz: str = "UTC",
         overlap: bool = True,
-        **change: Unpack[Change],
+        **change: Unpack[WriteKeywords],
     ) -> None:
         """Create or replace a schedule, which starts a run periodically.
 
@@ -249,7 +249,7 @@ class Runs:
 
         await self._group.once.again(attempt, **change)
 
-    async def forget(self, name: str, **change: Unpack[Change]) -> None:
+    async def forget(self, name: str, **change: Unpack[WriteKeywords]) -> None:
         """Delete a schedule, if it exists. Runs that it has already started continue.
 
         Args:
@@ -263,7 +263,7 @@ class Runs:
         attempt = partial(self._schedules.set, check_schedule_name(name), None)
         await self._group.once.again(attempt, **change)
 
-    async def pause_schedule(self, name: str, **change: Unpack[Change]) -> None:
+    async def pause_schedule(self, name: str, **change: Unpack[WriteKeywords]) -> None:
         """Skip the times of a schedule until it is resumed. Its open runs continue.
 
         Args:
@@ -278,7 +278,7 @@ class Runs:
         """
         await self._set_paused(check_schedule_name(name), change, is_paused=True)
 
-    async def resume_schedule(self, name: str, **change: Unpack[Change]) -> None:
+    async def resume_schedule(self, name: str, **change: Unpack[WriteKeywords]) -> None:
         """Let a paused schedule start runs again, from its next time on.
 
         Args:
@@ -292,7 +292,7 @@ class Runs:
         """
         await self._set_paused(check_schedule_name(name), change, is_paused=False)
 
-    async def _set_paused(self, name: str, change: Change, *, is_paused: bool) -> None:
+    async def _set_paused(self, name: str, change: WriteKeywords, *, is_paused: bool) -> None:
         attempt = partial(self._schedules.set_paused, name, is_paused=is_paused)
         await self._group.once.again(attempt, **change)
 
@@ -345,7 +345,7 @@ class Runs:
         """
         return retention.retention_s(await self._group.read_point("linearizable", timeout))
 
-    async def set_retention(self, seconds: float, **change: Unpack[Change]) -> None:
+    async def set_retention(self, seconds: float, **change: Unpack[WriteKeywords]) -> None:
         """Set how long the cluster keeps a run after it has ended.
 
         The setting is stored, and also applies to the runs that have already ended.
@@ -385,7 +385,7 @@ class Runs:
 
     def known(self, id_: str, options: dict[str, Any] | None) -> Run[Any]:
         """Return the run that a call with these options started, with a typed result."""
-        known: Known | None = (options or {}).get(KNOWN)
+        known: ProxyTypeInfo | None = (options or {}).get(KNOWN)
         signature = None if known is None else known.signature
         return Run(self._group, id_, None if signature is None else signature.made)
 

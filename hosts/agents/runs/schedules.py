@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from quorate.core.group.group import Group
     from quorate.core.machine.machine import Machine
     from quorate.core.machine.records import KvRecord
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 SCHEDULES: Final = "quorate.schedules"
 DUE: Final = "quorate.schedules.due"
@@ -125,7 +125,7 @@ class Schedules(LeaderTask):
 
     namespaces = (DUE,)
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         super().__init__(world, "schedules")
         self._reviewed_offset_ms: int | None = None
         self._review_from: str | None = None

@@ -21,7 +21,7 @@ from quorate.core.typed import Reader
 from quorate.core.typed.results import check_result
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
 from quorate.hosts.agents.runs.children import Children
-from quorate.hosts.agents.runs.output import Pieces, Voice
+from quorate.hosts.agents.runs.output import RunOutput, StepOutput
 from quorate.hosts.agents.runs.rows import NOT_RECORDED, STEPS, UNDO, StepRow, step_key
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
@@ -114,7 +114,7 @@ class StepWork:
         self._journal = journal
         self._world = activation.host.world
         self._now = self._world.group.clock.monotonic
-        self.pieces = Pieces(self._world.group.machine, journal)
+        self.pieces = RunOutput(self._world.group.machine, journal)
         self.children = Children(activation, journal)
         self._watched = activation.host.crashes.watched
         self.suspect = False
@@ -251,7 +251,7 @@ class StepWork:
             await _stoppable(job, stop, self._until_sure())
         job.attempt_ms = self._journal.now_ms()
         job.began_ms = job.began_ms or job.attempt_ms
-        id_, voice = self._journal.request_id(name), Voice(self.pieces, name)
+        id_, voice = self._journal.request_id(name), StepOutput(self.pieces, name)
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
             current_step.set((self.children, job, voice, current_turn.get())),

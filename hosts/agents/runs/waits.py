@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import KvRecord
     from quorate.hosts.agents.runs.journal import Journal
     from quorate.hosts.agents.runs.replay.requests import Request
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 RECORD_AFTER_S: Final = 1.0
 """Most asyncio timers and unlimited receives end sooner, and so need no row for their deadline."""
@@ -35,7 +35,7 @@ ENDED_MIN_WAITS: Final = 16
 class Mailbox:
     """The messages that were sent to a run and that no recorded `receive` has taken."""
 
-    def __init__(self, world: AgentWorld, journal: Journal) -> None:
+    def __init__(self, world: AgentContext, journal: Journal) -> None:
         self._machine, self._id = world.group.machine, journal.id
         self._seen = {step.mail for step in journal.steps.values() if step.mail}
         self._by_name: dict[str, deque[tuple[str, bytes]]] = {}
@@ -145,7 +145,7 @@ class Waits:
         wake: Called when `poll` has something to do.
     """
 
-    def __init__(self, world: AgentWorld, journal: Journal, wake: Callable[[], None]) -> None:
+    def __init__(self, world: AgentContext, journal: Journal, wake: Callable[[], None]) -> None:
         self._journal, self._loop, self._wake = journal, world.loop, wake
         self._now = world.group.clock.monotonic
         self.mailbox = Mailbox(world, journal)

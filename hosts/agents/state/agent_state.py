@@ -12,7 +12,7 @@ from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import StartFrom, starts_from_newest
 from quorate.consistency.store.receipts import Entry
-from quorate.consistency.store.store import Parts
+from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.typed_keys import TypedKeys
 from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
@@ -35,7 +35,7 @@ from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateListing, StateReads, decoded
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.shared import token_of
-from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.turn import current_turn
 
 T = TypeVar("T")
@@ -67,8 +67,8 @@ class AgentState(TypedKeys):
     def __init__(
         self,
         progress: Progress,
-        settling: Settling,
-        parts: Parts,
+        settling: CommitResolver,
+        parts: StoreComponents,
         *,
         consistency: str,
         pause: Pause,

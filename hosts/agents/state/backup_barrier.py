@@ -14,7 +14,7 @@ from quorate.core.errors import Timeout
 
 if TYPE_CHECKING:
     from quorate.core.clock import Timer
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 HOLD_MAX_S: Final = 2.0
 
@@ -24,7 +24,7 @@ class Pause:
 
     __slots__ = ("_by", "_ended", "_inside", "_quiet", "_timer", "_world")
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         self._world = world
         self._inside = 0
         """The number of strong commits in flight."""

@@ -24,7 +24,7 @@ from quorate.hosts.agents.state.keys import NAMESPACE, STORE, life_of
 from quorate.hosts.agents.state.shared import SharedState
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 
 # --------------------------------------------------------------------------------------------------
@@ -42,7 +42,7 @@ CALL_S: Final = 5.0
 class Cleanup:
     """One host's queue of scopes to delete."""
 
-    def __init__(self, shared: SharedState, world: AgentWorld) -> None:
+    def __init__(self, shared: SharedState, world: AgentContext) -> None:
         self._shared = shared
         self._world = world
         self._waiting: dict[str, None] = {}
@@ -192,11 +192,11 @@ PAUSE_S: Final = 0.01
 _AFTER_SLASH: Final = "0"
 
 
-class Sweeping:
+class StateSweeper:
     """One host's sweeper. `on_beat(now)` starts due sweeps, and `found(scope)` reports garbage."""
 
     def __init__(
-        self, shared: SharedState, world: AgentWorld, found: Callable[[str], None]
+        self, shared: SharedState, world: AgentContext, found: Callable[[str], None]
     ) -> None:
         self._shared = shared
         self._found = found

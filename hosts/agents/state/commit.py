@@ -41,7 +41,7 @@ from quorate.hosts.agents.state import apply, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.backup_barrier import Pause
 from quorate.hosts.agents.state.buffer import Dots, Row, TurnBuffer
-from quorate.hosts.agents.state.deduplication import Once, Request, Requests
+from quorate.hosts.agents.state.deduplication import Deduplicator, Request, Requests
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.local_commit import apply_quickly
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
@@ -49,7 +49,7 @@ from quorate.hosts.agents.state.progress import Mark, Progress, Write
 from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.redo import plan_redo
-from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.message import Message
 
 STEPS: Final = ("asked", "strong", "local", "held")
@@ -75,7 +75,7 @@ class Committer:
         *("is_sending", "on_step"),
     )
 
-    def __init__(self, progress: Progress, settling: Settling, pause: Pause) -> None:
+    def __init__(self, progress: Progress, settling: CommitResolver, pause: Pause) -> None:
         self._progress = progress
         self._settling = settling
         self._requests: Requests | None = None
@@ -91,7 +91,7 @@ class Committer:
         receipt = TurnReceipt(self._plane.keyring, self._progress.holder.epoch)
         return TurnBuffer(self.commit, receipt, self._dots)
 
-    def once(self, message: Message, names: tuple[str, ...]) -> Once:
+    def once(self, message: Message, names: tuple[str, ...]) -> Deduplicator:
         """Return the deduplicator for a message with a request ID."""
         if self._requests is None:
             self._requests = Requests(self._progress, self._settling, self.begin)
@@ -157,7 +157,7 @@ class Committer:
         return self._filled(buffer, committed, update, replicas)
 
     async def _written(
-        self, buffer: TurnBuffer, used: quota.Used, marks: Sequence[Mark], until: float
+        self, buffer: TurnBuffer, used: quota.StateUsage, marks: Sequence[Mark], until: float
     ) -> tuple[Committed | None, Update | None]:
         """Write the strong part and then the local part. Either may be empty."""
         progress, is_strong = self._progress, bool(buffer.strong or marks or buffer.rows)

@@ -19,7 +19,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
-from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.agents.state.unknown_commits import CommitResolver
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -44,7 +44,7 @@ class Answer(NamedTuple):
     value: Any
 
 
-class Once(Protocol):
+class Deduplicator(Protocol):
     """Deduplicates one request during its turn."""
 
     async def first_answer(self, until: float, /) -> Answer | None:
@@ -62,7 +62,7 @@ class Requests:
     __slots__ = ("_begin", "_kept", "_kept_bytes", "_progress", "_settling")
 
     def __init__(
-        self, progress: Progress, settling: Settling, begin: Callable[[], TurnBuffer]
+        self, progress: Progress, settling: CommitResolver, begin: Callable[[], TurnBuffer]
     ) -> None:
         """`begin()` creates the buffer for a turn's first write."""
         self._begin = begin
@@ -75,8 +75,8 @@ class Requests:
     async def find(
         self, id_: str, method: str, names: Collection[str], until: float
     ) -> Answer | None:
-        """See `Once.first_answer`. `names`: all names of the method, if it was renamed. Raises
-        `NoQuorum`, `Overloaded`, `UsageError`."""
+        """See `Deduplicator.first_answer`. `names`: all names of the method, if it was renamed.
+        Raises `NoQuorum`, `Overloaded`, `UsageError`."""
         progress = self._progress
         agent = progress.keys.agent
         if progress.holder.degraded:
@@ -109,7 +109,7 @@ class Requests:
         return None
 
     def keep(self, id_: str, method: str, value: object, kept_s: float, turn: Turn) -> None:
-        """See `Once.keep`. Raises `UsageError` for an answer that cannot be kept."""
+        """See `Deduplicator.keep`. Raises `UsageError` for an answer that cannot be kept."""
         what = f"agent {self._progress.keys.agent!r}, {method}"
         answer = encoded(value, what)
         end_ms = self._progress.plane.group.time.now_ms() + int(kept_s * 1000)
@@ -125,7 +125,7 @@ class Requests:
 
 
 class Request:
-    """See `Once`."""
+    """See `Deduplicator`."""
 
     __slots__ = ("_id", "_kept_s", "_method", "_names", "_requests")
 

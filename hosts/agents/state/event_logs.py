@@ -23,7 +23,7 @@ from quorate.consistency.events.event import (
 )
 from quorate.consistency.events.local_writer import Written
 from quorate.consistency.events.log import EventLog, LogParts
-from quorate.consistency.events.port import Kept
+from quorate.consistency.events.port import EventReceipt
 from quorate.consistency.events.reader import Copies
 from quorate.consistency.events.strong import Appended
 from quorate.consistency.store.writes import wait_for_actor
@@ -34,7 +34,7 @@ from quorate.hosts.agents.state.keys import STORE, base36
 from quorate.hosts.agents.state.options import Requested, asked
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateReads
-from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.agents.state.unknown_commits import CommitResolver
 
 if TYPE_CHECKING:
     from quorate.consistency.store.views import View
@@ -101,7 +101,7 @@ class AgentPort:
     """`LogPort` over the state of one agent."""
 
     def __init__(
-        self, progress: Progress, settling: Settling, reads: StateReads, turns: Turns
+        self, progress: Progress, settling: CommitResolver, reads: StateReads, turns: Turns
     ) -> None:
         self._progress = progress
         self._settling = settling
@@ -158,14 +158,16 @@ class AgentPort:
         until = self._plane.until(timeout)
         return await self._reads.view(key, "local", self.turns.mine(), None, until)
 
-    def put_now(self, key: str, value: Any, session: Any, timeout: float | None) -> Awaitable[Kept]:
+    def put_now(
+        self, key: str, value: Any, session: Any, timeout: float | None
+    ) -> Awaitable[EventReceipt]:
         raise UsageError("an agent's log can be written only in its turns")
 
-    async def put(self, key: str, value: Any, options: dict[str, Any]) -> Kept:
+    async def put(self, key: str, value: Any, options: dict[str, Any]) -> EventReceipt:
         """Store a snapshot of a rebuilt state. This is possible only within a turn."""
         buffer = await self._buffer_for(key, options)
         receipt = buffer.put(key, codec.encode_value(value), Requested("eventual"))
-        return Kept(True, self._plane.me, lambda: receipt.token)
+        return EventReceipt(True, self._plane.me, lambda: receipt.token)
 
     async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
         return [decoded(value) for value in (await self._view(key, timeout)).siblings]
@@ -232,7 +234,7 @@ class ActivationStrand:
         if event.event_id is not None:
             found = await self._copies.find(event.event_id, None, None)
             if found is not None:
-                return Written(found, Kept(True, (found.host,), None), True)
+                return Written(found, EventReceipt(True, (found.host,), None), True)
         if not self._is_told:
             await self._tell(options.get("timeout"))
         number = self._next()
@@ -243,7 +245,9 @@ class ActivationStrand:
             buffer.put(self._keys.event_id(made.event_id), place, wanted)
         key = self._keys.event(made.strand, number)
         receipt = buffer.put(key, codec.encode_value(to_row(made)), wanted)
-        return Written(made, Kept(wanted.durable, (port.host,), lambda: receipt.token), False)
+        return Written(
+            made, EventReceipt(wanted.durable, (port.host,), lambda: receipt.token), False
+        )
 
     async def _tell(self, timeout: float | None) -> None:
         """Register the strand with the log in this turn, unless an earlier turn has committed
@@ -360,7 +364,7 @@ class AgentLogs:
     __slots__ = ("_parts", "_progress", "_reads", "_settling", "_turns")
 
     def __init__(
-        self, progress: Progress, settling: Settling, reads: StateReads, turns: Turns
+        self, progress: Progress, settling: CommitResolver, reads: StateReads, turns: Turns
     ) -> None:
         self._progress = progress
         self._settling = settling

@@ -17,7 +17,7 @@ EPOCHS_MAX: Final = 512
 """The maximum number of markers to read. There are few, because new epochs delete old ones."""
 
 
-class Found(NamedTuple):
+class MarkerScan(NamedTuple):
     """The last marker, the dot that wrote it (0, 0 if there is none), and the keys of all
     markers.
     """
@@ -34,17 +34,17 @@ def entry_at(plane: StoreContext, key: str) -> RegisterEntry | None:
     return getattr(state, "winner", None)
 
 
-def find_own(plane: StoreContext, key: str) -> Found | None:
+def find_own(plane: StoreContext, key: str) -> MarkerScan | None:
     """Return the marker under `key`, or None. The current epoch's marker supersedes all others."""
     entry = entry_at(plane, key)
     if entry is None or entry.value is None:
         return None
-    return Found(turn_mark(entry.value), entry.actor, entry.seq)
+    return MarkerScan(turn_mark(entry.value), entry.actor, entry.seq)
 
 
-def find_last(plane: StoreContext, scope: str) -> Found:
+def find_last(plane: StoreContext, scope: str) -> MarkerScan:
     """Return the last marker of a scope that this host has."""
-    best, keys = Found(), list[str]()
+    best, keys = MarkerScan(), list[str]()
     for key in plane.replica.keys_under(STORE, f"{scope}/{TURN}", limit=EPOCHS_MAX):
         entry = entry_at(plane, key)
         if entry is None or entry.value is None:
@@ -52,5 +52,5 @@ def find_last(plane: StoreContext, scope: str) -> Found:
         keys.append(key)
         mark = turn_mark(entry.value)
         if mark.place > best.mark.place:
-            best = Found(mark, entry.actor, entry.seq)
+            best = MarkerScan(mark, entry.actor, entry.seq)
     return best._replace(keys=tuple(keys))

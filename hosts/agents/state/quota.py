@@ -22,7 +22,7 @@ from quorate.hosts.agents.state.progress import Progress
 PAGE_KEYS: Final = 256
 
 
-class Used(NamedTuple):
+class StateUsage(NamedTuple):
     """Bytes of keys and values, after a turn."""
 
     local: int
@@ -31,7 +31,7 @@ class Used(NamedTuple):
     """The sizes of the keys that the turn writes strongly."""
 
 
-async def look(progress: Progress, buffer: TurnBuffer) -> Used:
+async def look(progress: Progress, buffer: TurnBuffer) -> StateUsage:
     """Return the size of the state after the turn. Raises `LimitExceeded`."""
     usage = progress.usage
     if not usage.known:
@@ -58,7 +58,7 @@ async def look(progress: Progress, buffer: TurnBuffer) -> Used:
     return after
 
 
-def _after(progress: Progress, buffer: TurnBuffer) -> Used:
+def _after(progress: Progress, buffer: TurnBuffer) -> StateUsage:
     usage, core, prefix = progress.usage, progress.core, len(progress.keys.prefix)
     local, strong = usage.local, usage.strong
     read, name = progress.plane.replica.read, core.name
@@ -77,7 +77,7 @@ def _after(progress: Progress, buffer: TurnBuffer) -> Used:
             before = 0 if present is None else len(key) - prefix + size_of(present)
         sizes[key] = size = 0 if value is None else len(key) - prefix + len(value)
         strong += size - before
-    return Used(max(0, local), max(0, strong), sizes)
+    return StateUsage(max(0, local), max(0, strong), sizes)
 
 
 def _plain_bytes(state: RegisterState, key_bytes: int) -> int:

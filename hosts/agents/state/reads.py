@@ -10,7 +10,7 @@ from weakref import WeakKeyDictionary
 from quorate.consistency.replica.states import GROUP, CrdtState, RegisterState
 from quorate.consistency.store.levels import ReadLevel
 from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
-from quorate.consistency.store.reads import Reads, Seen
+from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Version
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.views import REGISTER, View, strong_view
@@ -21,7 +21,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
-from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.validation import loaded
 
 # --------------------------------------------------------------------------------------------------
@@ -41,7 +41,7 @@ class StateReads:
 
     __slots__ = ("_core", "_plane", "_progress", "_reads", "_settling")
 
-    def __init__(self, progress: Progress, settling: Settling, reads: Reads) -> None:
+    def __init__(self, progress: Progress, settling: CommitResolver, reads: Reads) -> None:
         self._progress = progress
         self._settling = settling
         self._reads = reads
@@ -126,7 +126,7 @@ class StateReads:
         index = strong.applied_index if strong.has_any(self._core.name) else 0
         return (await self._read_after_past(self._progress.keys.turns, index, until)).host
 
-    async def _read_after_past(self, key: str, strong_index: int, until: float) -> Seen:
+    async def _read_after_past(self, key: str, strong_index: int, until: float) -> ReadResult:
         session = Session(self._plane.keyring)
         if (loss := self._plane.losses.latest) is not None:
             session.saw({}, loss.log_index)  # each read has a new session, so each would fail

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.consistency.store.receipts import Minting
+from quorate.consistency.store.receipts import TokenIssuer
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import UsageError
 
@@ -34,7 +34,7 @@ class TurnReceipt:
     past: Past = Past({})
     """What a session must have seen to see this turn."""
 
-    def __init__(self, minting: Minting, epoch: int) -> None:
+    def __init__(self, minting: TokenIssuer, epoch: int) -> None:
         self.minting = minting
         self.epoch = epoch
         """The epoch of the activation that ran the turn."""

@@ -23,14 +23,14 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.state.keys import STORE, TURN
 from quorate.hosts.agents.state.markers import TurnMark, turn_mark
-from quorate.hosts.agents.state.position import Found, entry_at, find_last, find_own
+from quorate.hosts.agents.state.position import MarkerScan, entry_at, find_last, find_own
 from quorate.hosts.agents.state.progress import Progress
-from quorate.hosts.agents.state.remote import Having
+from quorate.hosts.agents.state.remote import RecoveryRpc
 from quorate.hosts.agents.state.reports import RecoveryReport
 from quorate.hosts.agents.state.shared import SharedState
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 GATHER: Final = "agent.gather"
 BARRIER_S: Final = 1.0
@@ -50,10 +50,10 @@ class Gathered(NamedTuple):
 class Recovery:
     """Recovers the states of one host's agents."""
 
-    def __init__(self, shared: SharedState, world: AgentWorld) -> None:
+    def __init__(self, shared: SharedState, world: AgentContext) -> None:
         self._shared = shared
         self._world = world
-        self._having = Having(world, lambda: shared.request_handler.plane)
+        self._having = RecoveryRpc(world, lambda: shared.request_handler.plane)
         self._reports: OrderedDict[tuple[str, int, int], RecoveryReport] = OrderedDict()
         """By (scope, the new epoch, the epoch of the reported turns)."""
         self._synced_at: dict[str, float] = {}
@@ -68,10 +68,10 @@ class Recovery:
         """Continue from this host's last marker. `first` is true in the agent's first epoch."""
         found = find_own(progress.plane, progress.turn_key())
         if found is None:
-            found = Found() if first else find_last(progress.plane, progress.keys.scope)
+            found = MarkerScan() if first else find_last(progress.plane, progress.keys.scope)
         self._go_on_from(progress, found)
 
-    def _go_on_from(self, progress: Progress, found: Found) -> None:
+    def _go_on_from(self, progress: Progress, found: MarkerScan) -> None:
         mark, actor, seq, keys = found
         progress.mark = progress.found = mark
         progress.usage.local = mark.used_bytes
@@ -169,13 +169,13 @@ class Recovery:
         progress.owner = max(places, key=places.__getitem__)
         self._go_on_from(progress, best)
 
-    async def _ask_to_gather(self, owner: str, scope: str, until: float) -> Found:
+    async def _ask_to_gather(self, owner: str, scope: str, until: float) -> MarkerScan:
         plane = self._shared.request_handler.plane
         left_s = min(plane.left(until), 2 * BARRIER_S)
         answer = await self._world.group.requests.ask(owner, GATHER, [scope], left_s)
         try:
             row, actor, seq = answer
-            return Found(TurnMark(*row), int(actor), int(seq))
+            return MarkerScan(TurnMark(*row), int(actor), int(seq))
         except (TypeError, ValueError) as error:
             raise NotCommitted(f"host {owner!r} sent a malformed reply to {GATHER}") from error
 

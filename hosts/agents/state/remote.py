@@ -30,7 +30,7 @@ from quorate.core.group.rpc import Reply
 from quorate.hosts.agents.state.keys import STORE
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 RECOVER: Final = "agent.recover"
 SCOPES_MAX: Final = 64
@@ -55,10 +55,10 @@ class _PendingRequest:
         self.rows: list[Any] = []
 
 
-class Having:
+class RecoveryRpc:
     """Both sides of the protocol. `plane()` returns this host's stores, opening them if needed."""
 
-    def __init__(self, world: AgentWorld, plane: Callable[[], StoreContext]) -> None:
+    def __init__(self, world: AgentContext, plane: Callable[[], StoreContext]) -> None:
         self._world = world
         self._plane = plane
         self._waiting: dict[str, list[_PendingRequest]] = {}

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from quorate.consistency.cache.cached import Cache
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.consistency.store.store import Parts
+from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import HostStores
 from quorate.consistency.store.tokens import Past
 from quorate.core import codec
@@ -17,7 +17,7 @@ from quorate.hosts.agents.state.keys import STORE
 from quorate.hosts.agents.state.progress import Progress
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 REPLICAS_HOSTS: Final = 3
 
@@ -25,9 +25,9 @@ REPLICAS_HOSTS: Final = 3
 class SharedState:
     """Opens the agents' store on first use, and tracks the states that are open on this host."""
 
-    def __init__(self, world: AgentWorld) -> None:
+    def __init__(self, world: AgentContext) -> None:
         self._world = world
-        self._parts: Parts | None = None
+        self._parts: StoreComponents | None = None
         self._request_handler: HostStores | None = None
         self._cache: Cache | None = None
         self._listeners: list[Callable[[StoreContext], None]] = []
@@ -38,7 +38,7 @@ class SharedState:
         """Have `listener(plane)` called when the store is opened."""
         self._listeners.append(listener)
 
-    def _opened(self) -> tuple[HostStores, Parts]:
+    def _opened(self) -> tuple[HostStores, StoreComponents]:
         if self._parts is None or self._request_handler is None:
             self._request_handler = self._world.request_handler()
             self._request_handler.store(STORE, replicas=REPLICAS_HOSTS, resolver="lww")
@@ -60,7 +60,7 @@ class SharedState:
     def core(self) -> Keyspace:
         return self._opened()[1].core
 
-    async def ready(self, until: float) -> Parts:
+    async def ready(self, until: float) -> StoreComponents:
         """Return the store, once the Raft group has recorded it and the owners of its keys."""
         parts = self._opened()[1]
         if not parts.agreed:

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING, Final
 from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.backup_barrier import Pause
-from quorate.hosts.agents.state.cleanup import Cleanup, Sweeping
+from quorate.hosts.agents.state.cleanup import Cleanup, StateSweeper
 from quorate.hosts.agents.state.keys import STORE, Keys, scope_of
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery import Recovery
 from quorate.hosts.agents.state.reports import RecoveryReport
 from quorate.hosts.agents.state.shared import SharedState
-from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.activation_protocol import Holder
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentWorld
+    from quorate.hosts.model.context import AgentContext
 
 LEFT_AGENTS_MAX: Final = 100_000
 OPEN_S: Final = 5.0
@@ -27,13 +27,13 @@ OPEN_S: Final = 5.0
 class AgentStates:
     """The state components that all agents of one host share."""
 
-    def __init__(self, world: AgentWorld, bindings: Bindings) -> None:
+    def __init__(self, world: AgentContext, bindings: Bindings) -> None:
         self._bindings = bindings
         self.shared = SharedState(world)
         self.pause = Pause(world)
         self.recovery = Recovery(self.shared, world)
         self.cleanup = Cleanup(self.shared, world)
-        self.sweeping = Sweeping(self.shared, world, self.cleanup.add)
+        self.sweeping = StateSweeper(self.shared, world, self.cleanup.add)
         self._left: OrderedDict[str, int] = OrderedDict()
         """Scope -> epoch, for activations that recently ended on this host."""
         self._doubtful: OrderedDict[str, int] = OrderedDict()
@@ -65,7 +65,7 @@ class AgentStates:
             shared.request_handler.forward.fetch,
             bytes_max=bytes_max,
         )
-        settling = Settling(progress)
+        settling = CommitResolver(progress)
         was_here = self._left.get(keys.scope) == holder.epoch
         first = holder.epoch == holder.life and not keep_state
         if holder.degraded or (progress.is_home and (was_here or first)):

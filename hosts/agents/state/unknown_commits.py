@@ -20,7 +20,7 @@ TRY_S: Final = 2.0
 PAUSE_S: Final = 0.02
 
 
-class Settling:
+class CommitResolver:
     """Resolves the commits of one activation."""
 
     __slots__ = ("_one", "_progress", "rebound", "redone")

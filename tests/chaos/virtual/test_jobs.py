@@ -8,7 +8,7 @@ from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.features import JobsSubject
 from quorate.chaos.virtual.run import Run
-from quorate.hosts.queues.fetcher import Feed
+from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.workers import Workers
 
 MUTANTS = virtual_mutants("jobs")
@@ -46,9 +46,9 @@ def test_a_seed_holds(seed):
 @pytest.fixture
 def offers(monkeypatch):
     """Let `take()`, which the workload uses, accept offers as `work()` does. Return the offers."""
-    terms, accept, accepted = Workers.terms, Feed._accept, []
+    terms, accept, accepted = Workers.terms, JobFetcher._accept, []
     monkeypatch.setattr(Workers, "terms", lambda *args: terms(*args).with_offers(0))
-    monkeypatch.setattr(Feed, "_accept", lambda *args: accepted.append(accept(*args)))
+    monkeypatch.setattr(JobFetcher, "_accept", lambda *args: accepted.append(accept(*args)))
     return accepted
 
 

@@ -16,7 +16,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.endurance import short_histories
 from quorate.consistency.ring import repair_schedule
 from quorate.hosts.admin.metrics import exposition
-from quorate.hosts.topics.consumer_groups import Share
+from quorate.hosts.topics.consumer_groups import GroupConsumer
 from tests import churn
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
@@ -113,7 +113,7 @@ def test_injected_leaks_are_found(monkeypatch):
         await host.kv.put(name, 1)
         sleepers.append(asyncio.create_task(asyncio.sleep(1e6)))
 
-    monkeypatch.setattr(Share, "_retire", lambda self: None)
+    monkeypatch.setattr(GroupConsumer, "_retire", lambda self: None)
     found = leaks(run(churn_in_rounds([churn.topics, leak], 4, 1)))
-    share = "objects of quorate.hosts.topics.consumer_groups.Share"
+    share = "objects of quorate.hosts.topics.consumer_groups.GroupConsumer"
     assert {share, "rows of kv", "bytes of kv", "tasks", "metric series"} <= found.keys()

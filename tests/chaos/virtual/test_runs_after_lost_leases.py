@@ -10,7 +10,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.world import World
-from quorate.hosts.agents.runs.local_runs import RunsHere
+from quorate.hosts.agents.runs.local_runs import LocalRuns
 
 RUNS, AGENTS = (142, 12) if os.environ.get("QUORATE_SOAK") else (36, 6)
 SEEDS = range(10 if os.environ.get("QUORATE_SOAK") else 1)
@@ -95,6 +95,6 @@ def test_runs_end_soon_after_pauses(who, times, seed):
 
 
 def test_a_host_that_ignores_the_runs_of_arriving_agents_is_noticed(monkeypatch):
-    on_applied = RunsHere.on_applied
-    monkeypatch.setattr(RunsHere, "on_applied", lambda self, _, keys: on_applied(self, (), keys))
+    on_applied = LocalRuns.on_applied
+    monkeypatch.setattr(LocalRuns, "on_applied", lambda self, _, keys: on_applied(self, (), keys))
     assert open_runs_after_pauses(0, "follower", 1)[0] > 0

@@ -3,7 +3,7 @@
 import pytest
 
 import quorate
-from quorate.consistency.replica.identity import Vouching
+from quorate.consistency.replica.identity import ActorSelector
 from quorate.consistency.store import writes
 from tests.chaos.virtual.rollbacks import Hosts
 
@@ -87,7 +87,7 @@ def test_no_update_is_lost(count, replicas, first):
 
 
 def test_updates_are_lost_if_a_folder_vouches_for_itself(monkeypatch):
-    monkeypatch.setattr(Vouching, "_all_vouched", lambda vouching: True)
+    monkeypatch.setattr(ActorSelector, "_all_vouched", lambda vouching: True)
     with Hosts(3) as hosts:
         assert all(found["counter"] < 5 for found in roll_back_and_write(hosts, ""))
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from quorate.consistency.cache.index import Index
 from quorate.consistency.cache.records import (
+    DependencyVersion,
     Entry,
     Failure,
     Flight,
-    Seen,
     decode_bytes,
     encode_entry,
     encode_failure,
@@ -91,7 +91,7 @@ def test_an_older_news_does_not_undo_a_newer_one() -> None:
 
 
 def test_records_come_back_and_strange_bytes_are_none() -> None:
-    seen = (Seen("", "rate", 3, {}), Seen("s:carts", "ann", 0, {5: 9}))
+    seen = (DependencyVersion("", "rate", 3, {}), DependencyVersion("s:carts", "ann", 0, {5: 9}))
     whole = Entry(b"v", True, 1, 2, 3, "a", seen)
     assert decode_bytes(encode_entry(whole)) == whole
     assert decode_bytes(encode_flight(Flight(b"id", "a"))) == Flight(b"id", "a")

@@ -9,8 +9,8 @@ import pytest
 
 from quorate.consistency.cache import cache_commands as flights_module
 from quorate.consistency.cache.cache_commands import Flights
-from quorate.consistency.cache.cache_compute import Computing
-from quorate.consistency.cache.cache_lookup import Looking
+from quorate.consistency.cache.cache_compute import CacheComputations
+from quorate.consistency.cache.cache_lookup import CacheReader
 from quorate.consistency.cache.index import Index
 from quorate.core.machine import commands
 from tests.consistency.cache import test_cache as scenarios
@@ -68,21 +68,21 @@ def lease_ignored(patch: Patch) -> None:
     async def run(self: Any, fn: Any, lease: Any) -> Any:
         return await fn()
 
-    patch.setattr(Computing, "_run", run)
+    patch.setattr(CacheComputations, "_run", run)
 
 
 def dependencies_ignored(patch: Patch) -> None:
-    patch.setattr(Looking, "is_unmoved", always(True))
+    patch.setattr(CacheReader, "is_unmoved", always(True))
 
 
 def moved_while_computing_ignored(patch: Patch) -> None:
     """Dependencies are read when the computation ends instead of when it begins."""
     patch.setattr(flights_module, "_unmoved", always([]))
-    patch.setattr(Looking, "is_unmoved", always(True))
+    patch.setattr(CacheReader, "is_unmoved", always(True))
 
 
 def never_too_old(patch: Patch) -> None:
-    patch.setattr(Looking, "age_s", always(0.0))
+    patch.setattr(CacheReader, "age_s", always(0.0))
 
 
 def first_in_first_out(patch: Patch) -> None:

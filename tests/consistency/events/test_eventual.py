@@ -9,7 +9,7 @@ import pytest
 
 from quorate.consistency.events import local_writer as own_module
 from quorate.consistency.events.event import STRONG
-from quorate.consistency.events.reader import Copies, Shown
+from quorate.consistency.events.reader import Copies, RecentIds
 from quorate.core.errors import OutcomeUnknown, StorageFull, UsageError
 from tests.consistency.events.world import World, begin, told, values
 
@@ -300,7 +300,7 @@ def retry_appends_again(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(Copies, "find", find)
     patch.setattr(Copies, "is_first", counts_all)
-    patch.setattr(Shown, "admit", lambda self, event: True)
+    patch.setattr(RecentIds, "admit", lambda self, event: True)
 
 
 async def counts_all(*args: Any) -> bool:
@@ -309,7 +309,7 @@ async def counts_all(*args: Any) -> bool:
 
 def copies_are_shown(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Copies, "is_first", counts_all)
-    patch.setattr(Shown, "admit", lambda self, event: True)
+    patch.setattr(RecentIds, "admit", lambda self, event: True)
 
 
 def number_used_before_it_is_written(patch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate.consistency.events.event import Event, Keys, to_row
-from quorate.consistency.events.reader import Copies, Shown
+from quorate.consistency.events.reader import Copies, RecentIds
 from tests.consistency.events.world import values
 from tests.consistency.store.sides import isolate, pass_time, rejoin, running
 from tests.scenarios import run_scenario
@@ -103,7 +103,7 @@ def test_a_reader_that_ignores_the_index_is_caught(monkeypatch):
 
 
 def test_an_event_that_arrives_before_its_index_entry_is_shown_once():
-    shown, event = Shown(), Event("log", "1.01", 1, 1, "a", 1, 5, None, None, "x", {})
+    shown, event = RecentIds(), Event("log", "1.01", 1, 1, "a", 1, 5, None, None, "x", {})
     assert [shown.admit(event), shown.admit(event._replace(strand="2.01"))] == [True, False]
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from quorate.consistency.events.event import Event
 from quorate.consistency.events.log import EventLog
-from quorate.consistency.events.port import Kept
+from quorate.consistency.events.port import EventReceipt
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.group.group import Group
 from tests.core.group.mini import MiniGroup, MiniHost
@@ -61,17 +61,19 @@ class Port:
         await asyncio.sleep(0)
         return self.peek(key)
 
-    def put_now(self, key: str, value: Any, session: Any, timeout: float | None) -> Awaitable[Kept]:
+    def put_now(
+        self, key: str, value: Any, session: Any, timeout: float | None
+    ) -> Awaitable[EventReceipt]:
         if self.fail is not None:
             raise self.fail
         self.world.send(self, ("put", key, (self.stamp(0), self.actor, value)))
         return self._durable()
 
-    async def _durable(self) -> Kept:
+    async def _durable(self) -> EventReceipt:
         await asyncio.sleep(0)
-        return Kept(True, (self.host,), None)
+        return EventReceipt(True, (self.host,), None)
 
-    async def put(self, key: str, value: Any, options: dict[str, Any]) -> Kept:
+    async def put(self, key: str, value: Any, options: dict[str, Any]) -> EventReceipt:
         await asyncio.sleep(0)
         kept = self.put_now(key, value, None, None)
         if self.lose_answer and "\0e\0" in key:

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.consistency.merkle.chunks import GoneStep
 from quorate.consistency.merkle.exchange import ExchangeConfig
-from quorate.consistency.merkle.responder import Answering
+from quorate.consistency.merkle.responder import ExchangeResponder
 from quorate.consistency.merkle.transfer import SyncStep
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.core.errors import UsageError
@@ -281,20 +281,22 @@ def test_mutant_anti_entropy_that_skips_a_range_is_caught(monkeypatch: pytest.Mo
 def test_mutant_an_answer_that_stops_at_the_first_chunk_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    whole = Answering._list  # pyright: ignore[reportPrivateUsage]
+    whole = ExchangeResponder._list  # pyright: ignore[reportPrivateUsage]
 
-    def short(answering: Answering, request: Any) -> dict[str, Any]:
+    def short(answering: ExchangeResponder, request: Any) -> dict[str, Any]:
         answer = whole(answering, request)
         return {**answer, "states": answer["states"][:20]}
 
-    monkeypatch.setattr(Answering, "_list", short)
+    monkeypatch.setattr(ExchangeResponder, "_list", short)
     assert not converges(Pair())
 
 
 def test_mutant_one_way_repair_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    whole = Answering._list  # pyright: ignore[reportPrivateUsage]
+    whole = ExchangeResponder._list  # pyright: ignore[reportPrivateUsage]
     monkeypatch.setattr(
-        Answering, "_list", lambda answering, request: {**whole(answering, request), "want": b""}
+        ExchangeResponder,
+        "_list",
+        lambda answering, request: {**whole(answering, request), "want": b""},
     )
     assert not converges(Pair())
 

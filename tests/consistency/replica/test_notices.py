@@ -61,13 +61,13 @@ def test_an_update_costs_the_same_with_any_number_of_hosts(
 
 
 def test_the_count_finds_notices_without_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    send = outgoing.Outgoing._send_notices
+    send = outgoing.UpdateSender._send_notices
 
     def unlimited(self: Any, *arguments: Any) -> bool:
         self._notices = self._config.notices_burst
         return send(self, *arguments)
 
-    monkeypatch.setattr(outgoing.Outgoing, "_send_notices", unlimited)
+    monkeypatch.setattr(outgoing.UpdateSender, "_send_notices", unlimited)
     assert work_per_update(9, monkeypatch)[0] > 7
 
 

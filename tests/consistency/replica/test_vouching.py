@@ -4,7 +4,7 @@ from copy import deepcopy
 
 import pytest
 
-from quorate.consistency.replica.identity import Vouching
+from quorate.consistency.replica.identity import ActorSelector
 from quorate.consistency.replica.progress import Knowledge
 from quorate.consistency.ring.placement import Ring
 from tests.consistency.replica.replica_tools import Town
@@ -85,7 +85,7 @@ def test_a_log_that_is_older_than_the_states_is_not_resumed(monkeypatch):
     town.pass_time(10)
     town["b"].crash()
     town["b"].images["log"] = images["log"]
-    monkeypatch.setattr(Vouching, "_all_vouched", lambda vouching: True)
+    monkeypatch.setattr(ActorSelector, "_all_vouched", lambda vouching: True)
     town["b"].start()
     assert not town["b"].replica.vouching.pending and town["b"].replica.actor != actor
 

@@ -10,8 +10,8 @@ from quorate.consistency.merkle.exchange import ExchangeConfig
 from quorate.consistency.ring.missing_shards import Absent
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
 from quorate.consistency.ring.rebalancer import MoverConfig
-from quorate.consistency.ring.shard_acquisition import Gaining
-from quorate.consistency.ring.shard_release import Dropping
+from quorate.consistency.ring.shard_acquisition import ShardAcquisition
+from quorate.consistency.ring.shard_release import ShardRelease
 from quorate.core.errors import UsageError
 from tests.consistency.ring.world import STORE, Cluster
 
@@ -236,7 +236,7 @@ def test_what_only_a_returning_host_has_is_handed_over() -> None:
 
 def test_mutant_dropping_at_once_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Absent, "on_spoke", lambda *of: None)  # or they ask for it themselves
-    monkeypatch.setattr(Dropping, "_is_shown", lambda *of: True)
+    monkeypatch.setattr(ShardRelease, "_is_shown", lambda *of: True)
     assert not lone_updates_survive(Cluster("abcd", mover=QUIET))
 
 
@@ -300,7 +300,7 @@ def test_ready_means_that_writers_by_the_old_ring_were_waited_for() -> None:
 def test_mutant_ready_before_the_last_writer_spoke_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Gaining, "_everyone_spoke", lambda self: True)
+    monkeypatch.setattr(ShardAcquisition, "_everyone_spoke", lambda self: True)
     assert not ready_means_complete(Cluster(mover=QUIET))
 
 
@@ -327,8 +327,10 @@ def test_mutant_gaining_from_one_owner_only_is_caught(monkeypatch: pytest.Monkey
         )
 
     assert holds()
-    whole = Gaining._sources  # pyright: ignore[reportPrivateUsage]
-    monkeypatch.setattr(Gaining, "_sources", lambda self: dict(sorted(whole(self).items())[:1]))
+    whole = ShardAcquisition._sources  # pyright: ignore[reportPrivateUsage]
+    monkeypatch.setattr(
+        ShardAcquisition, "_sources", lambda self: dict(sorted(whole(self).items())[:1])
+    )
     assert not holds()
 
 

@@ -15,7 +15,7 @@ from quorate.consistency.store.writes import Writes
 from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.group.kv import KV
 from quorate.core.machine.machine import Machine
-from quorate.core.machine.timestamped_records import Stamped
+from quorate.core.machine.timestamped_records import TimestampedRecords
 from tests.consistency.store.conftest import until
 from tests.scenarios import FAST, run_scenario
 
@@ -75,7 +75,10 @@ def test_strong_writes_are_applied_together_and_cause_no_scans() -> None:
             await asyncio.gather(strong.put("warm", 1), other.put("k", "eventual"))
             await pass_time(a, 5)
             await other.put("k", "eventual", wait_for=3)
-            with counted(Stamped, "put") as singly, counted(Machine, "kv_range") as scans:
+            with (
+                counted(TimestampedRecords, "put") as singly,
+                counted(Machine, "kv_range") as scans,
+            ):
                 for _ in range(10):
                     await asyncio.gather(*(strong.put(str(n), n) for n in range(16)))
                     await other.put("k", "eventual")

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import OutcomeUnknown
-from quorate.core.group.remote_results import APPLY, Elsewhere
+from quorate.core.group.remote_results import APPLY, RemoteResults
 from tests.core.group.mini import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
@@ -76,7 +76,7 @@ async def test_who_waits_for_the_log_alone_is_found() -> None:
         self._submit(batch, on_refused)
 
     with pytest.MonkeyPatch.context() as injected:
-        injected.setattr(Elsewhere, "send", send)
+        injected.setattr(RemoteResults, "send", send)
         async with MiniGroup() as mini:
             fill_disk(mini.hosts["b"])
             with pytest.raises(OutcomeUnknown):

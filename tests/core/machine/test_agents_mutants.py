@@ -17,7 +17,7 @@ from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result
-from quorate.core.machine.write_batch import Effects
+from quorate.core.machine.write_batch import WriteBatch
 from tests.core.machine import agent_promises as promises
 from tests.core.machine.agent_promises import PROMISES
 
@@ -148,7 +148,7 @@ class _InAnyOrder(AgentRows):
         return rows
 
 
-class _SilentDeath(Effects):
+class _SilentDeath(WriteBatch):
     """A death that follows from another one has no event."""
 
     __slots__ = ()

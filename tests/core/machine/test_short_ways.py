@@ -14,7 +14,7 @@ from quorate.core.machine import commands, limits, machine, sessions
 from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.machine import Machine
-from quorate.core.machine.timestamped_records import Stamped
+from quorate.core.machine.timestamped_records import TimestampedRecords
 from quorate.core.machine.write_batch import TOLD
 from tests.core.machine.harness import World
 from tests.core.machine.workload import random_command
@@ -126,7 +126,7 @@ def test_values_at_the_limit_come_to_the_same(short, size):
         (sessions.Sessions, "are_new", lambda self, id_, *_: id_ in self._all),
         (DictStore, "get_many", lambda _, __, keys: [None] * len(keys)),
         (KvSpace, "put_many", lambda self, some: [self.put(one) for one in some[::-1]]),
-        (Stamped, "put_many", lambda self, some: [self.put(one) for one in some[::-1]]),
+        (TimestampedRecords, "put_many", lambda self, some: [self.put(one) for one in some[::-1]]),
     ],
     ids=["copies-applied", "versions-forgotten", "out-of-order", "stamped-out-of-order"],
 )

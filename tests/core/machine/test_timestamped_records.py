@@ -13,7 +13,11 @@ from quorate.core.machine import commands as c
 from quorate.core.machine import limits, results
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import Result
-from quorate.core.machine.timestamped_records import Stamped, encode_stamped, read_stamped
+from quorate.core.machine.timestamped_records import (
+    TimestampedRecords,
+    encode_stamped,
+    read_stamped,
+)
 from tests.core.machine.harness import World
 
 NS = "s:carts"
@@ -76,7 +80,7 @@ def test_what_is_wrong_is_said_before_proposing() -> None:
     assert world.do(c.put_stamped("k", b"", -1, NS)) == results.MALFORMED
 
 
-class TakesAnyStamp(Stamped):
+class TakesAnyStamp(TimestampedRecords):
     """Injected bug: the proposer's stamp is kept although the record is newer."""
 
     def put(self, command: list[Any]) -> Result:

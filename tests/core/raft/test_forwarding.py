@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate.chaos.virtual.time import EventQueue, Life
-from quorate.core.raft.forwarding import SUBMIT_MAX_WAIT_S, Forwarding
+from quorate.core.raft.forwarding import SUBMIT_MAX_WAIT_S, Forwarder
 from quorate.core.raft.reject_reasons import Refusal
 
 
@@ -38,9 +38,9 @@ class Wire:
         self.a = self._host(lambda _, message: self.b.on_message("a", message), 0)
         self.start_b(0)
 
-    def _host(self, send: Callable[[str, dict[str, Any]], object], first_id: int) -> Forwarding:
+    def _host(self, send: Callable[[str, dict[str, Any]], object], first_id: int) -> Forwarder:
         engine: Any = self.engine
-        return Forwarding(engine, self.clock, send, first_id)
+        return Forwarder(engine, self.clock, send, first_id)
 
     def start_b(self, first_id: int) -> None:
         self.b = self._host(lambda _, message: self.a.on_message("b", message), first_id)

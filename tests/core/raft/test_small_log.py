@@ -75,7 +75,7 @@ def test_drops_that_do_not_go_well_ahead_leave_the_log_full(
     monkeypatch.setattr(journal_buffer, "_AHEAD", ahead)
     if not ahead:
         monkeypatch.setattr(
-            journal_buffer.Staging, "ended", _ended_in_one(journal_buffer.Staging.ended)
+            journal_buffer.JournalBuffer, "ended", _ended_in_one(journal_buffer.JournalBuffer.ended)
         )
     assert isinstance(log.flush(), StorageFull)
     log.bench.engine.close()

@@ -13,11 +13,11 @@ from quorate.core.wire.auth import Auth, NoAuth, SharedSecret, prove
 from quorate.core.wire.handshake import (
     TABLE,
     Acceptor,
+    AuthenticatedPeer,
     Code,
     Dialler,
     Effect,
-    Established,
-    Me,
+    LocalIdentity,
     Refusal,
     Send,
     State,
@@ -27,16 +27,16 @@ from quorate.core.wire.handshake import (
 from quorate.core.wire.peer_metadata import checked
 
 SECRET = SharedSecret(b"0123456789abcdef")
-A = Me("a", "tests", b"A" * 16, SECRET)
-B = Me("b", "tests", b"B" * 16, SECRET)
+A = LocalIdentity("a", "tests", b"A" * 16, SECRET)
+B = LocalIdentity("b", "tests", b"B" * 16, SECRET)
 
 
-def dialler(me: Me = A, to: str = "b", nonce: bytes = b"d" * 32) -> Dialler:
+def dialler(me: LocalIdentity = A, to: str = "b", nonce: bytes = b"d" * 32) -> Dialler:
     return Dialler(me, to=to, sequence=7, nonce=nonce)
 
 
 def acceptor(
-    me: Me = B, nonce: bytes = b"n" * 32, known: str = "ac", no: Refusal | None = None
+    me: LocalIdentity = B, nonce: bytes = b"n" * 32, known: str = "ac", no: Refusal | None = None
 ) -> Acceptor:
     return Acceptor(me, nonce=nonce, knows=lambda peer: peer in known, admit=lambda peer: no)
 
@@ -75,7 +75,7 @@ def test_two_hosts_that_belong_together_meet(auth: Auth) -> None:
     left, right = dialler(replace(A, auth=auth)), acceptor(replace(B, auth=auth))
     transcript, ends = talk(left, right)
     assert transcript == ["hello", "challenge", "proof", "welcome"]
-    assert ends == [Established("a", A.boot, 7), Established("b", B.boot, 7)]
+    assert ends == [AuthenticatedPeer("a", A.boot, 7), AuthenticatedPeer("b", B.boot, 7)]
     assert left.state is right.state is State.DONE
 
 
@@ -147,7 +147,7 @@ def test_injected_fault_a_reused_nonce_lets_the_replay_in() -> None:
     assert isinstance(proof, Send)
     later = acceptor(nonce=b"1" * 32)
     later.on_payload(hello)
-    assert isinstance(later.on_payload(proof.payload)[-1], Established)
+    assert isinstance(later.on_payload(proof.payload)[-1], AuthenticatedPeer)
 
 
 def test_a_proof_cannot_be_reflected_or_carried_to_another_host() -> None:
@@ -197,8 +197,8 @@ def test_both_learn_what_the_other_tells_about_itself() -> None:
     right = acceptor(replace(B, about=lambda: {"folder": "f2"}))
     _transcript, ends = talk(left, right)
     assert ends == [
-        Established("a", A.boot, 7, {"folder": "f1", "count": 3}),
-        Established("b", B.boot, 7, {"folder": "f2"}),
+        AuthenticatedPeer("a", A.boot, 7, {"folder": "f1", "count": 3}),
+        AuthenticatedPeer("b", B.boot, 7, {"folder": "f2"}),
     ]
 
 
@@ -225,7 +225,7 @@ def test_a_host_of_the_first_release_tells_nothing_and_proves_what_it_always_did
     right = acceptor(replace(B, about=lambda: {"folder": "f2"}))
     right.on_payload(changed(dialler().start().payload, about=...))
     welcome, met = right.on_payload(first_release("proof", "dialler"))
-    assert met == Established("a", A.boot, 7, {})
+    assert met == AuthenticatedPeer("a", A.boot, 7, {})
     assert isinstance(welcome, Send)
     assert welcome.payload == first_release("welcome", "acceptor")
 
@@ -234,7 +234,7 @@ def test_a_host_of_the_first_release_tells_nothing_and_proves_what_it_always_did
     assert isinstance(codec.loads(left.start().payload, depth_max=2), dict)
     assert left.on_payload(codec.dumps(challenge)) == [Send(first_release("proof", "dialler"))]
     assert left.on_payload(first_release("welcome", "acceptor")) == [
-        Established("b", B.boot, 7, {})
+        AuthenticatedPeer("b", B.boot, 7, {})
     ]
 
 

@@ -30,12 +30,20 @@ from quorate.core.wire.frames import (
     number_frame,
     number_of,
 )
-from quorate.core.wire.handshake import Acceptor, Dialler, Established, Me, Refusal, Send, State
+from quorate.core.wire.handshake import (
+    Acceptor,
+    AuthenticatedPeer,
+    Dialler,
+    LocalIdentity,
+    Refusal,
+    Send,
+    State,
+)
 from tests.core.wire.hosts import SECRET, TestMesh, cluster, make, run, until
 
 LIMITS = WireLimits(message_bytes_max=1 << 20, reassembly_bytes_max=1 << 20)
-A = Me("a", "tests", b"A" * 16, SECRET)
-B = Me("b", "tests", b"B" * 16, SECRET)
+A = LocalIdentity("a", "tests", b"A" * 16, SECRET)
+B = LocalIdentity("b", "tests", b"B" * 16, SECRET)
 MUTANTS = 110_000
 SOCKET_MUTANTS = 3_000
 GROWTH_BYTES_MAX = 64 << 20
@@ -110,7 +118,7 @@ def mutants(rng: random.Random) -> Iterator[bytes]:
 
 def attack(stream: bytes, rng: random.Random, counts: dict[str, int]) -> None:
     """What a mesh does with bytes, without its sockets. Raises whatever a mesh would not catch."""
-    entered: list[Established] = []
+    entered: list[AuthenticatedPeer] = []
     acceptor = Acceptor(
         B,
         nonce=b"another nonce, as it should be!!",

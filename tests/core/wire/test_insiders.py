@@ -16,7 +16,7 @@ from quorate.core.wire.frames import (
     frame,
     number_frame,
 )
-from quorate.core.wire.handshake import Dialler, Established, Me, Refusal
+from quorate.core.wire.handshake import AuthenticatedPeer, Dialler, LocalIdentity, Refusal
 from tests.core.wire.hosts import SECRET, cluster, make, run, until
 from tests.core.wire.test_hostile import GROWTH_BYTES_MAX, rss_bytes
 
@@ -27,7 +27,7 @@ class Insider:
     def __init__(self, address: str, to: str, boot: bytes = b"I" * 16, sequence: int = 1) -> None:
         host, _, port = address.rpartition(":")
         self._target = host, int(port)
-        me = Me("a", "tests", boot, SECRET)
+        me = LocalIdentity("a", "tests", boot, SECRET)
         self._dialler = Dialler(me, to=to, sequence=sequence, nonce=b"i" * 32)
 
     async def enter(self) -> None:
@@ -40,7 +40,7 @@ class Insider:
             if kind != Kind.HANDSHAKE:
                 raise ConnectionRefusedError(payload)
             (send,) = self._dialler.on_payload(payload)
-            if isinstance(send, Established):
+            if isinstance(send, AuthenticatedPeer):
                 return
             if isinstance(send, Refusal):
                 raise ConnectionRefusedError(send.text)
@@ -156,7 +156,7 @@ def test_no_secret_means_nobody_is_kept_out_and_a_wrong_one_means_everybody() ->
     """The control of this file: what is refused with a secret enters without one."""
 
     async def scenario() -> None:
-        me = Me("a", "tests", b"A" * 16, NoAuth())
+        me = LocalIdentity("a", "tests", b"A" * 16, NoAuth())
         for auth, enters in ((NoAuth(), True), (SharedSecret(b"0123456789abcdef"), False)):
             b = make("b", auth=auth)
             async with cluster(b):

@@ -7,7 +7,7 @@ import pytest
 from quorate.core.errors import ConfigError
 from quorate.core.wire import address
 from quorate.core.wire.duplicate_ids import decide
-from quorate.core.wire.handshake import Code, Established
+from quorate.core.wire.handshake import AuthenticatedPeer, Code
 from quorate.core.wire.liveness import PENDING_PINGS_MAX, Reach
 
 
@@ -71,7 +71,7 @@ def _decide(boot: bytes, sequence: int, heard_s_ago: float, twin: bytes = b"") -
         sequence=5,
         heard_s_ago=heard_s_ago,
         twin_boot=twin,
-        newcomer=Established("a", boot, sequence),
+        newcomer=AuthenticatedPeer("a", boot, sequence),
         twin_silence_s=2.5,
     )
     return None if refusal is None else refusal.code

@@ -14,11 +14,11 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.activations import Activations
 from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.agents.health.monitor import Supervisor
-from quorate.hosts.agents.health.rules import Track
+from quorate.hosts.agents.health.monitor import HealthMonitor
+from quorate.hosts.agents.health.rules import HealthHistory
 from quorate.hosts.agents.messaging import deadlocks, inbox
 from quorate.hosts.agents.migration import quiesce
-from quorate.hosts.model.lifecycle import Happening
+from quorate.hosts.model.lifecycle import LifecycleEvent
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -187,7 +187,7 @@ async def test_describe_shows_unresponsive_before_and_after_the_restart(cluster,
 
 
 def stop_with_the_mailbox(self: Any, activation: Activation, reason: str) -> None:
-    activation.become(Happening.STOPS)
+    activation.become(LifecycleEvent.STOPS)
     self._spawn(self._stop_binding(activation, reason))
 
 
@@ -242,12 +242,12 @@ BUGS = {
         quorate.CircularAsk,
     ),
     "an overdue turn is not shown": (
-        (Track, "findings", []),
+        (HealthHistory, "findings", []),
         test_describe_shows_unresponsive_before_and_after_the_restart,
         AssertionError,
     ),
     "the reason of a restart is forgotten": (
-        (Supervisor, "last_failure", lambda self, name, life: None),
+        (HealthMonitor, "last_failure", lambda self, name, life: None),
         test_describe_shows_unresponsive_before_and_after_the_restart,
         KeyError,
     ),

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from quorate.core.errors import InvariantBroken
-from quorate.hosts.model.lifecycle import TABLE, Happening, Status, may, next_status
+from quorate.hosts.model.lifecycle import TABLE, LifecycleEvent, Status, may, next_status
 
-S, H = Status, Happening
+S, H = Status, LifecycleEvent
 
 
-def walk(*happenings: Happening) -> Status:
+def walk(*happenings: LifecycleEvent) -> Status:
     status = S.STARTING
     for happening in happenings:
         status = next_status(status, happening)

@@ -11,7 +11,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.error_logging import LastingErrors
+from quorate.core.error_logging import PersistentErrors
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.coordination_rows import Rows
 from quorate.core.retry import OutcomeTracker
@@ -99,7 +99,9 @@ def test_no_attempt_starts_after_the_deadline(monkeypatch: pytest.MonkeyPatch) -
 
 def test_a_report_of_a_job_is_unknown_when_its_host_stops() -> None:
     attempt = failing(quorate.OutcomeUnknown("lost"), stopped := quorate.Stopped("stopped"))
-    error = error_of(with_retries(LastingErrors(time.monotonic, lambda: True), "report", attempt))
+    error = error_of(
+        with_retries(PersistentErrors(time.monotonic, lambda: True), "report", attempt)
+    )
     assert (type(error), error.outcome) == (quorate.Stopped, "unknown")
     assert stopped.outcome == "not_applied", "other calls get the same error object"
 

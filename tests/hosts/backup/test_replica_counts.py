@@ -4,7 +4,7 @@ import pytest
 
 import quorate
 from quorate.core.wire.ports import free_addresses
-from quorate.hosts.backup.create import Making
+from quorate.hosts.backup.create import BackupJob
 from tests.scenarios import FAST, run_real
 
 KEYS = [f"k{number:02}" for number in range(30)]
@@ -12,7 +12,7 @@ KEYS = [f"k{number:02}" for number in range(30)]
 
 @pytest.mark.parametrize("when", ["before", "during"])
 def test_a_new_store_with_one_replica_is_complete(when, tmp_path, monkeypatch):
-    file, from_all = tmp_path / "backup", Making._from_all
+    file, from_all = tmp_path / "backup", BackupJob._from_all
 
     async def scenario():
         async with quorate.Cluster.local(3, timeout_s=30, **FAST) as cluster:
@@ -31,7 +31,7 @@ def test_a_new_store_with_one_replica_is_complete(when, tmp_path, monkeypatch):
             if when == "before":
                 await fill()
             else:
-                monkeypatch.setattr(Making, "_from_all", fill_first)
+                monkeypatch.setattr(BackupJob, "_from_all", fill_first)
             await a.backup(file)
         quorate.restore(file, [tmp_path / "new" / "a"], peers={"a": free_addresses(1)[0]})
         async with quorate.Cluster.local(1, folder=tmp_path / "new", timeout_s=30) as cluster:

@@ -19,7 +19,7 @@ async def messages_after_recovery(folder, monkeypatch):
     async with quorate.Cluster.local(3, folder=folder, **SETTINGS) as cluster:
         a = cluster.hosts["a"]
         with monkeypatch.context() as patch:
-            patch.setattr(unsequenced.Early, "_place", never)
+            patch.setattr(unsequenced.UnsequencedMessages, "_place", never)
             for value in ("lost", "second", "third"):
                 await a.topic("news").publish("item", value)
             (first,) = [
@@ -31,13 +31,13 @@ async def messages_after_recovery(folder, monkeypatch):
         a = await cluster.restart("a")
         await a.ready(30)
         topic = a.topic("news")
-        placements, place = [], unsequenced.Early._place
+        placements, place = [], unsequenced.UnsequencedMessages._place
 
         async def counted(self, name):
             await place(self, name)
             placements.append(name)
 
-        monkeypatch.setattr(unsequenced.Early, "_place", counted)
+        monkeypatch.setattr(unsequenced.UnsequencedMessages, "_place", counted)
         await topic.publish("item", "new")
         await until(
             lambda: len(placements) >= 10 or not a.runtime.agents.parts.topics.early.strands

@@ -12,7 +12,7 @@ import quorate
 import quorate.sync
 from quorate import Retry
 from quorate.hosts.topics import attempts, rows
-from quorate.hosts.topics.remote_groups import Which
+from quorate.hosts.topics.remote_groups import ConsumerGroupId
 from tests.hosts.client.test_new_group import site_of
 from tests.hosts.client.world import (
     AGAIN,
@@ -183,7 +183,7 @@ async def test_a_claim_whose_answer_is_lost_does_not_count():
             # A request that was delayed on the old connection does not list the message as held.
             topics, late = host.runtime.agents.parts.topics, {"lease": claim.lease}
             with (
-                topics.delegated(Which("t", "g", "*"), late) as share,
+                topics.delegated(ConsumerGroupId("t", "g", "*"), late) as share,
                 pytest.raises(quorate.Fenced),
             ):
                 await share.run(5)

@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.hosts.topics.remote_groups import Which
+from quorate.hosts.topics.remote_groups import ConsumerGroupId
 from tests.hosts.host.test_slow_hosts import busy_cluster, disk_of, set_sync_time, wait
 
 
@@ -190,7 +190,7 @@ def test_a_stalled_host_still_claims_messages_for_another_process():
             assert follower.group.stalled
             topics = follower.runtime.agents.parts.topics
             state = {"lease": lease.id, "asking": 1, "first": 0}
-            with topics.delegated(Which("orders", "g", "*"), state) as share:
+            with topics.delegated(ConsumerGroupId("orders", "g", "*"), state) as share:
                 taken, _ = await share.run(30)
             assert len(taken) == 1
 

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.error_logging import QUIET_S, WINDOW_S, Lasting
+from quorate.core.error_logging import QUIET_S, WINDOW_S, RepeatFilter
 from quorate.hosts.cli.logs import JsonLines
 from quorate.hosts.logs.host_log import EVENTS_KEPT, FAMILY_EVENTS_MAX, TEXT_CHARS_MAX
 from tests.hosts.agents.runs.hosts import one_on_b, pause
@@ -115,7 +115,7 @@ def test_what_lasts_is_told_once_and_a_flood_is_counted():
 
 
 def test_what_comes_back_after_a_quiet_time_is_news():
-    lasting = Lasting()
+    lasting = RepeatFilter()
     news = [lasting.begins("x", at * QUIET_S) for at in (0, 0.9, 1.8, 3)]
     assert news == [True, False, False, True]
 

@@ -7,7 +7,12 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.error_logging import FAILING_ITEMS_MAX, FORGET_AFTER_S, LASTING_S, LastingErrors
+from quorate.core.error_logging import (
+    FAILING_ITEMS_MAX,
+    FORGET_AFTER_S,
+    LASTING_S,
+    PersistentErrors,
+)
 from quorate.hosts.admin.metric_names import current
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import run_scenario
@@ -18,7 +23,7 @@ FULL = quorate.Overloaded("no room")
 class Recorder:
     def __init__(self):
         self.now, self.has_leader, self.lines = 0.0, True, []
-        self.errors = LastingErrors(lambda: self.now, lambda: self.has_leader)
+        self.errors = PersistentErrors(lambda: self.now, lambda: self.has_leader)
         self.errors.report = self.lines.append
 
     def fail_at(self, *times, error=FULL, **options):

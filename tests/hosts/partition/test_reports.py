@@ -13,7 +13,12 @@ from quorate.bench.guard.virtual_loop import LoopClock
 from quorate.core.clock import Scheduler
 from quorate.hosts.partition import partition as module
 from quorate.hosts.partition.partition import Partition
-from quorate.hosts.partition.reconciliation import Apart, Diverged, Reconciliation, Version
+from quorate.hosts.partition.reconciliation import (
+    Diverged,
+    PartitionPositions,
+    Reconciliation,
+    Version,
+)
 from quorate.hosts.partition.view import Links
 from tests.core.group.virtual import run_virtual
 
@@ -284,10 +289,10 @@ def takes_the_cut_for_noticed_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def overlooks_the_first_update(patch: pytest.MonkeyPatch) -> None:
-    def is_new(self: Apart, actor: int, seq: int) -> bool:
+    def is_new(self: PartitionPositions, actor: int, seq: int) -> bool:
         return actor in self.actors and seq > self.there.get(actor, 0) + 1
 
-    patch.setattr(Apart, "is_new", is_new)
+    patch.setattr(PartitionPositions, "is_new", is_new)
 
 
 MUTANTS: list[tuple[Callable[[pytest.MonkeyPatch], None], Callable[[], None]]] = [

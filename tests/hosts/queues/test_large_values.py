@@ -9,7 +9,7 @@ import quorate
 from quorate.core.machine.jobs import table
 from quorate.core.machine.large_values import reference_to
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
-from quorate.hosts.queues.reports import How
+from quorate.hosts.queues.reports import PutOptions
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.test_large_values import SIZE_BYTES, blob, short_waits, uploads_left
 from tests.hosts.queues.test_queues import on_three_hosts
@@ -127,7 +127,7 @@ async def test_no_job_refers_to_an_upload_that_is_gone(cluster, _):
         await queue.put(bytes(LARGE_VALUE_BYTES_MAX))
     await queue.put_many(["one", "two"])
     with pytest.raises(quorate.NotCommitted):
-        await jobs.put(5, "q", "gone", gone, How("normal", 0, None))
+        await jobs.put(5, "q", "gone", gone, PutOptions("normal", 0, None))
     one, two = await anext(queue.take()), await anext(queue.take())
     ends = await asyncio.gather(
         jobs.settle(5, "q", one.id, one.token, ("done", gone)), two.done(2), return_exceptions=True

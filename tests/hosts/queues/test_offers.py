@@ -117,7 +117,7 @@ def test_an_absent_worker_delays_no_job(how, is_injected, monkeypatch):
         async def vanish(self):
             self._is_listed = False
 
-        monkeypatch.setattr(fetcher.Feed, "_leave_list", vanish)
+        monkeypatch.setattr(fetcher.JobFetcher, "_leave_list", vanish)
 
     @on_three_hosts
     async def scenario(cluster, beside):

@@ -11,7 +11,7 @@ import quorate
 from quorate import Retry
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.topics import attempts, dead_letters, rows
-from quorate.hosts.topics.consumer_groups import Share
+from quorate.hosts.topics.consumer_groups import GroupConsumer
 from quorate.hosts.topics.topics import Topics
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import Order, publish, scenario, values
@@ -217,7 +217,7 @@ async def does_nothing(self):
 @pytest.mark.parametrize(
     ("bug", "test"),
     [
-        ((Share, "_isolate", lambda *_: True), lambda: run_scenario(poisoned(1, 2))),
+        ((GroupConsumer, "_isolate", lambda *_: True), lambda: run_scenario(poisoned(1, 2))),
         ((Topics, "hand_back", does_nothing), test_cancelling_and_stopping_in_order_do_not_count),
         (
             (attempts, "after_failure", lambda _, n, *__: (n + 1, None)),

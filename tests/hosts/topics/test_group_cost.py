@@ -9,7 +9,7 @@ import pytest
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.topics import attempts, consumer_groups, group_index, rows
 from quorate.hosts.topics.background import BackgroundWork
-from quorate.hosts.topics.consumer_groups import Share
+from quorate.hosts.topics.consumer_groups import GroupConsumer
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, scenario, values
 from tests.scenarios import FAST, run_scenario
@@ -64,7 +64,7 @@ def test_idle_hosts_do_not_all_claim_a_message(size, burst, each):
 
 
 def test_injected_bug_every_host_has_the_turn(monkeypatch):
-    monkeypatch.setattr(Share, "_has_turn", lambda *_: True)
+    monkeypatch.setattr(GroupConsumer, "_has_turn", lambda *_: True)
     assert run_scenario(commands_per_message(5, burst=1))[0] > 4
 
 
@@ -109,7 +109,7 @@ async def test_a_message_reads_no_other_claims_and_waiting_starts_no_rounds(clus
                 await pause(0.1)
         assert read.call_count <= 3 * 10
         await pause(1)
-        with counting(Share, "_plan_ends") as rounds:
+        with counting(GroupConsumer, "_plan_ends") as rounds:
             await pause(10)
         assert rounds.call_count == 0
 

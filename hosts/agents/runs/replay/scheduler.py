@@ -25,7 +25,7 @@ from quorate.hosts.agents.runs.replay.stack_inspection import (
 )
 from quorate.hosts.agents.runs.replay.tasks import (
     Blocked,
-    Strand,
+    BodyTask,
     StrandTask,
     digest,
     start_in_given_order,
@@ -89,8 +89,8 @@ class BodyScheduler:
     ) -> None:
         self.now = now
         self.inside = self.closed = False
-        self.current: Strand | None = None
-        self.starting: Strand | None = None
+        self.current: BodyTask | None = None
+        self.starting: BodyTask | None = None
         self.io_count = self.io_order = 0
         self.io_s = 0.0
         """How long tasks have waited for real I/O. The body resets it."""
@@ -100,11 +100,11 @@ class BodyScheduler:
         self._ready: list[Ready] = []
         self._rounds = self._created = 0
         self._held: list[asyncio.Future[None]] = []
-        self._strands: dict[Strand, None] = {}
-        self._by_task: WeakKeyDictionary[Any, Strand] = WeakKeyDictionary()
+        self._strands: dict[BodyTask, None] = {}
+        self._by_task: WeakKeyDictionary[Any, BodyTask] = WeakKeyDictionary()
         self._wrappers: WeakSet[Any] = WeakSet()
         """The futures of `_WRAPPERS` that wait for the body's own work."""
-        self._unordered: dict[FrameType, list[Strand]] = {}
+        self._unordered: dict[FrameType, list[BodyTask]] = {}
         self._plain_timers: list[tuple[asyncio.TimerHandle, float]] = []
         self._started: list[Ready] = []
         self._takes_all = False
@@ -118,11 +118,11 @@ class BodyScheduler:
 
     # --- running ----------------------------------------------------------------------------------
 
-    def start(self, id_: str, main: Coroutine[Any, Any, None]) -> Strand:
+    def start(self, id_: str, main: Coroutine[Any, Any, None]) -> BodyTask:
         """Queue the creation of the body's main task, and return its strand."""
         context = copy_context()
         context.run(_owner.set, self)
-        strand = Strand(self, main, None, digest(id_))
+        strand = BodyTask(self, main, None, digest(id_))
 
         def spawn() -> None:
             if self.closed:
@@ -216,7 +216,7 @@ class BodyScheduler:
 
     # --- real I/O ---------------------------------------------------------------------------------
 
-    def defer(self, strand: Strand) -> asyncio.Future[None]:
+    def defer(self, strand: BodyTask) -> asyncio.Future[None]:
         """Return the future on which a task that real I/O woke waits for `release_io`."""
         self.io_s += self.now() - strand.waits_since if strand.waits_since else 0.0
         if not strand.did_io:
@@ -246,7 +246,7 @@ class BodyScheduler:
         least = Blocked.UNKNOWN if self.has_plain_timers() else Blocked.INSIDE
         return max([least, *(self._blocked(strand) for strand in self._strands)])
 
-    def _blocked(self, strand: Strand) -> Blocked:
+    def _blocked(self, strand: BodyTask) -> Blocked:
         if strand.task is None or strand.task.done():
             return Blocked.INSIDE
         waits_on: Any = strand.waits_on
@@ -279,12 +279,12 @@ class BodyScheduler:
     def task_count(self) -> int:
         return len(self._strands)
 
-    def strand_of(self, task: object) -> Strand | None:
+    def strand_of(self, task: object) -> BodyTask | None:
         if type(task) is StrandTask:
             return task.strand if task.strand.belongs_to(self) else None
         return self._by_task.get(task) if isinstance(task, asyncio.Task) else None
 
-    def forget(self, strand: Strand) -> None:
+    def forget(self, strand: BodyTask) -> None:
         """The task has ended."""
         self._strands.pop(strand, None)
         strand.task = strand.waits_on = None
@@ -300,14 +300,14 @@ class BodyScheduler:
         if is_internal:
             return self._plain_task(coroutine, {**options, "context": context or outside_context()})
         name = "" if unordered else getattr(coroutine, "__qualname__", "")
-        strand = Strand(self, coroutine, parent, parent.place(f"task {name} {last_step.get()}"))
+        strand = BodyTask(self, coroutine, parent, parent.place(f"task {name} {last_step.get()}"))
         strand.cleans_up |= sys.exception() is not None
         strand.waits_for_own_event = name == "Event.wait" and has_own_events(caller)
         if unordered is not None:
             self._unordered.setdefault(unordered, []).append(strand)
         return self._spawn(strand, options)
 
-    def _spawn(self, strand: Strand, options: dict[str, Any]) -> asyncio.Task[Any]:
+    def _spawn(self, strand: BodyTask, options: dict[str, Any]) -> asyncio.Task[Any]:
         self._created = strand.number = self._created + 1
         self.starting = strand
         try:

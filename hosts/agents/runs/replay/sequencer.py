@@ -20,7 +20,7 @@ from quorate.hosts.agents.runs.replay.history import RACE_HINT, History
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
-from quorate.hosts.agents.runs.replay.tasks import Blocked, Strand, digest, simple_text
+from quorate.hosts.agents.runs.replay.tasks import Blocked, BodyTask, digest, simple_text
 from quorate.hosts.agents.runs.replay.timeout import ReplayTimeout
 from quorate.hosts.agents.runs.rows import CANCEL, FOREVER_MS, Kind, StepRow, label
 from quorate.hosts.agents.runs.steps import last_step
@@ -75,7 +75,7 @@ class Sequencer:
         """The row of the last asyncio timeout that fired."""
         self.moved_at = now()
         """When the body last got a result, or went on after real I/O."""
-        self._main: Strand
+        self._main: BodyTask
         self._new: dict[Request, None] = {}
         """Requests without a recorded result that were not started yet."""
         self._started: dict[Request, None] = {}

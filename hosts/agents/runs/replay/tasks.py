@@ -49,15 +49,15 @@ class Scheduler(Protocol):
     now: Callable[[], float]
     inside: bool
     closed: bool
-    current: Strand | None
-    starting: Strand | None
+    current: BodyTask | None
+    starting: BodyTask | None
 
-    def defer(self, strand: Strand, /) -> asyncio.Future[None]: ...
-    def forget(self, strand: Strand, /) -> None: ...
-    def strand_of(self, task: object, /) -> Strand | None: ...
+    def defer(self, strand: BodyTask, /) -> asyncio.Future[None]: ...
+    def forget(self, strand: BodyTask, /) -> None: ...
+    def strand_of(self, task: object, /) -> BodyTask | None: ...
 
 
-class Strand(Coroutine[Any, Any, Any]):
+class BodyTask(Coroutine[Any, Any, Any]):
     """Wraps the coroutine of one task, so that it runs only when the scheduler lets it."""
 
     number = 0
@@ -89,7 +89,7 @@ class Strand(Coroutine[Any, Any, Any]):
         self,
         scheduler: Scheduler,
         coroutine: Coroutine[Any, Any, Any],
-        parent: Strand | None,
+        parent: BodyTask | None,
         id_: int,
     ) -> None:
         self.coroutine, self.id = coroutine, id_
@@ -169,7 +169,7 @@ class Strand(Coroutine[Any, Any, Any]):
 class StrandTask(asyncio.Task[Any]):
     """A task with a stable hash, so that sets of tasks have the same order in every execution."""
 
-    def __init__(self, strand: Strand, **options: Any) -> None:
+    def __init__(self, strand: BodyTask, **options: Any) -> None:
         self.strand, self._hash = strand, strand.id.__index__
         super().__init__(strand, **options)
 
@@ -177,7 +177,7 @@ class StrandTask(asyncio.Task[Any]):
     __hash__ = cast("Any", property(attrgetter("_hash")))
 
 
-def start_in_given_order(strands: list[Strand], given: object) -> None:
+def start_in_given_order(strands: list[BodyTask], given: object) -> None:
     """Reorder the coroutines that `as_completed` took from a set. None of them has started.
 
     Args:

@@ -139,16 +139,16 @@ def test_reads_are_limited_by_the_real_size(small, monkeypatch):
 
 def test_a_slow_reader_reads_again_and_a_slow_watcher_is_told(small, monkeypatch):
     async def story(_, host):
-        watch, load = host.kv.watch("k"), large_values.Large.load
+        watch, load = host.kv.watch("k"), large_values.LargeValueTransfer.load
         await host.kv.put("k", big(1))
 
         async def late(self, data, timeout=None):
-            monkeypatch.setattr(large_values.Large, "load", load)
+            monkeypatch.setattr(large_values.LargeValueTransfer, "load", load)
             await host.kv.put("k", big(2))
             await pause(10)
             return await load(self, data, timeout)
 
-        monkeypatch.setattr(large_values.Large, "load", late)
+        monkeypatch.setattr(large_values.LargeValueTransfer, "load", late)
         assert await host.kv.get("k") == big(2)
         assert "overwritten or deleted" in str((await anext(watch)).value)
         assert (await anext(watch)).value == big(2)

@@ -15,9 +15,9 @@ from quorate.hosts.agents.health.rules import (
     CLEAN_AGAIN_S,
     STUCK_LOOKS,
     THROTTLE_LONGEST_S,
-    Look,
-    Order,
-    Track,
+    HealthHistory,
+    HealthSample,
+    RemedyAction,
     evaluate,
 )
 from quorate.hosts.agents.health.state_copies import Backup, Row
@@ -29,13 +29,13 @@ class Watch:
     """Checks one agent once a second."""
 
     def __init__(self) -> None:
-        self.track = Track()
+        self.track = HealthHistory()
         self.at = 100.0
         self.turns = 0
 
     def look(self, times: int = 1, **seen: Any) -> list[tuple[str, float]]:
         """The (remedy, throttle) of each action that this many checks produce."""
-        orders: list[Order] = []
+        orders: list[RemedyAction] = []
         for _ in range(times):
             self.at += 1.0
             self.turns += 1
@@ -54,7 +54,7 @@ class Watch:
                 "corrupt": "",
                 **seen,
             }
-            orders += evaluate(self.track, Look(**given))
+            orders += evaluate(self.track, HealthSample(**given))
         return [(order.remedy, order.throttle_s) for order in orders]
 
 

@@ -18,7 +18,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.agents.health.monitor import BEAT_S, LATE_S, Supervisor
+from quorate.hosts.agents.health.monitor import BEAT_S, LATE_S, HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
 from tests.hosts.agents.reminders.world import MiniEngine, World, told
 
@@ -213,7 +213,7 @@ def test_a_paused_host_blames_nobody() -> None:
         former = world.a.bring_up("x")
         former.post(hang, label="hang")
         await world.settle()
-        supervisor: Supervisor = world.a.parts.supervisor
+        supervisor: HealthMonitor = world.a.parts.supervisor
         for _ in range(100):  # every tick is late: this host gets no CPU time
             supervisor.on_beat(world.a.now())
             supervisor._beat_at -= LATE_S + BEAT_S  # pyright: ignore[reportPrivateUsage]

@@ -4,7 +4,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.api.remote import Asking
+from quorate.hosts.agents.api.remote import AgentRpc
 from tests.scenarios import FAST, run_scenario
 
 
@@ -39,5 +39,5 @@ def test_injected_bug_the_start_does_not_wait(monkeypatch):
     async def no_wait(*_):
         return None
 
-    monkeypatch.setattr(Asking, "hear_host", no_wait)
+    monkeypatch.setattr(AgentRpc, "hear_host", no_wait)
     assert run_scenario(hosts_chosen(3)) == [False, False]

@@ -12,7 +12,7 @@ from quorate.core import codec
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.placement.host_views import STALE_S
 from quorate.hosts.agents.placement.load import FIELDS, TYPE, LoadMeter, SystemProbe
-from quorate.hosts.model.context import Reading
+from quorate.hosts.model.context import LoadSample
 from tests.core.group.virtual import run_virtual
 from tests.hosts.agents.placement.world import IDLE, World, told
 
@@ -171,7 +171,7 @@ def test_malformed_gossip_is_refused(field: str, value: Any) -> None:
 def test_this_machine_can_be_looked_at() -> None:
     probe = SystemProbe()
     first = probe()
-    assert isinstance(first, Reading)
+    assert isinstance(first, LoadSample)
     assert first.cores >= 1 and first.memory_mb > 100 and 1 < first.process_mb < first.memory_mb
     sum(at * at for at in range(400_000))
     second = probe()

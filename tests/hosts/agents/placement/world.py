@@ -19,13 +19,13 @@ from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.placement.placement import Placement
 from quorate.hosts.agents.placement.requirements import Demand
 from quorate.hosts.model.classes import Base, Classes
-from quorate.hosts.model.context import Reading
+from quorate.hosts.model.context import LoadSample
 from quorate.hosts.model.spec import Spec
 from tests.core.group.mini import HOP_S, MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
 LEASE_S = 600.0
-IDLE = Reading(0.0, 0.0, 0.2, 8000.0, 100.0, 4)
+IDLE = LoadSample(0.0, 0.0, 0.2, 8000.0, 100.0, 4)
 
 
 class Site:

@@ -21,17 +21,17 @@ from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.agents.activation.yielding import TurnGate
 from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.agents.health.monitor import Supervisor
+from quorate.hosts.agents.health.monitor import HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
 from quorate.hosts.agents.health.state_copies import Backups
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.agents.reminders.host import ThisHost
+from quorate.hosts.agents.reminders.host import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.model.classes import Base, Classes
 from quorate.hosts.model.context import AgentSettings
 from quorate.hosts.model.failures import as_agent_error
-from quorate.hosts.model.lifecycle import Happening
+from quorate.hosts.model.lifecycle import LifecycleEvent
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.spec import spec_of
 from quorate.hosts.model.turn import Turn, current_turn
@@ -147,7 +147,7 @@ class MiniEngine:
         self.before_commit: Callable[[str], Awaitable[None]] | None = None
         me: Any = self
         self.crashes = Crashes(me.world, self.bindings, me.tenancy)
-        self.this_host = ThisHost(
+        self.this_host = DeliveryHost(
             lambda: self.tenancy.lease, self.tenancy.valid, self.placed_here, self.bring_up
         )
         restarts = Restarts(
@@ -161,7 +161,7 @@ class MiniEngine:
             reminders=reminders(me.world, self.this_host),
             timers=Timers(me.world),
             restarts=restarts,
-            supervisor=Supervisor(me.world, self.here, restarts, Backups(me.world)),
+            supervisor=HealthMonitor(me.world, self.here, restarts, Backups(me.world)),
         )
         self.may_act = self.tenancy.valid
         self.repair_of = restarts.repair_of
@@ -244,7 +244,7 @@ class MiniEngine:
         if activation is not None:
             self.parts.timers.on_gone(activation)
             self.parts.supervisor.on_gone(activation)
-            for message in activation.drop(Happening.LOST):
+            for message in activation.drop(LifecycleEvent.LOST):
                 message.fail(Fenced(f"agent {name!r} left this host"))
 
     async def stop(self) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group.large_values import Large
+from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.versions import CommandVersions
 from quorate.core.machine import limits
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
@@ -141,18 +141,18 @@ def test_a_replay_after_a_kill_gets_the_same_values_and_a_retry_replaces_them():
 def test_a_host_that_is_killed_during_an_upload_leaves_no_chunks(monkeypatch):
     async def scenario():
         async with one_on_b(Files) as (cluster, agent):
-            send, sent = Large._send, asyncio.Event()
+            send, sent = LargeValueTransfer._send, asyncio.Event()
 
             async def send_and_hang(self, *args):
                 await send(self, *args)
                 sent.set()
                 await asyncio.Event().wait()
 
-            monkeypatch.setattr(Large, "_send", send_and_hang)
+            monkeypatch.setattr(LargeValueTransfer, "_send", send_and_hang)
             run = await cluster.hosts["a"].runs.start(agent.again(b"", 0))
             await sent.wait()
             await cluster.kill("b")
-            monkeypatch.setattr(Large, "_send", send)
+            monkeypatch.setattr(LargeValueTransfer, "_send", send)
             await cluster.restart("b")
             assert await run == 0 and CALLS["make"] == 2
             assert await uploads_left(cluster, 1) == {2}

@@ -10,9 +10,9 @@ import pytest
 from quorate.hosts.agents.state import apply, quota
 from quorate.hosts.agents.state.commit import Committer
 from quorate.hosts.agents.state.markers import NO_TURN
-from quorate.hosts.agents.state.quota import Used
+from quorate.hosts.agents.state.quota import StateUsage
 from quorate.hosts.agents.state.recovery import Gathered, Recovery
-from quorate.hosts.agents.state.unknown_commits import Settling
+from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from tests.hosts.agents.state.test_cleanup import cleaned_everywhere
 from tests.hosts.agents.state.test_commit import (
     Doubt,
@@ -53,13 +53,13 @@ def test_the_local_part_is_done_though_the_strong_one_is_refused(
 
 
 def test_what_was_done_again_is_done_twice(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    real = Settling.redo
+    real = CommitResolver.redo
 
     async def again(self: Any, until: float) -> None:
         self._progress.mark = NO_TURN
         await real(self, until)
 
-    monkeypatch.setattr(Settling, "redo", again)
+    monkeypatch.setattr(CommitResolver, "redo", again)
     fails(done_once(world), world.run)
 
 
@@ -78,7 +78,7 @@ def test_a_doubt_is_forgotten(world: World, monkeypatch: pytest.MonkeyPatch) -> 
     async def scenario() -> None:
         agent = await world.agent()
         await both(agent, 1)
-        monkeypatch.setattr(Settling, "settle", forget)
+        monkeypatch.setattr(CommitResolver, "settle", forget)
         Doubt(agent, "happened")
         with pytest.raises(TimeoutError):
             await both(agent, 2)
@@ -104,8 +104,8 @@ def test_a_crdt_is_done_again_by_its_operations(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_nothing_is_counted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def nothing(progress: Any, buffer: Any) -> Used:
-        return Used(0, 0, {})
+    async def nothing(progress: Any, buffer: Any) -> StateUsage:
+        return StateUsage(0, 0, {})
 
     async def scenario() -> None:
         agent = await world.agent(bytes_max=1000)
