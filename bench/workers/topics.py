@@ -69,7 +69,7 @@ class TopicCommands(HostCommands):
 
     async def placed(self, command: Command) -> float:
         """Wait until every message on this host has its position, and return the seconds."""
-        began, topics = time.monotonic(), self.host.runtime.agents.parts.topics
+        began, topics = time.monotonic(), self.host.runtime.topics
         while topics.statistics()["without_position"]:  # noqa: ASYNC110 - nothing tells it
             await asyncio.sleep(POLL_S)
         return time.monotonic() - began

@@ -205,7 +205,7 @@ async def ending(host: Host) -> dict[str, Any]:
     busy = (
         any(group["waiting"] or group["taken"] for group in info["groups"])
         or sum(one["heard"][0] for one in sums.values()) < len(log)
-        or host.runtime.agents.parts.topics.statistics()["without_position"] > 0
+        or host.runtime.topics.statistics()["without_position"] > 0
         or (await topic.info(timeout=CALL_S))["messages"] != len(log)
     )
     return {"log": log, "sums": sums, "busy": busy}

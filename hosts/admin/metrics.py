@@ -90,7 +90,7 @@ async def statistics(http: web.Request, call: Call, request: Empty) -> web.Respo
 async def _statistics_of(host: Host) -> dict[str, Any]:
     if not host.status()["in_service"]:
         return host.statistics()
-    return await host.runtime.agents.parts.jobs.gather_for(host.statistics)
+    return await host.runtime.queues.gather_for(host.statistics)
 
 
 async def scrape(http: web.Request, call: Call, request: Scrape) -> web.Response:

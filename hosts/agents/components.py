@@ -52,7 +52,6 @@ from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.model.classes import Base, Classes
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.queues.jobs import Jobs
-from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.queues.outbox import JobOutbox
 from quorate.hosts.topics.topics import Topics
 
@@ -67,6 +66,8 @@ class AgentComponents:
     def __init__(
         self,
         world: AgentContext,
+        queues: Jobs,
+        topics: Topics,
         *,
         look_at_hosts: Callable[[], None],
         statistics: Callable[[], dict[str, Any]],
@@ -79,10 +80,9 @@ class AgentComponents:
         self.lease = HostLease(world, self.classes)
         self.states = AgentStates(world, self.bindings)
         self.dead_letters = DeadLetters(world.settings.dead_letters_max, world.group.clock.wall)
-        self.topics: Topics = Topics(world, self._bring_up)
         self._add_activations(world)
         self._add_messaging(world)
-        self._add_life(world)
+        self._add_background_work(world, queues, topics)
         self._add_places(world, look_at_hosts)
         self.agents = Agents(
             world,
@@ -109,10 +109,10 @@ class AgentComponents:
                 drain=self.drain,
                 look_at_hosts=look_at_hosts,
             ),
-            topics=self.topics,
+            topics=topics,
             reports=self._reports,
             statistics=statistics,
-            jobs=self.jobs,
+            jobs=queues,
         )
         self.activations.services = AgentServices(
             self.agents,
@@ -121,7 +121,7 @@ class AgentComponents:
             self.ownership,
             self.runs_here,
             self.runs,
-            self.topics,
+            topics,
             self.job_outbox,
             self.calls.method_of,
             self.calls.common_name,
@@ -184,8 +184,8 @@ class AgentComponents:
         self.deadlocks = DeadlockDetector(world, self.directory, self.activations)
         self.anonymous = Anonymous(self.classes, self.activations, self.calls)
 
-    def _add_life(self, world: AgentContext) -> None:
-        """Build timers, reminders, runs, queues, ownership and supervision."""
+    def _add_background_work(self, world: AgentContext, queues: Jobs, topics: Topics) -> None:
+        """Build timers, reminders, runs, the job outbox, ownership and supervision."""
         this_host = DeliveryHost(
             lease=lambda: self.lease.lease,
             valid=self.lease.valid,
@@ -200,9 +200,7 @@ class AgentComponents:
         self.run_index = RunIndex(world.group)
         self.runs = Runs(world, self.runs_here, self.schedules, self.directory, self.run_index)
         self.calls.runs = self.runs
-        self.jobs = Jobs(world.group, world.is_up)
-        self.jobs_maintenance = Maintenance(world, self.jobs)
-        self.job_outbox = JobOutbox(world, self.jobs)
+        self.job_outbox = JobOutbox(world, queues)
         self.admissions = Admissions(world)
         self.run_collector = RunCollector(world)
         self.orphaned_runs = OrphanedRuns(world)
@@ -215,7 +213,7 @@ class AgentComponents:
             vouch=self.calls.on_left,
         )
         self.backups = Backups(world)
-        self.goals = Goals(world, self.classes, self.topics.events.emit)
+        self.goals = Goals(world, self.classes, topics.events.emit)
         self.supervisor = HealthMonitor(world, self.activations.here, self.restarts, self.backups)
         self.activations.gates.append(self.restarts.check)
         self.activations.needed_by += [self.timers.has, self.runs_here.has]
@@ -269,9 +267,6 @@ class AgentComponents:
             classes=self.classes,
             activations=self.activations,
         )
-
-    async def _bring_up(self, kind: str, name: str) -> None:
-        await self.agents.start(kind, name, on_conflict="use_existing")
 
     def _reports(self) -> list[Any]:
         """Collect the reports of failovers, partitions and restores."""

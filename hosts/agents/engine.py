@@ -19,15 +19,16 @@ from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.model.classes import ANY
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.log_context import label_log_records
-from quorate.hosts.topics.rows import NAMESPACE as TOPICS
 
 if TYPE_CHECKING:
     from quorate.core.errors import QuorateError
     from quorate.hosts.agents.directory.directory import Change
+    from quorate.hosts.queues.jobs import Jobs
+    from quorate.hosts.topics.topics import Topics
 
 MESSAGES: Final = frozenset(("agents", "agents.load", "agents.probe"))
 """The types of messages between hosts that belong to agents."""
-_WATCHED_NAMESPACES: Final = frozenset((RUNS, OPEN_RUNS, PLACES, TOPICS))
+_WATCHED_NAMESPACES: Final = frozenset((RUNS, OPEN_RUNS, PLACES))
 """The keys whose changes the components of `_dispatch` look for."""
 BEAT_S: Final = 0.2
 SWEEP_BEATS: Final = 25
@@ -36,16 +37,24 @@ OWNERS_LEAVE_S: Final = 1.0
 
 
 class AgentEngine:
-    """The agent subsystem of one host. Call `start` once the host listens, and `stop` at
-    shutdown.
+    """The agent subsystem of one host. Call `start` once the host listens.
+
+    Args:
+        world: The parts of the host that agents use.
+        queues: The host's queues, into which agents put jobs.
+        topics: The host's topics, which agents publish to and handle.
+        on_tick: Called every `BEAT_S`, so that the host's other periodic work needs no timer.
     """
 
-    def __init__(self, world: AgentContext) -> None:
+    def __init__(
+        self, world: AgentContext, queues: Jobs, topics: Topics, on_tick: Callable[[], None]
+    ) -> None:
+        self._queues, self._topics, self._on_tick = queues, topics, on_tick
         self._world = world
         self._group = world.group
         self.now = world.group.clock.monotonic
         self.parts = AgentComponents(
-            world, look_at_hosts=self._look_at_hosts, statistics=self.statistics
+            world, queues, topics, look_at_hosts=self._look_at_hosts, statistics=self.statistics
         )
         self.facade = self.parts.agents
         self.here = self.parts.activations.here
@@ -97,7 +106,7 @@ class AgentEngine:
 
     def _tell_handlers(self) -> None:
         for cls in self.parts.classes.all():
-            self.parts.topics.declared.handlers(cls)
+            self._topics.declared.handlers(cls)
 
     def _on_beat(self) -> None:
         if self._stopped:
@@ -123,7 +132,7 @@ class AgentEngine:
             parts.activations.crashes.collector.on_beat()
         parts.schedules.on_beat()
         parts.admissions.on_beat()
-        parts.jobs_maintenance.on_beat()
+        self._on_tick()
         parts.job_outbox.on_beat()
         parts.minority.look()
         parts.deadlocks.look(now)
@@ -148,7 +157,6 @@ class AgentEngine:
             or effects.agent_runs
         ):
             self._dispatch(effects)
-        self.parts.jobs.on_applied(effects.job_changes)
 
     def _dispatch(self, effects: WriteBatch) -> None:
         parts, leases = self.parts, effects.lease_changes
@@ -179,7 +187,6 @@ class AgentEngine:
             parts.runs_here.on_applied(changes, effects.agent_runs)
         if changes or downs or leases:
             parts.ownership.on_applied(changes, downs)
-        parts.topics.on_applied()
 
     def _clean_after(self, changes: Sequence[Change]) -> None:
         """Clean up the state of this host's agents that died while they were passive.
@@ -229,25 +236,15 @@ class AgentEngine:
         parts.told.on_snapshot_installed()
         parts.runs_here.on_snapshot_installed()
         parts.ownership.on_snapshot_installed()
-        parts.topics.on_snapshot_installed()
-        parts.jobs.on_snapshot_installed()
 
     def on_leader(self, leader: str | None) -> None:
         self.parts.lease.on_leader()
         self.parts.placement.on_leader()
         self.parts.ownership.on_leader()
-        self.parts.topics.on_leader()
 
     def on_stalled(self) -> None:
         """Give up or resume work, because `Group.stalled` has changed."""
         self.parts.lease.on_stalled()
-        self.parts.jobs.on_stalled()
-        self.parts.topics.wake_groups()
-
-    def on_session_survived(self, lease: int) -> None:
-        """Report that the messages claimed under this lost session lease did not crash the host."""
-        if self.parts.topics.has_groups:
-            self.parts.activations.crashes.report_survival(lease)
 
     def on_woke(self) -> None:
         """Check the lease and the timers after this process was suspended."""
@@ -304,7 +301,6 @@ class AgentEngine:
         self._stopped = True
         parts.lease.stop()
         parts.calls.stop(failure)
-        parts.jobs.stop(failure)
         for timer in (self._beat, self._look):
             if timer is not None:
                 timer.cancel()
@@ -320,10 +316,8 @@ class AgentEngine:
                 parts.orphaned_runs,
                 parts.run_index,
                 parts.schedules,
-                parts.jobs_maintenance,
                 parts.job_outbox,
                 parts.timers,
-                parts.topics,
                 parts.ownership,
                 parts.restarts,
                 parts.placement,
@@ -333,18 +327,19 @@ class AgentEngine:
         ):
             part.stop()
 
-    async def stop(self, *, graceful: bool) -> None:
-        """Stop everything. If `graceful`, revoke the lease so that other hosts can take over at
-        once.
-        """
+    async def hand_back(self) -> None:
+        """Stop the agents and revoke the lease, so that other hosts can take over at once."""
         parts = self.parts
-        if graceful and self._started and not self._stopped:
+        if self._started and not self._stopped:
             await parts.restarts.hand_back(self.here.values())
             parts.runs_here.stop()  # or the runs would reactivate their agents
             await parts.activations.close()
             await parts.activations.crashes.close()
             await parts.lease.give_up(1.0)
-        self.be_quiet(None)
+
+    async def wait_stopped(self) -> None:
+        """Wait until all work has ended. Call `be_quiet` first."""
+        parts = self.parts
         await parts.activations.close()
         for part in (
             *(
@@ -355,10 +350,10 @@ class AgentEngine:
                 parts.placement,
                 parts.activations.crashes,
             ),
-            *(parts.runs_here, parts.run_collector, parts.schedules, parts.jobs_maintenance),
+            *(parts.runs_here, parts.run_collector, parts.schedules),
             parts.job_outbox,
             *(parts.orphaned_runs, parts.admissions),
-            *(parts.restarts, parts.ownership, parts.states, parts.told, parts.topics),
+            *(parts.restarts, parts.ownership, parts.states, parts.told),
         ):
             await part.wait_stopped()
 
@@ -382,8 +377,8 @@ class AgentEngine:
             "reminders": parts.reminders.statistics(),
             "told": parts.told.statistics(),
             "runs": parts.runs_here.statistics(),
-            "queues": parts.jobs.statistics(),
-            "topics": parts.topics.statistics(),
+            "queues": self._queues.statistics(),
+            "topics": self._topics.statistics(),
             "timers": parts.timers.statistics(),
             "kin": parts.ownership.statistics(),
             "health": parts.supervisor.statistics(),

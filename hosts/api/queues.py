@@ -183,7 +183,7 @@ class Queues(Struct):
 )
 async def list_queues(call: Call, request: Empty) -> dict[str, Any]:
     """List queues with their depth, oldest job's age and failures."""
-    queues = await call.host.runtime.agents.parts.jobs.figures()
+    queues = await call.host.runtime.queues.figures()
     return {"queues": [{"name": name, **figures} for name, figures in queues.items()]}
 
 

@@ -315,7 +315,7 @@ def _show_taken(body: Any, args: object) -> str:
 
 
 def _takes(call: Call) -> stateless_workers.Takes:
-    return call.host.runtime.agents.parts.topics.takes
+    return call.host.runtime.topics.takes
 
 
 @Operation(

@@ -45,7 +45,7 @@ class Survey:
         parts = runtime.agents.parts
         self.stalled = StalledWork(runtime.group, parts.hosts, parts.run_index)
         self.presence = Presence(runtime)
-        self.queues = QueueActivity(runtime.group, parts.jobs, self.presence)
+        self.queues = QueueActivity(runtime.group, runtime.queues, self.presence)
         self._details = Details(runtime)
         self.admin_certificates: Callable[[], object] = lambda: None
         self._requests.handle(REPORT, self._on_asked)

@@ -22,6 +22,7 @@ from quorate.core.errors import QuorateError
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
     from quorate.hosts.agents.engine import AgentEngine
+    from quorate.hosts.queues.jobs import Jobs
     from quorate.hosts.stores.stores import Stores
 
 HISTORY: Final = "health.history"
@@ -35,10 +36,15 @@ class History:
     """The samples of one host. Sampling begins with `start`, or with the first request."""
 
     def __init__(
-        self, group: Group, loop: asyncio.AbstractEventLoop, stores: Stores, agents: AgentEngine
+        self,
+        group: Group,
+        loop: asyncio.AbstractEventLoop,
+        stores: Stores,
+        agents: AgentEngine,
+        queues: Jobs,
     ) -> None:
         self._group, self._loop = group, loop
-        self._read = partial(_counters, group, stores, agents)
+        self._read = partial(_counters, group, stores, agents, queues)
         self._samples: deque[Sample] = deque(maxlen=STEPS + 2)
         self._timer: asyncio.TimerHandle | None = None
         self._is_stopped = False
@@ -127,9 +133,9 @@ def waiting_lines(group: Group, stores: Stores, agents: AgentEngine) -> dict[str
     }
 
 
-def _counters(group: Group, stores: Stores, agents: AgentEngine) -> dict[str, float]:
+def _counters(group: Group, stores: Stores, agents: AgentEngine, queues: Jobs) -> dict[str, float]:
     parts = agents.parts
-    reported = parts.jobs.writes.reported
+    reported = queues.writes.reported
     found: dict[str, float] = {
         "store_writes": stores.replica.writer.written if stores.is_open else 0,
         "jobs_done": reported["done"] + reported["finish"],

@@ -28,6 +28,7 @@ from quorate.core.group.rpc import URGENT
 from quorate.core.group.signal import Advance
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.time_keeper import TimeKeeper
+from quorate.core.machine.write_batch import EVENT_FIELDS, TOPICS
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.hooks import Hooks
 from quorate.core.raft.members import Configuration
@@ -59,6 +60,8 @@ from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
 from quorate.hosts.membership.copied_folders import Stalemate
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.partition.stores import PartitionStores
+from quorate.hosts.queues.jobs import Jobs
+from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.runtime.dependencies import HostDependencies, Waker
 from quorate.hosts.runtime.wiring import (
     UPDATES_LANE,
@@ -75,6 +78,7 @@ from quorate.hosts.stalls.disruptions import DisruptionMonitor
 from quorate.hosts.stalls.leader_check import LeaderCheck
 from quorate.hosts.stalls.monitor import STANDS, StallMonitor
 from quorate.hosts.stores.stores import STORE, Stores
+from quorate.hosts.topics.topics import Topics
 
 log = logging.getLogger("quorate")
 
@@ -156,7 +160,7 @@ class Runtime(Hooks):
             self.group,
             session_ttl_s=settings.session_lease_s,
             is_behind=lambda: self.driver is not None and self.driver.lag.is_behind,
-            on_survived=lambda lease: self.agents.on_session_survived(lease),
+            on_survived=self._on_session_survived,
         )
         self.claims = Claims(self.group, self.leases, name=host_id)
         self.guards = Guards(self.group, self.leases)
@@ -177,7 +181,13 @@ class Runtime(Hooks):
         self.caches = Caches(self.group, self.leases, self.stores.key_versions)
         self.replication = PartitionStores(self, self.stores)
         self.partition = self.replication.partition
-        self.agents = AgentEngine(_agent_world(self))
+        context = _agent_context(self)
+        self.topics = Topics(context, self._start_topic_handler)
+        self.queues = Jobs(self.group, self.relay.is_up)
+        self._queue_maintenance = Maintenance(context, self.queues)
+        self.agents = AgentEngine(
+            context, self.queues, self.topics, self._queue_maintenance.on_beat
+        )
         self.reporter.listen_to(self.partition, self.leases, self.stores, self.agents)
         self._waking: Waker | None = None
         copies = self.seams.make_copies(folder, self.stores)
@@ -185,7 +195,7 @@ class Runtime(Hooks):
         self.stall_monitor = StallMonitor(self)
         self._leader_check: LeaderCheck | None = None
         self._disruptions: DisruptionMonitor | None = None
-        self.history = History(self.group, loop, self.stores, self.agents)
+        self.history = History(self.group, loop, self.stores, self.agents, self.queues)
         self.disk = DiskUsage(folder, self.stores, self.clock, self._tasks)
         self.compactor = Compactor(self.disk, self.claims, self.host_log)
         self._takers = {
@@ -340,18 +350,21 @@ class Runtime(Hooks):
         if machine.log_version != self._log_version:
             self._log_version = machine.log_version
             self.reporter.on_switched(machine.log_version)
-        if changes := machine.effects.lease_changes:
+        effects = machine.effects
+        if changes := effects.lease_changes:
             self.keeper.on_applied(changes)
             self.leases.on_gone([lease for lease, ttl_ms, _ in changes if ttl_ms == 0])
         if self.group.leads:
             self.time_keeper.on_applied()
         self.agents.on_applied()
+        if changes or effects.agent_changes or TOPICS in effects.events[2::EVENT_FIELDS]:
+            self.topics.on_applied()
+        self.queues.on_applied(effects.job_changes)
         self.digests.on_applied(index)
         self.stores.on_applied()
 
     def has_waiters(self) -> bool:
-        parts = self.agents.parts
-        if self.group.subscriptions.waiting or parts.jobs.has_waiters or parts.topics.logs.open:
+        if self.group.subscriptions.waiting or self.queues.has_waiters or self.topics.logs.open:
             return True
         # Agents get their durable messages from the log, and a learner's batches would delay them.
         return self.host_id in self.configuration.learners and bool(self.agents.here)
@@ -366,6 +379,7 @@ class Runtime(Hooks):
         self.leases.on_leader()
         self.stores.on_leader(leader)
         self.agents.on_leader(leader)
+        self.topics.on_leader()
         self.changes.notify()
 
     def on_configuration(self, configuration: Configuration) -> None:
@@ -387,6 +401,8 @@ class Runtime(Hooks):
         self.leases.on_snapshot_installed(self.group.machine)
         self.stores.on_applied()
         self.agents.on_snapshot_installed()
+        self.topics.on_snapshot_installed()
+        self.queues.on_snapshot_installed()
 
     def on_notice(self, text: str) -> None:
         """Log a notice from the Raft group for the operator."""
@@ -397,6 +413,16 @@ class Runtime(Hooks):
         self.group.stalled = why
         self.reporter.on_stalled(why)
         self.agents.on_stalled()
+        self.queues.on_stalled()
+        self.topics.wake_groups()
+
+    def _on_session_survived(self, lease: int) -> None:
+        """Report that the messages claimed under this lost session lease did not crash the host."""
+        if self.topics.has_groups:
+            self.agents.parts.activations.crashes.report_survival(lease)
+
+    async def _start_topic_handler(self, kind: str, name: str) -> None:
+        await self.agents.facade.start(kind, name, on_conflict="use_existing")
 
     def _on_woke(self) -> None:
         """Recheck leases after the process was suspended, so that holders learn what they lost.
@@ -517,7 +543,7 @@ class Runtime(Hooks):
         self.relay.stop()
         if self._leader_poll is not None:
             self._leader_poll.cancel()
-        self.agents.be_quiet(failure)
+        self._stop_work(failure)
         self.stores.be_quiet(failure)
         self.partition.stop()
         if failure is not None:
@@ -530,11 +556,21 @@ class Runtime(Hooks):
             self.driver.stop()
         self.changes.notify()
 
+    def _stop_work(self, failure: QuorateError | None) -> None:
+        self.agents.be_quiet(failure)
+        self.queues.stop(failure)
+        self._queue_maintenance.stop()
+        self.topics.stop()
+
     async def close(self, *, flush: bool) -> None:
         """Stop all components and close the folder. With `flush`, persist the state first."""
         self.reporter.on_stopping()
         await self.backups.close()
-        await self.agents.stop(graceful=flush)
+        if flush:
+            await self.agents.hand_back()  # their last turns may still put jobs and publish
+        self._stop_work(None)
+        for part in (self.agents, self._queue_maintenance, self.topics):
+            await part.wait_stopped()
         await self.caches.stop(give_up=flush)
         await self.guards.stop(give_up=flush)
         await self.leases.stop()
@@ -550,7 +586,7 @@ class Runtime(Hooks):
         self.changes.stop()
 
 
-def _agent_world(host: Runtime) -> AgentContext:
+def _agent_context(host: Runtime) -> AgentContext:
     """Return the components that agents use. They exist before the agent engine is built."""
     settings = host.settings
     return AgentContext(

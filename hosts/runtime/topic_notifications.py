@@ -1,4 +1,4 @@
-"""Connects topics to the host components that do not depend on the agent engine."""
+"""Connects topics to the host's leases, queues, stores and partition events."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from quorate.hosts.runtime.runtime import Runtime
 
 def connect_topics(runtime: Runtime) -> None:
     """Install the callbacks. Call this before the runtime starts."""
-    topics = runtime.agents.parts.topics
+    topics = runtime.topics
 
     def on_partition(event: PartitionEvent) -> None:
         told = {"host": runtime.host_id, "peers": list(event.peers), "state": event.status.state}
@@ -17,6 +17,6 @@ def connect_topics(runtime: Runtime) -> None:
     topics.session = runtime.leases.session
     topics.publisher.cluster = lambda: runtime.folder.journal.group
     topics.events.unreachable = lambda: runtime.partition.status().unreachable
-    runtime.agents.parts.jobs.workers.on_drain = topics.stop_taking
+    runtime.queues.workers.on_drain = topics.stop_taking
     runtime.stores.when_opened.append(topics.early.on_stores_opened)
     runtime.partition.listeners.append(on_partition)

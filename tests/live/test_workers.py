@@ -53,7 +53,7 @@ async def until_standing(host, count):
 async def until_waiting(host):
     """Wait until the only worker's take stands, and it has asked for its turn."""
     await until_standing(host, 1)
-    await until(lambda: host.runtime.agents.parts.jobs._waits._turns)
+    await until(lambda: host.runtime.queues._waits._turns)
 
 
 @scenario

@@ -23,7 +23,7 @@ SentTake = tuple[int, int, int, int, int, int, int, int, str, int, dict[str, Any
 
 
 def _jobs(call: Call) -> Jobs:
-    return call.host.runtime.agents.parts.jobs
+    return call.host.runtime.queues
 
 
 def _checked_job(id_: str, data: bytes) -> tuple[str, bytes]:

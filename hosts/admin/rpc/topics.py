@@ -60,12 +60,12 @@ async def watch(call: Call, where: Where, pattern: str, after: int | str) -> Non
 
 
 async def wait(call: Call, which: tuple[str, str, str], state: State, seconds: float) -> bool:
-    with call.host.runtime.agents.parts.topics.delegated(ConsumerGroupId(*which), state) as share:
+    with call.host.runtime.topics.delegated(ConsumerGroupId(*which), state) as share:
         return await share.wait(min(seconds, call.left_s))
 
 
 async def run_round(call: Call, which: tuple[str, str, str], options: Options, state: State) -> Any:
-    topics = call.host.runtime.agents.parts.topics
+    topics = call.host.runtime.topics
     with topics.delegated(ConsumerGroupId(*which), state) as share:
         if given := check_options(which[0], {**options}):
             topics.declared.options(which[0], given)

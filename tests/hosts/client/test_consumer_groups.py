@@ -181,7 +181,7 @@ async def test_a_claim_whose_answer_is_lost_does_not_count():
             assert (claim.attempts, claim.is_suspect) == (1, False)
 
             # A request that was delayed on the old connection does not list the message as held.
-            topics, late = host.runtime.agents.parts.topics, {"lease": claim.lease}
+            topics, late = host.runtime.topics, {"lease": claim.lease}
             with (
                 topics.delegated(ConsumerGroupId("t", "g", "*"), late) as share,
                 pytest.raises(quorate.Fenced),

@@ -188,7 +188,7 @@ def test_a_stalled_host_still_claims_messages_for_another_process():
             set_sync_time(cluster, follower, 1.0)
             await wait(10)
             assert follower.group.stalled
-            topics = follower.runtime.agents.parts.topics
+            topics = follower.runtime.topics
             state = {"lease": lease.id, "asking": 1, "first": 0}
             with topics.delegated(ConsumerGroupId("orders", "g", "*"), state) as share:
                 taken, _ = await share.run(30)

@@ -68,9 +68,7 @@ def test_only_the_next_idle_workers_need_each_commit_at_once(monkeypatch):
 
     async def scenario():
         async with working(5, 1) as (cluster, done, _):
-            everyone = {
-                name: host.runtime.agents.parts.jobs for name, host in cluster.hosts.items()
-            }
+            everyone = {name: host.runtime.queues for name, host in cluster.hosts.items()}
             prompt = {name for name, own in everyone.items() if own.has_waiters}
             for number in range(2):
                 await (await cluster.hosts["a"].queue("q").put(number))
@@ -135,7 +133,7 @@ def test_the_figures_of_many_queues_are_read_and_rendered_in_pages(monkeypatch):
         async with VirtualCluster.local(1, **FAST) as cluster:
             host = cluster.hosts["a"]
             await asyncio.gather(*(host.queue(f'q"{n}').put(n) for n in range(7)))
-            mine = host.runtime.agents.parts.jobs
+            mine = host.runtime.queues
             with patch.object(
                 JobReads, "queues", autospec=True, side_effect=JobReads.queues
             ) as read:

@@ -122,7 +122,7 @@ async def test_a_take_is_renewed_during_slow_transfers(cluster, beside):
 @on_three_hosts
 async def test_no_job_refers_to_an_upload_that_is_gone(cluster, _):
     host, gone = cluster.hosts["a"], reference_to(bytes(16), 5, SIZE_BYTES, bytes(32))
-    queue, jobs = host.queue("q"), host.runtime.agents.parts.jobs
+    queue, jobs = host.queue("q"), host.runtime.queues
     with pytest.raises(quorate.LimitExceeded, match="the limit is"):
         await queue.put(bytes(LARGE_VALUE_BYTES_MAX))
     await queue.put_many(["one", "two"])

@@ -115,7 +115,7 @@ async def repeat_a_delivery():
             await home.agents.get("shop").order([1])
             rows = home.machine.kv_range(ns=job_commands.OUTBOX)
         assert await listed(host) == [1] and await host.queue("q").purge() == 1
-        await host.runtime.agents.parts.jobs.deliver(5, "q", [read_job(row) for row in rows])
+        await host.runtime.queues.deliver(5, "q", [read_job(row) for row in rows])
         return await listed(host)
 
 

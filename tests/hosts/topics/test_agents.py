@@ -126,7 +126,7 @@ async def test_what_a_turn_publishes_leaves_with_its_commit(cluster, a, b, c):
 @scenario(Noting)
 async def test_the_cluster_tells_of_its_life_once_somebody_listens(cluster, a, b, c):
     await b.agents.start(Noting, "unheard", hints={"host": b.id})
-    b.runtime.agents.parts.topics.emit("goals.missed", {})
+    b.runtime.topics.emit("goals.missed", {})
     await pause(0.5)
     assert not a.machine.kv_range(ns=rows.NAMESPACE)
     agents, hosts, cuts, leaders = (b.topic("quorate").watch(f"{one}*") for one in "ahpl")

@@ -255,7 +255,7 @@ def test_a_retry_that_is_being_claimed_at_a_shutdown_does_not_count(hand_over, m
         await anext(loop)
         await loop.fail(ValueError())
         asking = asyncio.ensure_future(anext(loop))
-        background, claiming = b.runtime.agents.parts.topics.background, asyncio.Event()
+        background, claiming = b.runtime.topics.background, asyncio.Event()
         write = background.write
 
         async def answered_late(*args):
