@@ -1,4 +1,4 @@
-"""The Raft implementation: a hardened PySyncObj 0.3.17 with quorate's own journal and driver.
+"""The Raft implementation: quorate's own rules, journal and driver on PySyncObj's node class.
 
 Start with `driver.py`, which defines the order of all work. The Raft rules are in `follower.py`,
 `elections.py`, `leader.py`, `leadership_transfer.py` and `membership.py`, each a subclass of the

@@ -35,7 +35,7 @@ ROLE_NAMES = {FOLLOWER: "follower", CANDIDATE: "candidate", LEADER: "leader"}
 _Waiting = tuple[bytes, Callable[[object, int], None]]
 """A command batch, and the callback for its refusal."""
 
-assert pysyncobj_pin.AUDITED_VERSION  # importing `pin` rejects any PySyncObj but the audited one
+assert pysyncobj_pin.AUDITED_VERSION  # this import rejects any other PySyncObj
 
 
 def _alias(name: str) -> Any:
