@@ -31,15 +31,15 @@ class FairTime:
             self._waited = os.open(waited, os.O_RDONLY)
         except OSError:  # no such file: fall back to the system clock
             self._waited = -1
-        self._looked_at = float("-inf")
+        self._checked_at = float("-inf")
         self._waited_s = 0.0
         self._last = 0.0
 
     def now(self) -> float:
         """Return the time in seconds. Each reading is greater than the last."""
         now = time.monotonic()
-        if self._waited >= 0 and now - self._looked_at > LOOK_AFTER_S:
-            self._looked_at = now
+        if self._waited >= 0 and now - self._checked_at > LOOK_AFTER_S:
+            self._checked_at = now
             self._waited_s = int(os.pread(self._waited, 64, 0).split()[1]) / 1e9
         self._last = max(self._last + TICK_S, now - self._waited_s)
         return self._last

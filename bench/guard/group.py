@@ -36,7 +36,7 @@ HOSTS = ("a", "b", "c")
 HOP_S = 0.0002
 SYNC_S = 0.0002
 LEADER_WITHIN_S = 30.0
-LOOK_S = 0.01
+CHECK_S = 0.01
 LIMITS = WireLimits()
 
 
@@ -169,7 +169,7 @@ class CountedGroup:
                 for seat in self.seats.values():
                     if seat.group.leads:
                         return seat
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(CHECK_S)
 
     async def wave(self, seat: Seat, writes: int, value: bytes) -> None:
         """Make `writes` concurrent strong writes and wait until all are acknowledged."""

@@ -26,7 +26,7 @@ from quorate.hosts.testing.cluster import Cluster
 
 VALUE_BYTES = 5_000
 WRITERS = 50
-LOOK_S = 0.01
+CHECK_S = 0.01
 
 
 def memory_bytes() -> int:
@@ -46,7 +46,7 @@ def measured(what: str) -> Generator[None]:
 
     def look() -> None:
         nonlocal most
-        while not ended.wait(LOOK_S):
+        while not ended.wait(CHECK_S):
             most = max(most, memory_bytes())
 
     watch = threading.Thread(target=look)

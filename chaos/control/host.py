@@ -31,7 +31,7 @@ DEFINITE = {
 """Errors that guarantee that a command is never applied. A leader change is not one of them,
 because the next leader may have the entry.
 """
-LOOK_S = 0.05
+CHECK_S = 0.05
 ROLES = {0: "follower", 1: "candidate", 2: "leader"}
 HEARD_BYTES = 100
 """The assumed size of a message, because the transport does not expose the real one."""
@@ -156,7 +156,7 @@ class ControlHost:
             except QuorateError:
                 if time.monotonic() > until:
                     raise Timeout(f"host {self.id!r} is not ready after {timeout:g} s") from None
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_S)
 
     @property
     def rows(self) -> Mapping[str, Any]:

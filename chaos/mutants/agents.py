@@ -74,7 +74,7 @@ class TimersAnyhow(Timers):
         timer.planned = None
         if not timer.over:
             work: Any = timer.work()
-            self._world.loop.create_task(work)
+            self._context.loop.create_task(work)
             self.end(timer)
 
 
@@ -247,10 +247,10 @@ class ActivatesEarly(MigrationTarget):
 
     async def _prepare(self, name: str, life: int, kind: str, checkpoint: list[Any]) -> bool:
         done = await super()._prepare(name, life, kind, checkpoint)
-        record = self._world.group.machine.agent(name)
+        record = self._context.group.machine.agent(name)
         if record is not None and name not in self._activations.here:
             self._activations.bring_up(
-                record._replace(host=self._world.host_id, lease=self._lease.lease)
+                record._replace(host=self._context.host_id, lease=self._lease.lease)
             )
         return done
 

@@ -78,7 +78,7 @@ def with_those_who_passed(found: dict[str, Row]) -> list[tuple[str, Row]]:
 
 def by_own_slots(line: Iterable[Claimant]) -> Iterator[Claimant]:
     """A claimant ignores how many holders the claimants ahead of it allow."""
-    return (one for ahead, one in enumerate(line) if ahead < locks.told_by(one.owner)[0])
+    return (one for ahead, one in enumerate(line) if ahead < locks.decode_owner(one.owner)[0])
 
 
 CUTS: dict[str, Any] = {"kinds": ("isolate", "halves")}

@@ -43,7 +43,7 @@ class SendsEarly(GuaranteedSender):
         super()._with_commit(turn, target, method, body, level, retry)
         alone: Any = turn.buffer
         turn.buffer = before
-        self._world.loop.create_task(alone.commit(self._group.clock.monotonic() + 5, []))
+        self._context.loop.create_task(alone.commit(self._group.clock.monotonic() + 5, []))
 
 
 class SettlesLater(DurableMessages):
@@ -59,7 +59,7 @@ class SettlesLater(DurableMessages):
         turn.buffer.rows = tuple(row for row in turn.buffer.rows if row not in later.rows)
         until = self._group.clock.monotonic() + 5
         turn.on_closed.append(
-            lambda: self._world.loop.create_task(later.commit(until, [])) if later.rows else None
+            lambda: self._context.loop.create_task(later.commit(until, [])) if later.rows else None
         )
 
 
@@ -72,7 +72,7 @@ class NoLines(DurableMessages):
             record = self._group.machine.agent(target_of(key))
             if record is not None and self._this_host.placed_here(record):
                 self.schedule.add(record.name, key, 0)
-                self._look_soon()
+                self._check_soon()
 
 
 class ForgetsAttempts(OutcomeTracker):

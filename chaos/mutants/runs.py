@@ -34,7 +34,7 @@ class KeepsUnfenced(Journal):
             await super().keep(namespace, key, data)
             return
         command = commands.put(key, stamped(data), ns=namespace)
-        group = self._activation.host.world.group
+        group = self._activation.host.context.group
         await shield(Retry(20).call(lambda: group.propose(command, len(data), None)))
 
 

@@ -13,7 +13,7 @@ from quorate.chaos.virtual.world import World
 from quorate.core.group.claims import Claim
 from quorate.hosts.model.lifecycle import Status
 
-LOOK_S = 0.02
+CHECK_S = 0.02
 
 
 class Guard:
@@ -46,7 +46,7 @@ class Guard:
     def _look(self) -> None:
         self._look_at_agents()
         self._look_at_claims()
-        self._world.queue.after(LOOK_S, self._look)
+        self._world.queue.after(CHECK_S, self._look)
 
     # --- agents -----------------------------------------------------------------------------------
 

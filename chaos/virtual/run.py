@@ -20,7 +20,7 @@ from quorate.chaos.virtual.world import World
 
 Verdict = Literal["held", "broken", "unknown"]
 
-LOOK_S = 0.1
+CHECK_S = 0.1
 BEGIN_S = 20.0
 """The time in which the hosts must elect their first leader."""
 HEAL_S = 30.0
@@ -179,7 +179,7 @@ class Run:
             self.world.transcript.note(leader.id, "leads")
         for subject in self.subjects:
             subject.look()
-        self.world.queue.after(LOOK_S, self._look)
+        self.world.queue.after(CHECK_S, self._look)
 
     def _missing(self) -> str:
         busy = (subject.operating() for subject in self.subjects)

@@ -51,7 +51,7 @@ class CacheComputations:
         self._group = group
         self.options = options
         self._flights = flights
-        self._looking = looking
+        self._checking = looking
         self._stores = stores
         self.counts = dict.fromkeys(("computed", "failed", "taken_over", "not_kept"), 0)
 
@@ -65,7 +65,7 @@ class CacheComputations:
         """
         lease = await self._flights.lease()
         versions = await self._stores.snapshot(plan.depends_on)
-        seen = self._looking.seen_now(self._group.machine, plan.depends_on, versions)
+        seen = self._checking.seen_now(self._group.machine, plan.depends_on, versions)
         flight = self._flights.new_flight()
         self._flights.live.add(flight.id)
         gone = False
@@ -140,7 +140,7 @@ class CacheComputations:
         failed: bool = False,
     ) -> Entry:
         life_s = ttl_s * (1 - self.options.jitter_ratio * self._group.rng.random())
-        at_ms, ttl_ms = self._looking.now_ms(), max(1, int(life_s * 1000))
+        at_ms, ttl_ms = self._checking.now_ms(), max(1, int(life_s * 1000))
         host = self._group.host_id
         return Entry(encoded, failed, at_ms, ttl_ms, int(stale_s * 1000), host, tuple(seen))
 

@@ -82,7 +82,7 @@ class Cache:
         self._follower = Follower(
             group, self._ns, index=self._index, flights=self._flights, now_ms=self._now_ms
         )
-        self._looking = CacheReader(
+        self._checking = CacheReader(
             self._ns,
             self._index,
             group.clock,
@@ -91,7 +91,7 @@ class Cache:
         )
         self._stores = StoreKeyDependencies(ask_owners)
         self._computing = CacheComputations(
-            group, options, self._flights, self._looking, self._stores
+            group, options, self._flights, self._checking, self._stores
         )
         self._refreshing: dict[str, asyncio.Task[None]] = {}
         self._beginning: dict[str, asyncio.Future[None]] = {}
@@ -197,9 +197,9 @@ class Cache:
         """
         self._follower.start()
         machine = await self._group.read_point(level or self.options.level, timeout)
-        look = self._looking.look(machine, told.check_key(key))
+        look = self._checking.look(machine, told.check_key(key))
         entry = look.entry
-        if entry is None or entry.failed or self._looking.verdict(machine, key, look) != "fresh":
+        if entry is None or entry.failed or self._checking.verdict(machine, key, look) != "fresh":
             return default
         if await self._is_outdated(entry):
             return default
@@ -260,8 +260,8 @@ class Cache:
         missed = False
         outdated_revision = 0
         while True:
-            look = self._looking.look(machine, key)
-            verdict = self._looking.verdict(machine, key, look)
+            look = self._checking.look(machine, key)
+            verdict = self._checking.verdict(machine, key, look)
             if look.entry_revision == outdated_revision:
                 verdict = "none"
             if look.entry is not None and verdict != "none" and await self._is_outdated(look.entry):
@@ -294,7 +294,7 @@ class Cache:
     async def _is_outdated(self, entry: Entry) -> bool:
         """Return whether a store key that the entry depends on has had an eventual update."""
         outdated = bool(entry.depends_on) and await self._stores.changed(entry.depends_on)
-        self._looking.outdated += outdated
+        self._checking.outdated += outdated
         return outdated
 
     async def _compute(
@@ -376,7 +376,7 @@ class Cache:
             "entries": len(self._index),
             "bytes": self._index.size_bytes,
             "computing": len(self._flights.live),
-            "outdated_total": self._looking.outdated,
+            "outdated_total": self._checking.outdated,
             **{f"{name}_total": n for name, n in self._counts.items()},
             **{f"{name}_total": n for name, n in self._computing.counts.items()},
             **{f"{name}_total": n for name, n in self._follower.counts.items()},

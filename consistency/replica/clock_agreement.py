@@ -61,7 +61,7 @@ class ClockAgreement:
             self._hlc.observe(stamp)
         except ClockAhead as error:
             self._on_problem(f"updates of host {peer!r} are refused: {error}")
-            self._say_ahead(peer)
+            self._report_ahead(peer)
             return False
         return True
 
@@ -75,11 +75,11 @@ class ClockAgreement:
         self._outgoing.peer(peer).wall = wall_ms, self._now()
         ahead_ms, drift_max_ms = own_ms - self._hlc.now_ms(), self._config.drift_max_ms
         if ahead_ms > drift_max_ms and not self._agree(own_ms, wall_ms):
-            self._say_ahead(peer)
+            self._report_ahead(peer)
         elif ahead_ms >= -drift_max_ms:
             self._no_longer_refused(peer)
 
-    def _say_ahead(self, peer: str) -> None:
+    def _report_ahead(self, peer: str) -> None:
         self._send(peer, message("ahead", w=self._hlc.times_ms()), False)
 
     # --- this host's clock ------------------------------------------------------------------------
@@ -94,7 +94,7 @@ class ClockAgreement:
         known.hold_until = self._now() + self._config.clock_retry_s
         if self._hlc.now_ms() - own_ms > self._config.drift_max_ms:
             known.refuses_until = self._now() + 3 * self._config.clock_retry_s
-        self.look_at_refusals(peer)
+        self.check_refusals(peer)
 
     def _agree(self, other_ms: int, other_wall_ms: int) -> bool:
         """Correct this host's time if a peer's time shows it to be wrong. Return whether it did.
@@ -110,9 +110,9 @@ class ClockAgreement:
     def _no_longer_refused(self, *peers: str) -> None:
         """Note that these peers' clocks agree with this host's again."""
         if self._outgoing.forget_refusals(peers):
-            self.look_at_refusals()
+            self.check_refusals()
 
-    def look_at_refusals(self, peer: str | None = None) -> None:
+    def check_refusals(self, peer: str | None = None) -> None:
         """Reject local updates while most peers reject them. `peer` is the latest to do so."""
         refusing, linked = self._outgoing.refusing()
         if not linked and self._has_peers():

@@ -263,9 +263,9 @@ class ReplicaParts:
         self._timer = self.scheduler.call_later(self.config.know_s, self._on_timer)
         self.vouching.check()
         self.announcements.tell(now=self.clocks.is_refused)
-        self.clocks.look_at_refusals()
+        self.clocks.check_refusals()
         if self.key_owners.placement is not None:
-            self.outgoing.look_for_gaps()
+            self.outgoing.check_for_gaps()
         self.plan_pump()
         self.exchange.join_old_parts()
         self.collector.run()

@@ -74,7 +74,7 @@ class Peer:
         """Return the last sequence number of a local actor that the peer has received."""
         return max(self.acked.get(actor, 0), self.parts.get(actor, 0))
 
-    def look_at_unacked(self) -> None:
+    def check_unacked(self) -> None:
         """Remove the records that the peer has received from the send window."""
         while self.unacked and self.unacked[0][2] <= self.came(self.unacked[0][1]):
             size_bytes = self.unacked.popleft()[3]
@@ -173,14 +173,14 @@ class UpdateSender:
         notification = upto > peer.acked.get(actor, 0)
         if notification:
             peer.acked[actor] = upto
-        peer.look_at_unacked()
+        peer.check_unacked()
         return notification
 
     def on_parts(self, host: str, parts: Vector) -> None:
         """Record the parts of a large update that the peer has buffered."""
         peer = self.peer(host)
         peer.last_notified, peer.parts = self._now(), parts
-        peer.look_at_unacked()
+        peer.check_unacked()
 
     def hurry(self, host: str) -> bool:
         """Exempt a peer from the limit on notices for `HURRY_S`. Return whether it lacks any."""
@@ -261,7 +261,7 @@ class UpdateSender:
             self._notices -= peer.sent != before
         return True
 
-    def look_for_gaps(self) -> None:
+    def check_for_gaps(self) -> None:
         """Send `gap` to peers that lack updates of an actor with no records left in the log."""
         kept = {record.actor for record in self._log.own}
         for actor, head in self._heads().items():

@@ -68,7 +68,7 @@ class StoreReplica(ReplicaParts):
         if agreed:
             held.replicas = definition.replicas
         held.define(definition)
-        self._look_at_ring()
+        self._check_ring()
 
     def stores(self) -> Mapping[str, int]:
         """Return every store known here with its replica count, or with `REPLICAS_UNKNOWN`."""
@@ -81,7 +81,7 @@ class StoreReplica(ReplicaParts):
     def on_ring(self, ring: Ring) -> None:
         """Adopt a new ring. An older ring is ignored."""
         if self.key_owners.take(ring):
-            self._look_at_ring()
+            self._check_ring()
             self.announcements.tell(now=True)
             self.rescans.look()
 
@@ -91,9 +91,9 @@ class StoreReplica(ReplicaParts):
             self.freshness.forget(host)
             self.knowledge.reports.pop(host, None)  # hosts with its updates now report them
         self.key_owners.members = tuple(hosts)
-        self._look_at_ring()
+        self._check_ring()
 
-    def _look_at_ring(self) -> None:
+    def _check_ring(self) -> None:
         owners = self.key_owners
         owners.look()
         routed_by = owners.epoch, owners.members, self.stores()

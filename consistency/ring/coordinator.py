@@ -147,7 +147,7 @@ class RingCoordinator:
     why: str = ""
     _heard: dict[str, float] = field(default_factory=dict[str, float])
     _reports: dict[str, HostReport] = field(default_factory=dict[str, HostReport])
-    _looked_at: float = 0.0
+    _checked_at: float = 0.0
 
     def on_leader(self, leads: bool) -> None:
         """Handle a change of leadership. A new leader measures all silences from now."""
@@ -178,10 +178,10 @@ class RingCoordinator:
     def propose(self) -> Proposal | None:
         """Return the ring to write now, if any."""
         now = self.clock.monotonic()
-        away_s = now - self._looked_at
+        away_s = now - self._checked_at
         if away_s > self.config.pause_s:  # this host was paused, so it could not hear the others
             self._heard = {host: at + away_s for host, at in self._heard.items()}
-        self._looked_at = now
+        self._checked_at = now
         proposal = decide(self.view(), self.config)
         if proposal is not None:
             self.proposals += 1

@@ -79,7 +79,7 @@ class Mover:
         self.gaining.work()
         self.dropping.work()
         self.maintenance.work()
-        self._look_at_drain()
+        self._check_drain()
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -172,7 +172,7 @@ class Mover:
         """
         self.leaving = True
         self._drained.append(done)
-        self._look_at_drain()
+        self._check_drain()
 
     def what_holds_up(self) -> str:
         """Explain why `drain` has not finished."""
@@ -188,7 +188,7 @@ class Mover:
         self._site.data.refuse_updates(refuse=not make)
         self.dropping.makes_updates(make)
 
-    def _look_at_drain(self) -> None:
+    def _check_drain(self) -> None:
         placement = self._site.placement
         if not self._drained or placement is None:
             return

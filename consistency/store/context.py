@@ -80,9 +80,9 @@ class Watcher(Protocol):
 class StoreContext(ReplicaHooks):
     """The shared state of one host's stores. It also implements the replica's hooks."""
 
-    def __init__(self, group: Group, world: StoreDependencies) -> None:
+    def __init__(self, group: Group, context: StoreDependencies) -> None:
         self.group = group
-        self.world = world
+        self.context = context
         self.host_id = group.host_id
         self.me = (group.host_id,)
         self.clock = group.clock
@@ -92,20 +92,22 @@ class StoreContext(ReplicaHooks):
         self.hidden = HiddenValues(self)
         self.backlog = StoreBacklog()
         # Each wait follows an update, for which the writer has checked the caller's loop.
-        self.durable = DurableQueue(world.make_future, group.clock, group.deadlines)
+        self.durable = DurableQueue(context.make_future, group.clock, group.deadlines)
         self.held = HeldQueue(loop.create_future, group.clock, group.deadlines)
         self.notification = Notifier(loop.create_future, group.clock, group.deadlines)
         """Signalled when updates are applied or synced, a peer reports progress, or the ring or
         connectivity changes.
         """
-        self.silence = Silence(group, world.rtt_s, self.notification.notify, self._disk_has_stalled)
+        self.silence = Silence(
+            group, context.rtt_s, self.notification.notify, self._disk_has_stalled
+        )
         self.conflict_notifier = Notifier(loop.create_future, group.clock, group.deadlines)
         self.keyring = Keyring(
-            world.cluster,
-            world.secret,
+            context.cluster,
+            context.secret,
             kv,
             peek=self._peek_key,
-            fresh_bytes=world.fresh_bytes,
+            fresh_bytes=context.fresh_bytes,
             now=group.clock.monotonic,
             stable=self.stable,
         )
@@ -152,7 +154,7 @@ class StoreContext(ReplicaHooks):
         strong = self.strong
         if not strong.has_any(store):
             return False
-        return self.world.cut_off() or strong.peek(store, key).value is not None
+        return self.context.cut_off() or strong.peek(store, key).value is not None
 
     @property
     def replica(self) -> StoreReplica:
@@ -300,15 +302,15 @@ class StoreContext(ReplicaHooks):
         Hosts that have failed recently follow the others. Hosts with a stalled disk are next, and
         silent hosts come last.
         """
-        world, stalled, failed = self.world, self.silence.stalled, self.silence.has_failed
-        reached = [h for h in hosts if h != self.host_id and world.is_up(h)]
+        context, stalled, failed = self.context, self.silence.stalled, self.silence.has_failed
+        reached = [h for h in hosts if h != self.host_id and context.is_up(h)]
         silent = [host for host in reached if self.silence.is_silent(host)]
         for host in silent:
             self.silence.ping(host)  # no call goes there, so only a ping notices its return
         for host in reached:
             if host in stalled:
                 self.silence.refresh(host)
-        by_distance = sorted(reached, key=lambda h: (world.rtt_s(h) or 0.0, h))
+        by_distance = sorted(reached, key=lambda h: (context.rtt_s(h) or 0.0, h))
         return sorted(by_distance, key=lambda h: (h != first, h in silent, h in stalled, failed(h)))
 
     def _disk_has_stalled(self) -> bool:
@@ -368,10 +370,10 @@ class StoreContext(ReplicaHooks):
             self.watcher.on_overwritten(conflict)
 
     def on_problem(self, text: str) -> None:
-        self.world.on_problem(text)
+        self.context.on_problem(text)
 
     def on_fatal(self, error: BaseException) -> None:
-        self.world.on_fatal(error)
+        self.context.on_fatal(error)
 
     # --- other notifications ----------------------------------------------------------------------
 

@@ -208,7 +208,7 @@ class Keyspace:
 
     def refuse_cut_off(self, policy: OnPartition, key: str) -> None:
         """Raise `Partitioned` if the policy is `pause` and this host has no majority."""
-        if policy == "pause" and self.plane.world.cut_off():
+        if policy == "pause" and self.plane.context.cut_off():
             raise Partitioned(
                 f"{self.what(key)}: this host reaches no majority, and on_partition='pause' "
                 "rejects updates until it does; nothing was changed"
@@ -216,7 +216,7 @@ class Keyspace:
 
     def refuse_without_majority(self, key: str) -> None:
         """Raise `NoQuorum` immediately if this host has no majority."""
-        if self.plane.world.cut_off():
+        if self.plane.context.cut_off():
             raise NoQuorum(f"{self.what(key)}: this host reaches no majority; nothing was sent")
 
     def versions_seen(self, key: str) -> dict[int, int]:

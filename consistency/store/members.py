@@ -34,7 +34,7 @@ async def heads_of(plane: StoreContext, hosts: Sequence[str], until: float) -> V
     Returns None if one of them is unreachable or has not answered by the deadline."""
     replica, started = plane.replica, plane.clock.monotonic()
     while (heads := replica.freshness.heads(hosts, started)) is None:
-        if not all(map(plane.world.is_up, hosts)) or not await probe(plane, started, until):
+        if not all(map(plane.context.is_up, hosts)) or not await probe(plane, started, until):
             return None
     return joined(heads, replica.announcements.heads())
 
@@ -100,7 +100,7 @@ def _may_be_lost(plane: StoreContext, session: Session) -> list[int]:
 async def _drop_lost_writes(plane: StoreContext, session: Session, until: float) -> None:
     """Remove from a session the updates that no member has. Does nothing unless all answer."""
     suspects = _may_be_lost(plane, session)
-    if not suspects or plane.world.cut_off():
+    if not suspects or plane.context.cut_off():
         return
     wanted = {actor: session.vector[actor] for actor in suspects}
     until = plane.clock.monotonic() + plane.left(until) * ASKING_RATIO

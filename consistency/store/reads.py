@@ -27,7 +27,7 @@ from quorate.core.errors import NotCommitted, StaleReplica, Unavailable, UsageEr
 
 MAX_WAIT_S = 0.03
 """How long a session waits for its own host before it asks another one."""
-LOOK_AGAIN_S = 0.05
+CHECK_AGAIN_S = 0.05
 ATTEMPT_S = 2.0
 NO_PAST = Past({})
 SESSION_ONLY = {"level", "session"}
@@ -232,7 +232,7 @@ class Reads:
             plane.check()
             if not plane.left(until) or (isinstance(level, Bounded) and self._unreachable()):
                 raise here or self._stale(key) from last
-            pause_s = min(plane.left(until), LOOK_AGAIN_S)
+            pause_s = min(plane.left(until), CHECK_AGAIN_S)
             await plane.notification.wait(plane.clock.monotonic() + pause_s)
             home = core.is_home(key)
 
@@ -259,7 +259,7 @@ class Reads:
             now = plane.clock.monotonic()
             if now >= until:
                 return False
-            await plane.notification.wait(min(until, now + LOOK_AGAIN_S))
+            await plane.notification.wait(min(until, now + CHECK_AGAIN_S))
         return True
 
     def _stale(self, key: str) -> StaleReplica:
@@ -283,7 +283,7 @@ class Reads:
                     return await self._elsewhere_or_here(key, bound, NO_PAST, until)
                 return await self._among_reachable(key, bound, unreachable, until)
             except StaleReplica:
-                await plane.notification.wait(min(until, plane.clock.monotonic() + LOOK_AGAIN_S))
+                await plane.notification.wait(min(until, plane.clock.monotonic() + CHECK_AGAIN_S))
                 plane.check()
                 if not plane.left(until):
                     raise
@@ -291,8 +291,8 @@ class Reads:
     def _unreachable(self) -> tuple[str, ...]:
         """The members whose links are down; none in a minority, where no bound is promised."""
         plane = self._plane
-        down = tuple(host for host in plane.replica.others() if not plane.world.is_up(host))
-        return () if not down or plane.placement is None or plane.world.cut_off() else down
+        down = tuple(host for host in plane.replica.others() if not plane.context.is_up(host))
+        return () if not down or plane.placement is None or plane.context.cut_off() else down
 
     async def _among_reachable(
         self, key: str, bound: Bounded, unreachable: tuple[str, ...], until: float

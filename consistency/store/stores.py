@@ -174,9 +174,9 @@ class HostStores:
                     await plane.notification.wait(plane.clock.monotonic() + PROVISIONAL_AFTER_S / 4)
         except ConfigError as error:
             self._refused[name] = error
-            plane.world.on_problem(str(error))
+            plane.context.on_problem(str(error))
         except QuorateError as error:
-            plane.world.on_problem(f"store {name!r} could not be defined: {error}")
+            plane.context.on_problem(f"store {name!r} could not be defined: {error}")
         finally:
             self._asking.discard(name)
             plane.group.lasting.succeeded(what)
@@ -191,12 +191,12 @@ class HostStores:
         def settled() -> bool:
             return parts.agreed or name in self._refused
 
-        if not settled() and not plane.world.cut_off():
+        if not settled() and not plane.context.cut_off():
             now = plane.clock.monotonic()
             await plane.notification.until(settled, min(until, now + PROVISIONAL_AFTER_S))
             # A group that is only slow is worth waiting for: without a ring, no owner is known.
             await plane.notification.until(
-                lambda: settled() or plane.world.cut_off(), (now + until) / 2
+                lambda: settled() or plane.context.cut_off(), (now + until) / 2
             )
         plane.check()
         if name in self._refused:

@@ -14,9 +14,9 @@ from quorate.consistency.strong_plane import StrongRecord, StrongWrite
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, Siblings, Unavailable, WrongType
 
-LOOK_S: Final = 0.5
-LOOK_RATIO: Final = 0.25
-"""A strong write waits for an owner no longer than `LOOK_S`, or this share of its timeout."""
+CHECK_S: Final = 0.5
+CHECK_RATIO: Final = 0.25
+"""A strong write waits for an owner no longer than `CHECK_S`, or this share of its timeout."""
 
 
 class StrongWrites:
@@ -134,7 +134,7 @@ class StrongWrites:
 
         Raises `WrongType` if the key is a CRDT there."""
         core, plane = self._core, self._plane
-        wait_s = min(LOOK_S, plane.left(wanted.until) * LOOK_RATIO)
+        wait_s = min(CHECK_S, plane.left(wanted.until) * CHECK_RATIO)
         for peer in plane.nearest(core.homes(key))[:1]:
             with suppress(Unavailable):
                 view, _ = await self._forward.read(core, peer, key, "local", NO_PAST, wait_s)

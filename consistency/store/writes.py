@@ -108,7 +108,7 @@ class DirectWrites:
         seconds = self._group.seconds(timeout)
         if level == "strong":
             state = self._replica.read(self._name, key)
-            if isinstance(state, CrdtState) or self._plane.world.cut_off():
+            if isinstance(state, CrdtState) or self._plane.context.cut_off():
                 return None
             return self._put_strongly(key, value, 0 if state is None else state.stamp, seconds)
         if level not in ("eventual", "session") or self._writer.before_first_update is not None:
@@ -148,7 +148,7 @@ class DirectWrites:
         if answer[0] == FAILED:
             raise_refusal(self._name, key, answer)
         if self._holders[0] != index:
-            self._holders = index, plane.world.strong_holders(index)
+            self._holders = index, plane.context.strong_holders(index)
         _, count, stamp = answer
         version, past = new_version((GROUP, count, stamp)), new_past(({}, index, stamp))
         holders, keyring = self._holders[1], plane.keyring
@@ -301,7 +301,7 @@ class Writes:
             Version(GROUP, write.version, write.stamp),
             write.term,
             write.index,
-            self._plane.world.strong_holders(write.index),
+            self._plane.context.strong_holders(write.index),
             True,
             self._plane.epoch,
             past,

@@ -18,7 +18,7 @@ from quorate.core.clock import Clock
 from quorate.core.errors import Unavailable
 
 COUNTER_BITS: Final = 16
-LOOK_INTERVAL_S: Final = 1.0
+CHECK_INTERVAL_S: Final = 1.0
 SLEW_MS_PER_S: Final = 10.0
 JUMP_MIN_MS: Final = 250.0
 """A difference to the wall clock of at least this is reported as a jump."""
@@ -45,13 +45,13 @@ class HybridClock:
     """The hybrid logical clock of one host. It is not thread-safe."""
 
     __slots__ = (
+        "_checked_at",
         "_clock",
         "_difference_ms",
         "_drift_max_ms",
         "_jumps",
         "_last",
         "_look_at",
-        "_looked_at",
         "_monotonic",
         "_offset_ms",
         "_refused",
@@ -65,8 +65,8 @@ class HybridClock:
         self._drift_max_ms = drift_max_ms
         started = clock.monotonic()
         self._offset_ms = clock.wall() * 1000.0 - started * 1000.0
-        self._looked_at = started
-        self._look_at = started + LOOK_INTERVAL_S
+        self._checked_at = started
+        self._look_at = started + CHECK_INTERVAL_S
         self._difference_ms = 0.0
         self._jumps = 0
         self._refused = 0
@@ -154,7 +154,7 @@ class HybridClock:
         """Jump to the wall clock's time."""
         self._offset_ms += difference_ms
         self._difference_ms = 0.0
-        self._looked_at, self._look_at = at, at + LOOK_INTERVAL_S
+        self._checked_at, self._look_at = at, at + CHECK_INTERVAL_S
 
     @property
     def last(self) -> int:
@@ -183,7 +183,7 @@ class HybridClock:
 
     def _look(self, at: float) -> None:
         """Slew towards the wall clock."""
-        passed_s = at - self._looked_at
+        passed_s = at - self._checked_at
         difference = self._clock.wall() * 1000.0 - (at * 1000.0 + self._offset_ms)
         if abs(difference) >= JUMP_MIN_MS > abs(self._difference_ms):
             self._jumps += 1
@@ -191,5 +191,5 @@ class HybridClock:
         step = max(-most, min(most, difference))
         self._offset_ms += step
         self._difference_ms = difference - step
-        self._looked_at = at
-        self._look_at = at + LOOK_INTERVAL_S
+        self._checked_at = at
+        self._look_at = at + CHECK_INTERVAL_S

@@ -63,9 +63,9 @@ class Barrier:
         self.name = check_name(KIND, name)
         self.parties = parties
         self._claims = claims
-        self._way = claims.group
+        self._transport = claims.group
         self._ttl_s = TTL_S if ttl is None else ttl
-        self._rows = Rows(self._way, BARRIERS, name, f"barrier {name!r}")
+        self._rows = Rows(self._transport, BARRIERS, name, f"barrier {name!r}")
 
     async def waiting(self, *, timeout: float | None = None) -> int:
         """Count the parties that are waiting.
@@ -104,7 +104,9 @@ class Barrier:
             argument_checks.text("party", party, PARTY_BYTES_MAX)
         with OutcomeTracker() as outcome:
             try:
-                async with asyncio.timeout(None if timeout is None else self._way.seconds(timeout)):
+                async with asyncio.timeout(
+                    None if timeout is None else self._transport.seconds(timeout)
+                ):
                     while (place := await self._attend(party, outcome)) is None:
                         outcome.may_be_applied = False  # the arrival ended without a round
                     return place % self.parties
@@ -149,7 +151,7 @@ class Barrier:
             try:
                 return await ask()
             except QuorateError as error:
-                if not may_pass(self._way, error):
+                if not may_pass(self._transport, error):
                     raise
             await asyncio.sleep(AGAIN_S)
 

@@ -64,17 +64,17 @@ def check_number(what: str, value: float, low: float, high: float) -> float:
     return value
 
 
-def may_pass(way: GroupTransport, error: QuorateError) -> bool:
+def may_pass(transport: GroupTransport, error: QuorateError) -> bool:
     """Return whether the error is transient, so that a retry can succeed."""
-    over = way.stopped or isinstance(error, RemovedFromCluster)
+    over = transport.stopped or isinstance(error, RemovedFromCluster)
     return isinstance(error, Unavailable) and not over
 
 
 class Rows:
     """The rows of one limit, breaker or barrier. `what` names it in error messages."""
 
-    def __init__(self, way: GroupTransport, namespace: str, name: str, what: str) -> None:
-        self._way = way
+    def __init__(self, transport: GroupTransport, namespace: str, name: str, what: str) -> None:
+        self._transport = transport
         self._namespace = namespace
         self.prefix = f"{name}\0"
         self.what = what
@@ -85,7 +85,7 @@ class Rows:
         self, level: str = "linearizable", timeout: float | None = None
     ) -> dict[str, Row]:
         """Read all rows at one revision, and return them by part."""
-        found, more, self.revision = await self._way.read(
+        found, more, self.revision = await self._transport.read(
             level, timeout, Machine.kv_page, self.prefix, "", self._namespace, RANGE_KEYS_MAX
         )
         if more:
@@ -107,7 +107,7 @@ class Rows:
 
     def watch(self) -> Watch:
         """Watch for changes since the last read."""
-        return self._way.watch("kv", self.prefix, self._namespace, self.revision + 1)
+        return self._transport.watch("kv", self.prefix, self._namespace, self.revision + 1)
 
     async def wait_changed(self, seconds: float) -> None:
         """Wait up to `seconds` for a change since the last read."""
@@ -134,7 +134,7 @@ class Rows:
     async def write(self, *writes: Command, given: Sequence[Command] = ()) -> bool:
         """Apply the writes atomically. Return False if a comparison in `given` is false."""
         command = commands.txn(given, writes)
-        _, _, answer = await self._way.propose(command, size_bytes(command), None)
+        _, _, answer = await self._transport.propose(command, size_bytes(command), None)
         return bool(results.raise_for(answer, self.what)[1])
 
     def on(self, part: str, lease: int) -> Command:
@@ -143,13 +143,13 @@ class Rows:
 
     async def delete_all(self, timeout: float | None) -> bool:
         """Delete all rows, and return whether there were any."""
-        kv = KV(self._way, self._namespace)
+        kv = KV(self._transport, self._namespace)
         return bool((await kv.delete_prefix(self.prefix, timeout=timeout)).deleted)
 
     async def timer(self, seconds: float) -> int:
         """Grant a lease that is never renewed and lasts at least `seconds` from this call."""
-        lease = self._way.new_id()
+        lease = self._transport.new_id()
         command = commands.lease_grant(ceil(seconds * 1000), lease)
-        _, _, answer = await self._way.propose(command, 32, None)
+        _, _, answer = await self._transport.propose(command, 32, None)
         results.raise_for(answer, self.what)
         return lease

@@ -215,11 +215,11 @@ class Election:
 class _Leaders(AsyncIterator[Leader]):
     """The iterator of `watch`. Unlike a generator, it survives a wait that times out."""
 
-    def __init__(self, way: GroupTransport, name: str) -> None:
-        self._way, self._name = way, name
+    def __init__(self, transport: GroupTransport, name: str) -> None:
+        self._transport, self._name = transport, name
         self._seen: tuple[int, bytes] | None = None
 
     async def __anext__(self) -> Leader:
-        record = await self._way.wait_elected(self._name, self._seen)
+        record = await self._transport.wait_elected(self._name, self._seen)
         self._seen = proclaimed(record)
         return leader_of(self._name, record)

@@ -32,7 +32,7 @@ def holding(record: LockRecord | ElectionRecord | None) -> dict[bytes, Holder]:
     token, behind = (record.token, record.waiters) if is_lock else (record.term, ())
     found: dict[bytes, Holder] = {}
     for claimant in locks.holding((Claimant(record.lease, record.owner, b""), *behind)):
-        _, since, name = locks.told_by(claimant.owner)
+        _, since, name = locks.decode_owner(claimant.owner)
         found[claimant.owner] = Holder(name, token, since)
     return found
 

@@ -108,10 +108,10 @@ class IdempotentProposer:
     `forget` deletes the group's records of released IDs, given their keys.
     """
 
-    def __init__(self, way: RequestTransport, forget: Forget) -> None:
-        self._way = way
+    def __init__(self, transport: RequestTransport, forget: Forget) -> None:
+        self._transport = transport
         self._forget = forget
-        self.tracker = RequestTracker(way.scheduler)
+        self.tracker = RequestTracker(transport.scheduler)
 
     async def propose(
         self,
@@ -145,7 +145,7 @@ class IdempotentProposer:
         if request_id is not None:
             return check_request_id(request_id)
         if retry is not None:
-            self.tracker.track(request_id := f"{self._way.new_id():016x}")
+            self.tracker.track(request_id := f"{self._transport.new_id():016x}")
         return request_id
 
     async def again(
@@ -160,7 +160,7 @@ class IdempotentProposer:
 
         The request ID is reported in an `OutcomeUnknown`. A generated one is released at the end.
         """
-        seconds = self._way.seconds(timeout)
+        seconds = self._transport.seconds(timeout)
         name = self.name(request_id, retry)
         if name is None:
             return await attempt(seconds)
@@ -172,7 +172,7 @@ class IdempotentProposer:
 
         with self.tracker.using(name):
             return await again.request(
-                tracked, request_id=name, timeout_s=seconds, chance=self._way.rng.random
+                tracked, request_id=name, timeout_s=seconds, chance=self._transport.rng.random
             )
 
     async def first(self, thing: str, request_id: str, value: Any, timeout: float | None) -> Any:
@@ -195,7 +195,7 @@ class IdempotentProposer:
     ) -> Applied:
         left_s = await self.prepare(max(0.0, left_s))
         try:
-            _, _, answer = await self._way.propose(once, size_bytes, left_s)
+            _, _, answer = await self._transport.propose(once, size_bytes, left_s)
             _, index, term, first = results.raise_for(answer, f"request {request_id!r}")
         except SessionExpired as error:
             raise OutcomeUnknown(str(error), request_id=request_id) from error
@@ -204,10 +204,10 @@ class IdempotentProposer:
 
     async def prepare(self, timeout: float | None) -> float:
         """Call `begin` before a command that needs it, and return the seconds left."""
-        seconds = self._way.seconds(timeout)
-        until = self._way.clock.monotonic() + seconds
+        seconds = self._transport.seconds(timeout)
+        until = self._transport.clock.monotonic() + seconds
         await self.begin(seconds)
-        return max(0.0, until - self._way.clock.monotonic())
+        return max(0.0, until - self._transport.clock.monotonic())
 
     async def begin(self, left_s: float) -> None:
         """Prepare the group for request IDs. On a client this does nothing, because its host does

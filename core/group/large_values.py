@@ -142,17 +142,17 @@ class LargeValueTransfer:
     that default is meant for a single command.
     """
 
-    def __init__(self, way: UploadTransport) -> None:
-        self._way = way
+    def __init__(self, transport: UploadTransport) -> None:
+        self._transport = transport
         self._in_flight = asyncio.Semaphore(CHUNKS_IN_FLIGHT)
 
     def countdown(self, timeout: float | None) -> Left:
         """Start the `timeout` of a call."""
-        way, seconds = self._way, self._way.seconds(timeout)
+        transport, seconds = self._transport, self._transport.seconds(timeout)
         if timeout is None:
             return lambda: seconds
-        until = way.clock.monotonic() + seconds
-        return lambda: max(0.0, until - way.clock.monotonic())
+        until = transport.clock.monotonic() + seconds
+        return lambda: max(0.0, until - transport.clock.monotonic())
 
     # --- writing ----------------------------------------------------------------------------------
 
@@ -173,8 +173,8 @@ class LargeValueTransfer:
             NotCommitted: The upload failed, or a member's release lacks large values.
         """
         _check_size(encoded)
-        way, left = self._way, self.countdown(timeout)
-        upload = way.new_id().to_bytes(8) + way.new_id().to_bytes(8)
+        transport, left = self._transport, self.countdown(timeout)
+        upload = transport.new_id().to_bytes(8) + transport.new_id().to_bytes(8)
         count, digest = -(-len(encoded) // CHUNK_BYTES), sha256()
         unsent = enumerate(_chunks(encoded))
 
@@ -185,7 +185,7 @@ class LargeValueTransfer:
                         return
                     digest.update(following[1])
                     send = partial(self._send, commands.put_chunk(upload, count, *following))
-                    await way.once.again(send, timeout=left(), retry=retry)
+                    await transport.once.again(send, timeout=left(), retry=retry)
 
         senders = [asyncio.ensure_future(send_all()) for _ in range(CHUNKS_IN_FLIGHT)]
         try:
@@ -214,7 +214,7 @@ class LargeValueTransfer:
         while True:
             try:
                 size_bytes = len(command[-1]) + CHUNK_OVERHEAD_BYTES
-                _, _, answer = await self._way.propose(command, size_bytes, left())
+                _, _, answer = await self._transport.propose(command, size_bytes, left())
                 results.raise_for(answer, "the upload of a large value")
                 return
             except (OutcomeUnknown, SessionExpired) as error:
@@ -259,7 +259,7 @@ class LargeValueTransfer:
         """
         if not is_reference(data):
             return data
-        read, left, chunks = self._way.read, self.countdown(timeout), list[bytes]()
+        read, left, chunks = self._transport.read, self.countdown(timeout), list[bytes]()
         for key in chunk_keys(data):
             chunk = await read("local", left(), Machine.large_chunk, key)
             if chunk is None:  # this host may be behind the one that gave the reference
@@ -283,7 +283,7 @@ class LargeValueTransfer:
 
     async def show_when_available(self, data: bytes) -> bytes:
         """Like `show`, for a watch, which waits for as long as the cluster is unavailable."""
-        with self._way.lasting.retries("loading a large value for a watch") as failed:
+        with self._transport.lasting.retries("loading a large value for a watch") as failed:
             while True:
                 try:
                     return await self.show(data)
@@ -314,7 +314,7 @@ class LargeValueTransfer:
                     for row in rows
                 ]
             except Collected:
-                found = await self._way.read("linearizable", left(), look, *args)
+                found = await self._transport.read("linearizable", left(), look, *args)
             before, rows = rows, rows_of(found)
             if rows == before:
                 break

@@ -34,12 +34,12 @@ class OwnLoop:
     def check(self) -> None:
         """Raise `UsageError` unless the caller runs on this loop."""
         if _get_running_loop() is not self._loop:
-            self._look_closer()
+            self._check_in_detail()
 
     def create_future(self) -> asyncio.Future[Any]:
         """Create a future on this loop. Raises `UsageError` as `check` does."""
         if _get_running_loop() is not self._loop:
-            self._look_closer()
+            self._check_in_detail()
         return self._loop.create_future()
 
     def create_task(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
@@ -48,13 +48,13 @@ class OwnLoop:
         """
         if _get_running_loop() is not self._loop:
             try:
-                self._look_closer()
+                self._check_in_detail()
             except UsageError:
                 work.close()
                 raise
         return self._loop.create_task(work, name=name)
 
-    def _look_closer(self) -> None:
+    def _check_in_detail(self) -> None:
         if self.is_free():
             return
         over = "was closed" if self._loop.is_closed() else "runs elsewhere"
@@ -78,7 +78,7 @@ class OwnLoop:
         if _get_running_loop() is self._loop:
             return await begin()
         if not self._loop.is_running():
-            self._look_closer()
+            self._check_in_detail()
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(begin(), self._loop))
 
     # --- synchronous calls ------------------------------------------------------------------------
@@ -91,7 +91,7 @@ class OwnLoop:
         if self.is_free():
             return act()
         if not self._loop.is_running():
-            self._look_closer()
+            self._check_in_detail()
         done: Future[T] = Future()
         self._loop.call_soon_threadsafe(_do, act, done)
         try:
@@ -110,7 +110,7 @@ class OwnLoop:
         Raises `UsageError` if the caller is on another loop and this one is not running.
         """
         if not self._loop.is_running():
-            self._look_closer()
+            self._check_in_detail()
         self._loop.call_soon_threadsafe(act)
 
 

@@ -39,9 +39,9 @@ ReadPage = Callable[[str, int], Awaitable[Page[Record]]]
 
 
 class _Keeper:
-    def __init__(self, way: GroupTransport, read: ReadPage) -> None:
-        self._way = way
-        self._loaded_in = way.group_changes
+    def __init__(self, transport: GroupTransport, read: ReadPage) -> None:
+        self._transport = transport
+        self._loaded_in = transport.group_changes
         self._read = read
         self.lock = threading.Lock()
         self.values: dict[str, Any] = {}
@@ -53,7 +53,7 @@ class _Keeper:
 
     async def load(self) -> None:
         pages: list[Page[Record]] = []
-        after, limit, group_changes = "", PAGE_KEYS, self._way.group_changes
+        after, limit, group_changes = "", PAGE_KEYS, self._transport.group_changes
         while after is not None:
             try:
                 pages.append(await self._read(after, limit))
@@ -68,12 +68,12 @@ class _Keeper:
         self.cursor, self._loaded_in = pages[0].cursor, group_changes
 
     async def keep(self, prefix: str, watch: Callable[[int], Watch]) -> None:
-        lasting, what = self._way.lasting, f"the reload of kv.follow({prefix!r:.60})"
+        lasting, what = self._transport.lasting, f"the reload of kv.follow({prefix!r:.60})"
         try:
             while True:
                 with suppress(Compacted, Collected, Unavailable):
                     changes = watch(self.cursor)
-                    while self._loaded_in == self._way.group_changes:
+                    while self._loaded_in == self._transport.group_changes:
                         await self._load_and_apply(await changes.take_page())
                         self.cursor = changes.cursor
                 try:
@@ -92,7 +92,7 @@ class _Keeper:
     async def _load_and_apply(self, events: list[Event]) -> None:
         """Apply a page of events. Of each key, only the last value is loaded."""
         if any(event.value and is_reference(event.value) for event in events):
-            load, last = self._way.large.load, {event.key: event for event in events}
+            load, last = self._transport.large.load, {event.key: event for event in events}
             events = [
                 one._replace(value=one.value and await load(one.value)) for one in last.values()
             ]
@@ -176,16 +176,16 @@ class Followed(Mapping[str, Any]):
 
 
 async def follow(
-    way: GroupTransport, prefix: str, read: ReadPage, watch: Callable[[int], Watch]
+    transport: GroupTransport, prefix: str, read: ReadPage, watch: Callable[[int], Watch]
 ) -> Followed:
     """Load the keys with a prefix, and keep them up to date with `watch(cursor)`."""
-    keeper = _Keeper(way, read)
+    keeper = _Keeper(transport, read)
     await keeper.load()
-    task = way.own_loop.create_task(keeper.keep(prefix, watch), "kv.follow")
+    task = transport.own_loop.create_task(keeper.keep(prefix, watch), "kv.follow")
 
     def stop() -> None:
         with suppress(RuntimeError):  # the loop is closed
-            if way.own_loop.is_free():
+            if transport.own_loop.is_free():
                 task.cancel()
             else:
                 task.get_loop().call_soon_threadsafe(task.cancel)

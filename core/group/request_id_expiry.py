@@ -15,7 +15,7 @@ from quorate.core.group.group import Group
 from quorate.core.machine.commands import REQUESTS_VERSION, turn_requests
 
 KEPT_S: Final = 3600.0
-LOOK_S: Final = 60.0
+CHECK_S: Final = 60.0
 TURN_TIMEOUT_S: Final = 5.0
 
 CLEANUP = "the cleanup of old request IDs"
@@ -33,7 +33,7 @@ class RequestKeeper:
     def start(self) -> None:
         """Start the periodic check."""
         self._since = self._group.clock.monotonic()
-        self._timer = self._group.scheduler.call_later(LOOK_S, self._look)
+        self._timer = self._group.scheduler.call_later(CHECK_S, self._look)
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -41,7 +41,7 @@ class RequestKeeper:
         self._timer = None
 
     def _look(self) -> None:
-        self._timer = self._group.scheduler.call_later(LOOK_S, self._look)
+        self._timer = self._group.scheduler.call_later(CHECK_S, self._look)
         machine, now = self._group.machine, self._group.clock.monotonic()
         generation = machine.request_generation
         if generation != self._generation:

@@ -24,7 +24,7 @@ class Numbers:
         self, way: GroupTransport, add: Callable[[int, float], Awaitable[int]], block: int
     ) -> None:
         argument_checks.integer("block", block, 1, BLOCK_NUMBERS_MAX)
-        self._way = way
+        self._transport = way
         self._add = add
         self._block = block
         self._given: int = 0
@@ -45,9 +45,9 @@ class Numbers:
             WrongType: The sequence's key does not hold an integer.
             Unavailable: The cluster did not answer in time.
         """
-        self._way.own_loop.check()
+        self._transport.own_loop.check()
         if self._is_used_up():
-            seconds = self._way.seconds(timeout)
+            seconds = self._transport.seconds(timeout)
             try:
                 async with asyncio.timeout(seconds), self._fetching:
                     while self._is_used_up():
@@ -65,11 +65,11 @@ class Numbers:
         """Return whether a new block is needed. After a restore, the old one may be reserved
         again.
         """
-        return self._given == self._last or self._fetched_in != self._way.group_changes
+        return self._given == self._last or self._fetched_in != self._transport.group_changes
 
     async def _fetch(self, seconds: float) -> None:
-        group_changes = self._way.group_changes
+        group_changes = self._transport.group_changes
         last = await self._add(self._block, seconds)
-        if self._fetched_in != self._way.group_changes and last - self._block < self._last:
+        if self._fetched_in != self._transport.group_changes and last - self._block < self._last:
             last = await self._add(max(self._last - last, 0) + self._block, seconds)
         self._given, self._last, self._fetched_in = last - self._block, last, group_changes

@@ -48,25 +48,25 @@ def check_ttl(ttl: float, lease: int) -> int:
     return int(1000 * ttl)
 
 
-async def require_start_ms(way: GroupTransport, timeout: float | None) -> int:
-    """Return `way.ttl_start_ms`. Raises `NotCommitted` if the group has no cluster time."""
-    start_ms = await way.ttl_start_ms(timeout)
+async def require_start_ms(transport: GroupTransport, timeout: float | None) -> int:
+    """Return `transport.ttl_start_ms`. Raises `NotCommitted` if the group has no cluster time."""
+    start_ms = await transport.ttl_start_ms(timeout)
     if start_ms is None:
         raise NotCommitted(NEEDS_CLUSTER_TIME)
     return start_ms
 
 
 async def start_ttls(
-    way: GroupTransport, command: Command, timeout: float | None
+    transport: GroupTransport, command: Command, timeout: float | None
 ) -> tuple[Command, float]:
     """Return the command with its TTLs counting from now, and the seconds left of `timeout`."""
-    until = way.clock.monotonic() + way.seconds(timeout)
-    command = commands.start_ttls(command, await require_start_ms(way, timeout))
-    return command, max(0.0, until - way.clock.monotonic())
+    until = transport.clock.monotonic() + transport.seconds(timeout)
+    command = commands.start_ttls(command, await require_start_ms(transport, timeout))
+    return command, max(0.0, until - transport.clock.monotonic())
 
 
 async def write_with_ttl(
-    way: GroupTransport,
+    transport: GroupTransport,
     ns: str,
     key: str,
     command: Callable[[int | Ttl], Command],
@@ -76,9 +76,9 @@ async def write_with_ttl(
     change: WriteKeywords,
 ) -> Applied:
     """Write a key with a TTL: `send(command(its TTL or lease), **change)`."""
-    until = way.clock.monotonic() + way.seconds(change.get("timeout"))
-    start_ms = await way.ttl_start_ms(change.get("timeout"))
-    change["timeout"] = max(0.0, until - way.clock.monotonic())
+    until = transport.clock.monotonic() + transport.seconds(change.get("timeout"))
+    start_ms = await transport.ttl_start_ms(change.get("timeout"))
+    change["timeout"] = max(0.0, until - transport.clock.monotonic())
     if start_ms is not None:
         return await send(command((ttl_ms, start_ms)), **change)
     if ttl_ms > LEASE_TTL_MS_MAX:
@@ -88,44 +88,53 @@ async def write_with_ttl(
     def write(lease: int, left_s: float, name: str | None) -> Awaitable[Applied]:
         return send(command(lease), timeout=left_s, request_id=name)
 
-    return await _write_on_lease(way, ns, key, write, ttl_ms=ttl_ms, change=change)
+    return await _write_on_lease(transport, ns, key, write, ttl_ms=ttl_ms, change=change)
 
 
 async def _write_on_lease(
-    way: GroupTransport, ns: str, key: str, write: Write, *, ttl_ms: int, change: WriteKeywords
+    transport: GroupTransport,
+    ns: str,
+    key: str,
+    write: Write,
+    *,
+    ttl_ms: int,
+    change: WriteKeywords,
 ) -> Applied:
     """Grant a lease, call `write`, and revoke whichever lease is left empty."""
     thing = f"ttl\0{ns}\0{key}"
     mark = int.from_bytes(blake2b(thing.encode(), digest_size=MARK_BYTES).digest())
-    name = change["request_id"] = way.once.name(change.get("request_id"), change.get("retry"))
+    name = change["request_id"] = transport.once.name(change.get("request_id"), change.get("retry"))
 
     async def attempt(seconds: float) -> Applied:
-        until = way.clock.monotonic() + seconds
+        until = transport.clock.monotonic() + seconds
 
         def left() -> float:
-            return max(0.0, until - way.clock.monotonic())
+            return max(0.0, until - transport.clock.monotonic())
 
         answer, draws = results.LEASE_EXISTS, 0
         while answer == results.LEASE_EXISTS:
-            grant, draws = commands.lease_grant(ttl_ms, way.new_id() & ~MARK_BITS | mark), draws + 1
+            grant, draws = (
+                commands.lease_grant(ttl_ms, transport.new_id() & ~MARK_BITS | mark),
+                draws + 1,
+            )
             _, _, answer = await (
-                way.propose(grant, LEASE_BYTES, left())
+                transport.propose(grant, LEASE_BYTES, left())
                 if name is None
-                else way.once.propose(f"{draws}{thing}", grant, LEASE_BYTES, left(), name)
+                else transport.once.propose(f"{draws}{thing}", grant, LEASE_BYTES, left(), name)
             )
         lease = results.raise_for(answer, f"the ttl of {key!r}")[1]
-        before = await way.read("local", left(), Machine.kv_get, key, ns)
+        before = await transport.read("local", left(), Machine.kv_get, key, ns)
         index, term, answer = await write(lease, left(), name)
         if results.is_failed(answer):
-            await _end(way, lease, left())
+            await _end(transport, lease, left())
         # A repeated request has an old revision, and did not replace the current value.
         elif before and before.lease & MARK_BITS == mark and before.mod_revision < answer[0]:
-            await _end(way, before.lease, left())
+            await _end(transport, before.lease, left())
         return index, term, answer
 
-    return await way.once.again(attempt, **change)
+    return await transport.once.again(attempt, **change)
 
 
-async def _end(way: GroupTransport, lease: int, left_s: float) -> None:
+async def _end(transport: GroupTransport, lease: int, left_s: float) -> None:
     with suppress(Unavailable):
-        await way.propose(commands.lease_revoke(lease), LEASE_BYTES, min(left_s, TIDY_S))
+        await transport.propose(commands.lease_revoke(lease), LEASE_BYTES, min(left_s, TIDY_S))

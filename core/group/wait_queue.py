@@ -58,7 +58,7 @@ async def _notification(group: WatchSource, place: ClaimId, lease: Losable) -> N
     No event names a sharer that is granted along with the head of the queue, so sharers subscribe
     to the whole lock.
     """
-    waits, alone = group.subscriptions, locks.told_by(place.owner)[0] == 1
+    waits, alone = group.subscriptions, locks.decode_owner(place.owner)[0] == 1
     with (
         waits.of_owner(place.owner)
         if alone

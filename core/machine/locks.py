@@ -141,7 +141,7 @@ def owner_of(chance: bytes, slots: int, since: float, name: str) -> bytes:
     return _HEAD.pack(_MARK, chance, slots, since) + name.encode()
 
 
-def told_by(owner: bytes) -> tuple[int, float, str]:
+def decode_owner(owner: bytes) -> tuple[int, float, str]:
     """Decode an owner into (slots, since, name)."""
     if len(owner) < _HEAD.size or not owner.startswith(_MARK):
         return 1, 0.0, ""
@@ -153,7 +153,7 @@ def holding(line: Iterable[Claimant]) -> Iterator[Claimant]:
     """Yield the claimants that hold the lock, given its queue from the head."""
     slots = ANY
     for ahead, claimant in enumerate(line):
-        slots = min(slots, told_by(claimant.owner)[0])
+        slots = min(slots, decode_owner(claimant.owner)[0])
         if ahead and ahead >= slots:
             return
         yield claimant

@@ -2,7 +2,7 @@
 
 The engine keeps the base's state (role, term, vote, leader, log, commit and applied index,
 members), its transitions (`__setState`, `__setCurrentTerm`, `__onBecomeLeader`),
-`getStatus` and its command queue. Each override in `follower.py`, `elections.py`,
+and its command queue. Each override in `follower.py`, `elections.py`,
 `leader.py` and `engine.py` says what it replaces and why. This module contains no Raft rules.
 """
 

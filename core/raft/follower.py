@@ -124,7 +124,7 @@ class FollowerRules(EngineBase):
             self.commit_index = commit
             journal.setRaftCommitIndex(commit)
         if journal.doubt:
-            self._look_for_doubt_to_end(message["commit"])
+            self._check_for_doubt_to_end(message["commit"])
         if entries and self.host_id in self._learners:
             self._use_window(message, last)
         # New entries are acknowledged after their flush, unless the disk is slow.
@@ -155,7 +155,7 @@ class FollowerRules(EngineBase):
             self.on_notice(f"{why}; this host has no vote until it has caught up")
         self.journal.set_doubt(why)
 
-    def _look_for_doubt_to_end(self, leader_commit: int) -> None:
+    def _check_for_doubt_to_end(self, leader_commit: int) -> None:
         """End the doubt once this host has caught up.
 
         Once the current leader has committed an entry of its own term, its commit index covers

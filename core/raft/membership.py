@@ -54,7 +54,7 @@ class MembershipRules(HandoverRules):
         super()._lead(now)
         if self.role == LEADER:
             self._advance_request(now)
-            self._look_at_folders(now)
+            self._check_folders(now)
         if self.role == LEADER:
             self._promote_staging(now)
         if self.role == LEADER:
@@ -80,7 +80,7 @@ class MembershipRules(HandoverRules):
         if self.transfer_target is not None:
             self._hand_over(now)
         if peer in self._farewells:
-            self._say_farewell(peer)
+            self._send_farewell(peer)
         if self._request is not None:
             self._advance_request(now)
 
@@ -233,7 +233,7 @@ class MembershipRules(HandoverRules):
 
     # --- folders ----------------------------------------------------------------------------------
 
-    def _look_at_folders(self, now: float) -> None:
+    def _check_folders(self, now: float) -> None:
         """Demote a voter that has lost its folder, or assign IDs to a group that has none."""
         if self._change_refusal() is not None:
             return
@@ -272,7 +272,7 @@ class MembershipRules(HandoverRules):
     def _is_changing(self) -> bool:
         return self.configuration_index > self.commit_index
 
-    def _say_farewell(self, peer: str) -> None:
+    def _send_farewell(self, peer: str) -> None:
         """Notify a removed host once its removal is committed, and stop replicating to it."""
         index, _ = self._farewells.get(peer, (None, 0.0))
         if index is not None and self.commit_index >= index:

@@ -18,7 +18,7 @@ def describe(lock: Path, written: str) -> str:
     holder = int(written) if written.isdecimal() else 0
     if holder == os.getpid():
         return "in use by this process: stop that host first"
-    if holder and (holder in keepers or (_is_there(holder) and not _can_look_at(holder))):
+    if holder and (holder in keepers or (_is_there(holder) and not _can_check(holder))):
         return f"in use by process {holder}: stop that host first"
     others = " and ".join(f"{number} ({_name(number)})" for number in keepers)
     if not holder:
@@ -61,7 +61,7 @@ def _has_open(number: int, wanted: os.stat_result) -> bool:
     return False
 
 
-def _can_look_at(number: int) -> bool:
+def _can_check(number: int) -> bool:
     return os.access(PROCESSES / str(number) / "fd", os.R_OK)
 
 

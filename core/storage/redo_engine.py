@@ -51,7 +51,7 @@ it.
 ROOM_FILES: Final = 16
 """Redo files are used only while the map and the disk have room for this many, for checkpoints."""
 HAND_OVER_S: Final = 0.0005
-LOOK_S: Final = 0.00005
+CHECK_S: Final = 0.00005
 WATCH_S: Final = 0.002
 
 
@@ -292,7 +292,7 @@ class RedoEngine:
         that.
         """
         if self._in_file and seen is not None and seen is self._mark:
-            self._answers.wait(LOOK_S)
+            self._answers.wait(CHECK_S)
         self._watched = self._in_file
         if self._watched and self._call_later is not None:
             self._call_later(WATCH_S, partial(self._watch, self._mark))

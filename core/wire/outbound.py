@@ -246,15 +246,15 @@ class OutboundConnection(asyncio.Protocol):
         """Send the reason and close."""
         if not self._over:
             self.write(frame(Kind.CLOSE, encode_reason(refusal)))
-            self.fail(refusal.text, say_goodbye=True)
+            self.fail(refusal.text, send_goodbye=True)
 
-    def fail(self, text: str, *, say_goodbye: bool = False) -> None:
+    def fail(self, text: str, *, send_goodbye: bool = False) -> None:
         """Close now, and report `text` as the link's problem."""
         if self._over:
             return
         self._over = True
         if self.transport is not None:
-            if say_goodbye:
+            if send_goodbye:
                 self.transport.close()
                 self._shared.loop.call_later(1.0, self.transport.abort)
             else:

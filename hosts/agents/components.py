@@ -59,33 +59,33 @@ from quorate.hosts.topics.topics import Topics
 class AgentComponents:
     """The agent components of one host.
 
-    `look_at_hosts()` reloads the host rows and notifies their listeners. `statistics()` returns the
+    `check_hosts()` reloads the host rows and notifies their listeners. `statistics()` returns the
     counters of all components.
     """
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         queues: Jobs,
         topics: Topics,
         *,
-        look_at_hosts: Callable[[], None],
+        check_hosts: Callable[[], None],
         statistics: Callable[[], dict[str, Any]],
     ) -> None:
         self.classes = Classes(Base(Agent, AgentProxy))
         self.classes.register(Keeper)  # before any listener, so that it does not trigger a join
-        self.bindings = Bindings(world.group)
-        self.hosts = AgentHosts(world.group, world.is_up)
-        self.directory = Directory(world.group, self.hosts, world.loop)
-        self.lease = HostLease(world, self.classes)
-        self.states = AgentStates(world, self.bindings)
-        self.dead_letters = DeadLetters(world.settings.dead_letters_max, world.group.clock.wall)
-        self._add_activations(world)
-        self._add_messaging(world)
-        self._add_background_work(world, queues, topics)
-        self._add_places(world, look_at_hosts)
+        self.bindings = Bindings(context.group)
+        self.hosts = AgentHosts(context.group, context.is_up)
+        self.directory = Directory(context.group, self.hosts, context.loop)
+        self.lease = HostLease(context, self.classes)
+        self.states = AgentStates(context, self.bindings)
+        self.dead_letters = DeadLetters(context.settings.dead_letters_max, context.group.clock.wall)
+        self._add_activations(context)
+        self._add_messaging(context)
+        self._add_background_work(context, queues, topics)
+        self._add_places(context, check_hosts)
         self.agents = Agents(
-            world,
+            context,
             classes=self.classes,
             bindings=self.bindings,
             hosts=self.hosts,
@@ -98,7 +98,7 @@ class AgentComponents:
             placement=self.placement,
             migration=self.migration,
             remote=AgentRpc(
-                world,
+                context,
                 hosts=self.hosts,
                 directory=self.directory,
                 lease=self.lease,
@@ -107,7 +107,7 @@ class AgentComponents:
                 goals=self.goals,
                 is_moving=self.migration.is_moving,
                 drain=self.drain,
-                look_at_hosts=look_at_hosts,
+                check_hosts=check_hosts,
             ),
             topics=topics,
             reports=self._reports,
@@ -119,7 +119,7 @@ class AgentComponents:
             self.reminders,
             self.timers,
             self.ownership,
-            self.runs_here,
+            self.local_runs,
             self.runs,
             topics,
             self.job_outbox,
@@ -127,9 +127,9 @@ class AgentComponents:
             self.calls.common_name,
         )
 
-    def _add_activations(self, world: AgentContext) -> None:
+    def _add_activations(self, context: AgentContext) -> None:
         self.activations = Activations(
-            world,
+            context,
             self.classes,
             self.bindings,
             self.directory,
@@ -146,10 +146,10 @@ class AgentComponents:
             stand_in=lambda record: self.minority.activation_for(record),
         )
 
-    def _add_messaging(self, world: AgentContext) -> None:
-        self.outbox = Outbox(world, self.hosts.speaks)
+    def _add_messaging(self, context: AgentContext) -> None:
+        self.outbox = Outbox(context, self.hosts.speaks)
         self.calls = Calls(
-            world,
+            context,
             self.directory,
             self.lease,
             self.activations,
@@ -160,7 +160,7 @@ class AgentComponents:
             interceptor=proxy_interceptor,
         )
         self.inbox: Inbox = Inbox(
-            world,
+            context,
             self.directory,
             self.lease,
             self.activations,
@@ -171,9 +171,9 @@ class AgentComponents:
             on_cancel=lambda parts: self.terms.on_cancel(parts),
             on_read=lambda peer, id_, upto: self.streams.on_read(peer, id_, upto),
         )
-        self.streams = Streams(world, self.outbox, self.hosts.speaks)
+        self.streams = Streams(context, self.outbox, self.hosts.speaks)
         self.terms = CallDeadlines(
-            world,
+            context,
             self.activations,
             self.streams,
             self.outbox,
@@ -181,10 +181,10 @@ class AgentComponents:
             self.inbox.forwards,
             self.hosts.speaks,
         )
-        self.deadlocks = DeadlockDetector(world, self.directory, self.activations)
+        self.deadlocks = DeadlockDetector(context, self.directory, self.activations)
         self.anonymous = Anonymous(self.classes, self.activations, self.calls)
 
-    def _add_background_work(self, world: AgentContext, queues: Jobs, topics: Topics) -> None:
+    def _add_background_work(self, context: AgentContext, queues: Jobs, topics: Topics) -> None:
         """Build timers, reminders, runs, the job outbox, ownership and supervision."""
         this_host = DeliveryHost(
             lease=lambda: self.lease.lease,
@@ -192,47 +192,47 @@ class AgentComponents:
             placed_here=self.lease.covers,
             bring_up=lambda name: self.activations.activation_for(name, 0),
         )
-        self.timers = Timers(world)
-        self.reminders = Reminders(world, this_host)
-        self.told = DurableMessages(world, this_host)
-        self.runs_here = LocalRuns(world, this_host, self.bindings, self.calls.method_of)
-        self.schedules = Schedules(world)
-        self.run_index = RunIndex(world.group)
-        self.runs = Runs(world, self.runs_here, self.schedules, self.directory, self.run_index)
+        self.timers = Timers(context)
+        self.reminders = Reminders(context, this_host)
+        self.told = DurableMessages(context, this_host)
+        self.local_runs = LocalRuns(context, this_host, self.bindings, self.calls.method_of)
+        self.schedules = Schedules(context)
+        self.run_index = RunIndex(context.group)
+        self.runs = Runs(context, self.local_runs, self.schedules, self.directory, self.run_index)
         self.calls.runs = self.runs
-        self.job_outbox = JobOutbox(world, queues)
-        self.admissions = Admissions(world)
-        self.run_collector = RunCollector(world)
-        self.orphaned_runs = OrphanedRuns(world)
-        self.ownership = Ownership(world, self.bindings, this_host)
+        self.job_outbox = JobOutbox(context, queues)
+        self.admissions = Admissions(context)
+        self.run_collector = RunCollector(context)
+        self.orphaned_runs = OrphanedRuns(context)
+        self.ownership = Ownership(context, self.bindings, this_host)
         self.restarts = Restarts(
-            world,
+            context,
             self.bindings,
             this_host,
             let_go=self.activations.lose,
             vouch=self.calls.on_left,
         )
-        self.backups = Backups(world)
-        self.goals = Goals(world, self.classes, topics.events.emit)
-        self.supervisor = HealthMonitor(world, self.activations.here, self.restarts, self.backups)
+        self.backups = Backups(context)
+        self.goals = Goals(context, self.classes, topics.events.emit)
+        self.supervisor = HealthMonitor(context, self.activations.here, self.restarts, self.backups)
         self.activations.gates.append(self.restarts.check)
-        self.activations.needed_by += [self.timers.has, self.runs_here.has]
+        self.activations.needed_by += [self.timers.has, self.local_runs.has]
         self.activations.when_gone += [
-            *(self.timers.on_gone, self.supervisor.on_gone, self.runs_here.on_gone)
+            *(self.timers.on_gone, self.supervisor.on_gone, self.local_runs.on_gone)
         ]
 
-    def _add_places(self, world: AgentContext, look_at_hosts: Callable[[], None]) -> None:
+    def _add_places(self, context: AgentContext, check_hosts: Callable[[], None]) -> None:
         """Build placement, migration and partition handling."""
         self.placement = Placement(
-            world,
+            context,
             self.bindings,
             self.hosts,
             self.classes,
             move=lambda name, to: self.migration.move(name, to, ends_streams=False),
-            probe=world.probe or nothing_measured,
+            probe=context.probe or nothing_measured,
         )
         self.migration = MigrationSource(
-            world,
+            context,
             self.bindings,
             directory=self.directory,
             hosts=self.hosts,
@@ -240,27 +240,27 @@ class AgentComponents:
             classes=self.classes,
             activations=self.activations,
             inbox=self.inbox,
-            look_at_hosts=look_at_hosts,
+            check_hosts=check_hosts,
             vouch=self.calls.on_left,
             carry=self.streams.carry,
         )
         self.activations.gates.append(self.migration.check)
         self.migration_target = MigrationTarget(
-            world,
+            context,
             lease=self.lease,
             classes=self.classes,
             activations=self.activations,
             cover=self.states.shared.cover,
         )
         self.drain = Drain(
-            world,
+            context,
             lease=self.lease,
             candidates=self.placement.candidates,
             move=self.migration.move,
             here=self.activations.here,
         )
         self.minority = Minority(
-            world,
+            context,
             directory=self.directory,
             hosts=self.hosts,
             lease=self.lease,

@@ -1,7 +1,7 @@
 """`AgentEngine`: starts and stops the agent components of one host, and dispatches events to them.
 
 Events reach the components in layer order. Everything runs on the host's event loop. The clock, the
-random generator, the connections and the Raft group come from `world`.
+random generator, the connections and the Raft group come from `context`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _WATCHED_NAMESPACES: Final = frozenset((RUNS, OPEN_RUNS, PLACES))
 """The keys whose changes the components of `_dispatch` look for."""
 BEAT_S: Final = 0.2
 SWEEP_BEATS: Final = 25
-LOOK_S: Final = 0.05
+CHECK_S: Final = 0.05
 OWNERS_LEAVE_S: Final = 1.0
 
 
@@ -40,21 +40,21 @@ class AgentEngine:
     """The agent subsystem of one host. Call `start` once the host listens.
 
     Args:
-        world: The parts of the host that agents use.
+        context: The parts of the host that agents use.
         queues: The host's queues, into which agents put jobs.
         topics: The host's topics, which agents publish to and handle.
         on_tick: Called every `BEAT_S`, so that the host's other periodic work needs no timer.
     """
 
     def __init__(
-        self, world: AgentContext, queues: Jobs, topics: Topics, on_tick: Callable[[], None]
+        self, context: AgentContext, queues: Jobs, topics: Topics, on_tick: Callable[[], None]
     ) -> None:
         self._queues, self._topics, self._on_tick = queues, topics, on_tick
-        self._world = world
-        self._group = world.group
-        self.now = world.group.clock.monotonic
+        self._context = context
+        self._group = context.group
+        self.now = context.group.clock.monotonic
         self.parts = AgentComponents(
-            world, queues, topics, look_at_hosts=self._look_at_hosts, statistics=self.statistics
+            context, queues, topics, check_hosts=self._check_hosts, statistics=self.statistics
         )
         self.facade = self.parts.agents
         self.here = self.parts.activations.here
@@ -80,7 +80,7 @@ class AgentEngine:
         self.parts.hosts.look()
         self.parts.placement.start()
         if isinstance(self._group.clock, SystemClock):  # not in virtual time
-            self._watchdog = Watchdog.of(self._world.loop, self.now)
+            self._watchdog = Watchdog.of(self._context.loop, self.now)
             self._watchdog.listen(self._on_blocked)
         self._on_beat()
         for path in classes:
@@ -116,12 +116,12 @@ class AgentEngine:
         if not parts.lease.valid():
             parts.lease.on_leader()
         parts.lease.on_beat()
-        parts.activations.look_for_late(now)
-        parts.activations.look_for_idle(now)
+        parts.activations.check_for_late(now)
+        parts.activations.check_for_idle(now)
         if self._beats % SWEEP_BEATS == 0:
             parts.calls.sweep()
             parts.inbox.sweep()
-            parts.outbox.look_at_links()
+            parts.outbox.check_links()
             parts.terms.sweep()
             parts.streams.sweep()
             parts.reminders.on_beat()
@@ -140,7 +140,7 @@ class AgentEngine:
         parts.states.on_beat(now)
         parts.supervisor.on_beat(now)
         parts.goals.on_beat(now)
-        self._look_at_hosts()
+        self._check_hosts()
         self._beat = self._group.scheduler.call_later(BEAT_S, self._on_beat)
 
     # --- events from the host ---------------------------------------------------------------------
@@ -165,12 +165,12 @@ class AgentEngine:
             if gone:
                 self._on_leases_gone(gone)
             if self._look is None and not self._stopped:  # host rows may have been added
-                self._look = self._group.scheduler.call_later(LOOK_S, self._on_look)
+                self._look = self._group.scheduler.call_later(CHECK_S, self._on_check)
         changes, downs, told = effects.agent_changes, effects.agent_downs, effects.agent_told
         if changes:
             for _, record, _ in changes:
                 if record is not None and record.lease and not parts.directory.runs(record):
-                    self._look_at_hosts()
+                    self._check_hosts()
                     break
             self._clean_after(changes)
             parts.directory.on_changes(changes)
@@ -184,7 +184,7 @@ class AgentEngine:
         parts.admissions.on_applied()
         if changes or effects.agent_runs:
             parts.orphaned_runs.on_applied(changes, effects.agent_runs)
-            parts.runs_here.on_applied(changes, effects.agent_runs)
+            parts.local_runs.on_applied(changes, effects.agent_runs)
         if changes or downs or leases:
             parts.ownership.on_applied(changes, downs)
 
@@ -211,11 +211,11 @@ class AgentEngine:
         parts.placement.on_leases_gone()
         parts.ownership.on_leases_gone(gone)
 
-    def _on_look(self) -> None:
+    def _on_check(self) -> None:
         self._look = None
-        self._look_at_hosts()
+        self._check_hosts()
 
-    def _look_at_hosts(self) -> None:
+    def _check_hosts(self) -> None:
         """Reload the host rows, and notify the components if they changed."""
         if self.parts.hosts.look():
             self.parts.directory.wake_all()
@@ -234,7 +234,7 @@ class AgentEngine:
         parts.placement.on_snapshot_installed()
         parts.reminders.on_snapshot_installed()
         parts.told.on_snapshot_installed()
-        parts.runs_here.on_snapshot_installed()
+        parts.local_runs.on_snapshot_installed()
         parts.ownership.on_snapshot_installed()
 
     def on_leader(self, leader: str | None) -> None:
@@ -258,7 +258,7 @@ class AgentEngine:
             self.parts.calls.on_peer_down(peer)
             self.parts.terms.on_peer_down(peer)
         else:
-            self.parts.calls.finder.look_again()
+            self.parts.calls.finder.check_again()
         self.parts.placement.on_peer(peer, up=up)
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
@@ -282,7 +282,7 @@ class AgentEngine:
             parts.minority.on_held()
             parts.reminders.on_held()
             parts.told.on_held()
-            parts.runs_here.on_held()
+            parts.local_runs.on_held()
             parts.ownership.on_held()
             self._tell_handlers()
 
@@ -310,7 +310,7 @@ class AgentEngine:
             *(
                 parts.reminders,
                 parts.told,
-                parts.runs_here,
+                parts.local_runs,
                 parts.admissions,
                 parts.run_collector,
                 parts.orphaned_runs,
@@ -332,7 +332,7 @@ class AgentEngine:
         parts = self.parts
         if self._started and not self._stopped:
             await parts.restarts.hand_back(self.here.values())
-            parts.runs_here.stop()  # or the runs would reactivate their agents
+            parts.local_runs.stop()  # or the runs would reactivate their agents
             await parts.activations.close()
             await parts.activations.crashes.close()
             await parts.lease.give_up(1.0)
@@ -350,7 +350,7 @@ class AgentEngine:
                 parts.placement,
                 parts.activations.crashes,
             ),
-            *(parts.runs_here, parts.run_collector, parts.schedules),
+            *(parts.local_runs, parts.run_collector, parts.schedules),
             parts.job_outbox,
             *(parts.orphaned_runs, parts.admissions),
             *(parts.restarts, parts.ownership, parts.states, parts.told),
@@ -376,7 +376,7 @@ class AgentEngine:
             "placing": parts.placement.statistics(),
             "reminders": parts.reminders.statistics(),
             "told": parts.told.statistics(),
-            "runs": parts.runs_here.statistics(),
+            "runs": parts.local_runs.statistics(),
             "queues": self._queues.statistics(),
             "topics": self._topics.statistics(),
             "timers": parts.timers.statistics(),

@@ -184,7 +184,7 @@ class Approvals:
 
     async def _winner(self, ask: Approval) -> Letter | None:
         key = step_key(ask.run, f"={await self._id(ask)}")
-        row = self._activation.host.world.group.machine.kv_get(key, MAIL)
+        row = self._activation.host.context.group.machine.kv_get(key, MAIL)
         return None if row is None else codec.decode_value(codec.loads(row.value)[1])
 
 

@@ -419,7 +419,7 @@ class Chat(Agent):
             Unavailable: The chat cannot be reached.
         """
         if await self._line():  # the caller may have seen a run end before this host did
-            await PATIENT.call(self._activation.host.world.group.read_point, "linearizable", None)
+            await PATIENT.call(self._activation.host.context.group.read_point, "linearizable", None)
         return await self._line()
 
     async def _line(self) -> list[Question]:
@@ -575,7 +575,7 @@ class Chat(Agent):
             return {"request_id": fitting_id(request_id.get()), "retry": AGAIN, "timeout": CALL_S}
 
         async def start() -> int:
-            record = self._activation.host.world.group.machine.agent(self.name)
+            record = self._activation.host.context.group.machine.agent(self.name)
             kin = [one.partition(":") for one in (record.owners if record else ())]
             owners = [int(who) if kind == "lease" else who for kind, _, who in kin]
             args = {**self.args, **(await self._transcript.read()).settings}

@@ -176,8 +176,8 @@ def in_turn(
         A future for the error, or for None once the turn has committed. The work goes on if the
         future is cancelled or never awaited.
     """
-    world = activation.host.world
-    ended: asyncio.Future[BaseException | None] = world.loop.create_future()
+    context = activation.host.context
+    ended: asyncio.Future[BaseException | None] = context.loop.create_future()
     attempts, began = 0, False
 
     async def turn(_: object) -> None:
@@ -197,7 +197,7 @@ def in_turn(
     def on_end(error: BaseException | None) -> None:
         transient = error is not None and (not began or isinstance(error, Unavailable))
         if transient and activation.alive and attempts < ATTEMPTS_MAX:
-            world.group.scheduler.call_later(BACKOFF_S, post)
+            context.group.scheduler.call_later(BACKOFF_S, post)
         elif not ended.done():
             ended.set_result(error)
 

@@ -160,13 +160,13 @@ def _claimants(
     """Return the field `claimants`, if it was requested."""
     from quorate.core.group.holders import holding
     from quorate.core.machine import records
-    from quorate.core.machine.locks import ANY, told_by
+    from quorate.core.machine.locks import ANY, decode_owner
 
     if not request.claimants:
         return {}
 
     def described(one: Claimant, *, holds: bool) -> dict[str, Any]:
-        slots, since, name = told_by(one.owner)
+        slots, since, name = decode_owner(one.owner)
         lease = call.host.machine.lease(one.lease)
         return {
             "name": name,

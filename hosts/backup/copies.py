@@ -147,7 +147,7 @@ class Copies:
         return await self._begun(copy, begun)
 
     def _new(self, name: str, of: StateStore, tables: Iterable[str], version: int) -> Copy:
-        self._look_for_room(of.statistics())
+        self._check_for_room(of.statistics())
         return Copy(self._folder / name, tables, version)
 
     async def _begun(self, copy: Copy, begun: asyncio.Future[None]) -> Copy:
@@ -160,7 +160,7 @@ class Copies:
             raise
         return copy
 
-    def _look_for_room(self, statistics: dict[str, object]) -> None:
+    def _check_for_room(self, statistics: dict[str, object]) -> None:
         engine = statistics.get("engine")
         used = engine.get("used_bytes", 0) if isinstance(engine, dict) else 0  # pyright: ignore[reportUnknownVariableType, reportUnknownMemberType]
         wanted = used if isinstance(used, int) else 0

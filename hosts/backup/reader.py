@@ -62,13 +62,13 @@ class BackupFile:
                     if self._progress is not None:
                         self._progress(at, size_bytes)
                     try:
-                        looked_at = self._look(part, name)
+                        checked_at = self._look(part, name)
                     except (TypeError, ValueError, KeyError, IndexError, AttributeError) as error:
                         raise damaged(name, at, f"its content is invalid: {error}") from error
                     if part[0] == "about":
-                        self._look_at_release(name)
-                    elif looked_at is not None:
-                        yield looked_at
+                        self._check_release(name)
+                    elif checked_at is not None:
+                        yield checked_at
                 if self._progress is not None:
                     self._progress(size_bytes, size_bytes)
         except OSError as error:
@@ -108,7 +108,7 @@ class BackupFile:
             return self._rows(kind, part[1], part[2])
         return None
 
-    def _look_at_release(self, name: str) -> None:
+    def _check_release(self, name: str) -> None:
         version = self.facts["command_version"]
         if version > COMMAND_VERSION:
             raise UsageError(

@@ -36,14 +36,14 @@ async def run(args: argparse.Namespace) -> int:
             "--admin-token-file"
         )
     async with host:
-        _say_ready(host, as_json=args.json)
+        _report_ready(host, as_json=args.json)
         with suppress(asyncio.CancelledError):  # A signal; see `quorate.hosts.run_main`.
             await host.wait_stopped()  # The host has already logged the reason.
             return 1
     return 0
 
 
-def _say_ready(host: Host, *, as_json: bool) -> None:
+def _report_ready(host: Host, *, as_json: bool) -> None:
     ready = {
         "host": host.id,
         "listen": host.address,

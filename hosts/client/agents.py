@@ -44,20 +44,20 @@ class RemoteAgents(Agents):
 
     def __init__(
         self,
-        way: RemoteTransport,
+        transport: RemoteTransport,
         calls: RemoteCalls,
         owners: OwnerLeases,
         jobs: RemoteJobs,
         groups: RemoteGroups,
     ) -> None:
-        self._way = way
+        self._transport = transport
         self._owners = owners
         self._groups = groups
         self._calls = cast(Calls, calls)  # it has the methods that proxies use
         self._classes = Classes(Base(Agent, AgentProxy))
         self._proxies = {}
-        self._given_args = GivenArgs(way.own_loop, self.get)
-        self._queue = partial(Queue[Any], way, cast(Any, jobs))
+        self._given_args = GivenArgs(transport.own_loop, self.get)
+        self._queue = partial(Queue[Any], transport, cast(Any, jobs))
 
     def _kind(self, cls: Any) -> tuple[str, dict[str, Method]]:
         """Return a class's kind and methods. A class given as a string is not imported here."""
@@ -85,14 +85,14 @@ class RemoteAgents(Agents):
     ) -> Any:
         check_name(name)
         check_link(link, start.get("owner"))
-        what, now = cls, self._way.clock.monotonic
+        what, now = cls, self._transport.clock.monotonic
         if isinstance(cls, Blueprint):
             what, timeout = BUILT_IN, timeout or START_S
             start["args"] = cls.as_args(self._classes, start.get("args"))
-        until = now() + self._way.seconds(timeout)
+        until = now() + self._transport.seconds(timeout)
         words = await StartOptions(self._kind(what)[0], start, self._owners).words(until)
         change = WriteKeywords(timeout=max(0.0, until - now()), request_id=request_id, retry=retry)
-        await self._way.order("agents.start", name, words, on_conflict, **change)
+        await self._transport.order("agents.start", name, words, on_conflict, **change)
         if link:
             await self._owners.link(self, name, start["owner"], until)
         if on_conflict == "use_existing":
@@ -102,31 +102,37 @@ class RemoteAgents(Agents):
     async def stop(
         self, name: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
     ) -> bool:
-        return await self._way.order("agents.stop", name, reason, **change)
+        return await self._transport.order("agents.stop", name, reason, **change)
 
     async def stop_matching(
         self, text: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
     ) -> int:
-        return await self._way.order("agents.stop_matching", text, reason, **change)
+        return await self._transport.order("agents.stop_matching", text, reason, **change)
 
     async def move(
         self, name: str, to: str, strategy: str | None = None, **change: Unpack[WriteKeywords]
     ) -> Location:
-        return await self._way.order("agents.move", name, to, strategy, **change)
+        return await self._transport.order("agents.move", name, to, strategy, **change)
 
     async def update_meta(self, name: str, meta: Any, **change: Unpack[WriteKeywords]) -> None:
-        await self._way.order("agents.update_meta", name, meta, **change)
+        await self._transport.order("agents.update_meta", name, meta, **change)
 
     async def whereis(self, name: str, *, timeout: float | None = None) -> Location:
-        return await self._way.link.read("agents.whereis", self._way.seconds(timeout), name)
+        return await self._transport.link.read(
+            "agents.whereis", self._transport.seconds(timeout), name
+        )
 
     async def describe(self, name: str, *, timeout: float | None = None) -> dict[str, Any]:
-        return await self._way.link.read("agents.describe", self._way.seconds(timeout), name)
+        return await self._transport.link.read(
+            "agents.describe", self._transport.seconds(timeout), name
+        )
 
     async def inspect(
         self, name: str, *, limit: int = 1000, timeout: float | None = None
     ) -> dict[str, Any]:
-        return await self._way.link.read("agents.inspect", self._way.seconds(timeout), name, limit)
+        return await self._transport.link.read(
+            "agents.inspect", self._transport.seconds(timeout), name, limit
+        )
 
     async def dead_letters(  # pyright: ignore[reportIncompatibleMethodOverride]
         self, name: str | None = None
@@ -135,7 +141,7 @@ class RemoteAgents(Agents):
 
         Unlike on a host, await this.
         """
-        link, letters = self._way.link, builtins.list[DeadLetter]()
+        link, letters = self._transport.link, builtins.list[DeadLetter]()
         for *fields, id_, body in await link.read("agents.dead_letters", link.timeout_s, name):
             letter = DeadLetter(*fields)
             again = partial(link.change, "agents.retry_dead", link.timeout_s, id_)
@@ -154,7 +160,7 @@ class RemoteAgents(Agents):
         limit: int = 1000,
         after: str = "",
     ) -> AgentPages:
-        link, wanted = self._way.link, filter_of(kind, host, status, meta)
+        link, wanted = self._transport.link, filter_of(kind, host, status, meta)
 
         async def scan(after: str) -> Page[AgentInfo]:
             names = (pattern, prefix, limit, after)
@@ -174,4 +180,4 @@ class RemoteAgents(Agents):
     def watch(
         self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
     ) -> Watch:
-        return self._way.watch("agent", prefix, None, first_revision(after, from_revision))
+        return self._transport.watch("agent", prefix, None, first_revision(after, from_revision))

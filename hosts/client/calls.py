@@ -117,16 +117,16 @@ class RemotePieces:
 class RemoteCalls:
     """Sends the agent messages of one client. `Calls` documents the methods."""
 
-    def __init__(self, way: RemoteTransport, runs: StartedRuns) -> None:
-        link = self._link = way.link
-        self._now = way.clock.monotonic
+    def __init__(self, transport: RemoteTransport, runs: StartedRuns) -> None:
+        link = self._link = transport.link
+        self._now = transport.clock.monotonic
         self.runs, self.interceptor = runs, proxy_interceptor
         self._repeats = Repeats(link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor)
         self.named = self._repeats.named
         self._lines: dict[str, deque[_Held]] = {}
         """The unacknowledged tells for each agent, in order."""
         self._acknowledging = RedeliveryLoop(
-            self._now, link.rng.random, lambda: link.closed, way.lasting, link.timeout_s
+            self._now, link.rng.random, lambda: link.closed, transport.lasting, link.timeout_s
         )
         self._held = self._held_bytes = 0
         self._telling: set[asyncio.Future[Any]] = set()

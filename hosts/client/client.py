@@ -114,23 +114,23 @@ def connect(
 class _Parts:
     def __init__(self, link: Link, ttl_s: float) -> None:
         self.link = link
-        way = self.way = RemoteTransport(link)
-        self.kv = KV(way)
-        self.leases = Leases(way, session_ttl_s=ttl_s)
+        transport = self.transport = RemoteTransport(link)
+        self.kv = KV(transport)
+        self.leases = Leases(transport, session_ttl_s=ttl_s)
         link.holds_lease_under = self.leases.holds_shorter_than
-        self.registry = Registry(way, self.leases)
+        self.registry = Registry(transport, self.leases)
         # Each claim has its own lease. After a failover, the old host may submit an acquire after
         # the new host has submitted the release. Only ending the lease then frees the lock.
         process = process_name()
-        self.claims = Claims(way, self.leases, ttl_s, name=process)
-        self.guards = Guards(way, self.leases)
-        self.owners = OwnerLeases(way, "(a client)", ttl_s)
-        self.runs = RemoteRuns(way)
-        self.calls = RemoteCalls(way, self.runs)
+        self.claims = Claims(transport, self.leases, ttl_s, name=process)
+        self.guards = Guards(transport, self.leases)
+        self.owners = OwnerLeases(transport, "(a client)", ttl_s)
+        self.runs = RemoteRuns(transport)
+        self.calls = RemoteCalls(transport, self.runs)
         suspects = Suspects()
-        self.jobs = RemoteJobs(way, suspects)
-        self.groups = RemoteGroups(way, self.leases, suspects)
-        self.agents = RemoteAgents(way, self.calls, self.owners, self.jobs, self.groups)
+        self.jobs = RemoteJobs(transport, suspects)
+        self.groups = RemoteGroups(transport, self.leases, suspects)
+        self.agents = RemoteAgents(transport, self.calls, self.owners, self.jobs, self.groups)
         link.on_connected = lambda: (
             self.leases.on_leader(),
             self.owners.on_leader(),
@@ -236,14 +236,14 @@ class RemoteClient(Client):
         if options.pop("merge", None) is not None:
             raise refusal("store(merge=)")
         kind = options.pop("type", None)
-        store = RemoteStore(self._parts.way, name, options)
+        store = RemoteStore(self._parts.transport, name, options)
         return store if kind is None else RemoteTypedStore(store, kind)
 
     def session(self, token: bytes | None = None) -> Session:
-        return RemoteSession(self._parts.way, token)
+        return RemoteSession(self._parts.transport, token)
 
     async def ready(self, timeout: float = 10.0) -> None:
-        await self._parts.way.once.again(
+        await self._parts.transport.once.again(
             lambda left_s: self._parts.link.read("group.ready", left_s),
             timeout=timeout,
             retry=ALWAYS,
@@ -252,7 +252,7 @@ class RemoteClient(Client):
     async def health(
         self, *, timeout: float | None = None, retry: Retry | int | None = None
     ) -> Health:
-        verdict = await self._parts.way.once.again(
+        verdict = await self._parts.transport.once.again(
             lambda left_s: self._parts.link.read("health", left_s), timeout=timeout, retry=retry
         )
         return health_of(verdict)
@@ -266,7 +266,7 @@ class RemoteClient(Client):
         request_id: str | None = None,
         **fields: Any,
     ) -> Any:
-        link, once = self._parts.link, self._parts.way.once
+        link, once = self._parts.link, self._parts.transport.once
         send = link.change if table.callable_by_name(operation).writes else link.read
         return await once.again(
             lambda left_s: send(table.WIRE_PREFIX + operation, left_s, request_id, fields),

@@ -108,7 +108,7 @@ class RemoteShare(Consumers):
         if self.is_stopped:
             raise Stopped("the client is closed")
 
-    def look_soon(self) -> None:
+    def check_soon(self) -> None:
         self._is_settled, self._is_asked = False, True
         if self._waiting is not None:
             self._waiting.cancel()
@@ -119,7 +119,7 @@ class RemoteShare(Consumers):
         self._outdated.update(self.held, self.finished, self.failed)
         self.first = rows.behind(self._link.first_revision)
         if self.asking:
-            self.look_soon()
+            self.check_soon()
 
     async def _run(self) -> None:
         what = f"the consumer group {self._name!r} of topic {self._topic!r}"
@@ -176,7 +176,7 @@ class RemoteShare(Consumers):
         await asyncio.wait([waiting])
         self._waiting = None
         if not waiting.cancelled() and waiting.result():
-            self.look_soon()
+            self.check_soon()
 
     async def _round(self) -> None:
         if not self.is_leaving:

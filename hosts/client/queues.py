@@ -56,11 +56,11 @@ def _too_old(what: str) -> NotCommitted:
 class RemoteJobs:
     """Provides the methods of `Jobs` that queues use."""
 
-    def __init__(self, way: RemoteTransport, suspects: Suspects | None = None) -> None:
-        link = self._link = way.link
+    def __init__(self, transport: RemoteTransport, suspects: Suspects | None = None) -> None:
+        link = self._link = transport.link
         self._old: object = False
         """The last connection to a host whose release does not support `exchange`."""
-        self.workers = Workers(way, self, suspects)
+        self.workers = Workers(transport, self, suspects)
         self._announcing: asyncio.Task[None] | None = None
         self._is_outdated = asyncio.Event()
         self.workers.roster.on_change = self._on_roster_changed

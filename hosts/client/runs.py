@@ -45,9 +45,13 @@ class RemoteRun(Run[R]):
     """A client's handle for a run. See `Run`."""
 
     def __init__(
-        self, way: RemoteTransport, id_: str, made: Callable[[Any], Any] | None, heard: Heard = None
+        self,
+        transport: RemoteTransport,
+        id_: str,
+        made: Callable[[Any], Any] | None,
+        heard: Heard = None,
     ) -> None:
-        self._way = way
+        self._transport = transport
         self.id = id_
         self._made = made
         self.heard = heard
@@ -64,7 +68,7 @@ class RemoteRun(Run[R]):
                 f"this client has not fetched the state of run {self.id!r} yet: await the run, or "
                 f"get it from `await client.runs.list({self.id!r})`"
             )
-        link = self._way.link
+        link = self._transport.link
         if self._asking is None and not link.closed and link.own_loop.is_free():
             self._asking = link.spawn(self._ask_again())
         if isinstance(self.heard, NotFound):
@@ -84,11 +88,11 @@ class RemoteRun(Run[R]):
     ) -> dict[str, Any]:
         check_page(offset, limit)
         fields = {"id": self.id, "limit": limit} | ({} if offset is None else {"offset": offset})
-        seconds = self._way.seconds(timeout)
-        return await self._way.link.read(WIRE_PREFIX + "runs.timeline", seconds, None, fields)
+        seconds = self._transport.seconds(timeout)
+        return await self._transport.link.read(WIRE_PREFIX + "runs.timeline", seconds, None, fields)
 
     async def _ask_again(self) -> None:
-        link, before = self._way.link, self.heard
+        link, before = self._transport.link, self.heard
         with suppress(QuorateError):
             heard = await link.read("run.describe", link.timeout_s, self.id)
             if self.heard is before:
@@ -96,33 +100,37 @@ class RemoteRun(Run[R]):
         self._asking = None
 
     async def _answer(self) -> R:
-        value, self.heard = await wait_for(self._way.link, "run.answer", self.id)
+        value, self.heard = await wait_for(self._transport.link, "run.answer", self.id)
         if isinstance(value, QuorateError):
             raise value
         return value if self._made is None else self._made(value)
 
     async def send(self, name: str, value: Any = None, **change: Unpack[WriteKeywords]) -> None:
-        self.heard = await self._way.order("run.send", self.id, name, value, **change)
+        self.heard = await self._transport.order("run.send", self.id, name, value, **change)
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
-        self.heard = await self._way.order("run.cancel", self.id, **change)
+        self.heard = await self._transport.order("run.cancel", self.id, **change)
 
     async def retry(self, step: str = "", **change: Unpack[WriteKeywords]) -> None:
-        self.heard = await self._way.order("run.retry", self.id, step, **change)
+        self.heard = await self._transport.order("run.retry", self.id, step, **change)
 
     async def delete(self, *, timeout: float | None = None) -> bool:
-        name, seconds = WIRE_PREFIX + "runs.delete", self._way.seconds(timeout)
-        answer = await self._way.link.change(name, seconds, None, {"id": self.id})
+        name, seconds = WIRE_PREFIX + "runs.delete", self._transport.seconds(timeout)
+        answer = await self._transport.link.change(name, seconds, None, {"id": self.id})
         self.heard = NotFound(f"run {self.id!r} was deleted")
         return answer["deleted"]
 
     def watch(self, *, after: int = 0) -> RunWatch:
-        return cast(RunWatch, RemoteStream(self._way.link, "run.watch", self.id, cursor=after))
+        return cast(
+            RunWatch, RemoteStream(self._transport.link, "run.watch", self.id, cursor=after)
+        )
 
     def pieces(self, *, after: int = 0, channel: str = "") -> RunPieces:
         check_channel(channel)
         stream = (self.id, channel) if channel else self.id  # earlier releases take only an ID
-        return cast(RunPieces, RemoteStream(self._way.link, "run.pieces", stream, cursor=after))
+        return cast(
+            RunPieces, RemoteStream(self._transport.link, "run.pieces", stream, cursor=after)
+        )
 
 
 def _schedule(row: Any) -> Schedule:
@@ -138,17 +146,17 @@ def _schedule(row: Any) -> Schedule:
 class RemoteRuns(Runs):
     """Starts, finds and schedules runs through a connected host. See `Runs`."""
 
-    def __init__(self, way: RemoteTransport) -> None:
-        self._way = way
+    def __init__(self, transport: RemoteTransport) -> None:
+        self._transport = transport
 
     async def _order(self, name: str, call: _Call, change: WriteKeywords, *more: Any) -> Any:
-        now = self._way.clock.monotonic
-        until = now() + self._way.seconds(change.get("timeout"))
+        now = self._transport.clock.monotonic
+        until = now() + self._transport.seconds(change.get("timeout"))
         body = encode_call(call.args, call.kwargs, call.method)
         words = None if call.known.starts is None else await call.known.starts(until)
         change["timeout"] = max(0.0, until - now())
         message = call.agent, call.method, body, dict[str, Any](), words
-        return await self._way.order(name, message, *more, **change)
+        return await self._transport.order(name, message, *more, **change)
 
     async def start(
         self,
@@ -161,7 +169,7 @@ class RemoteRuns(Runs):
     ) -> Run[R]:
         taken = _taken(call, "runs.start()", misplaced)
         named = change.get("request_id") or taken.options.get("request_id")
-        change["request_id"] = named or f"{self._way.rng.getrandbits(80):020x}"
+        change["request_id"] = named or f"{self._transport.rng.getrandbits(80):020x}"
         key, limit = check_key(key, key_limit)
         if key:  # a call of its own, which a host of an earlier release refuses
             limits = key, limit or taken.known.key_limit_runs or None
@@ -186,16 +194,16 @@ class RemoteRuns(Runs):
         await self._order("runs.schedule", taken, change, name, (every, tz, bool(overlap)))
 
     async def forget(self, name: str, **change: Unpack[WriteKeywords]) -> None:
-        await self._way.order("runs.forget", name, **change)
+        await self._transport.order("runs.forget", name, **change)
 
     async def _set_paused(self, name: str, change: WriteKeywords, *, is_paused: bool) -> None:
         operation = "runs.pause_schedule" if is_paused else "runs.resume_schedule"
-        await self._way.order(WIRE_PREFIX + operation, {"name": name}, **change)
+        await self._transport.order(WIRE_PREFIX + operation, {"name": name}, **change)
 
     async def _read_schedules(
         self, after: str, limit: int, timeout: float | None
     ) -> Sequence[Schedule]:
-        link, seconds = self._way.link, self._way.seconds(timeout)
+        link, seconds = self._transport.link, self._transport.seconds(timeout)
         try:
             return list(map(_schedule, await link.read("runs.schedules", seconds, after, limit)))
         except LimitExceeded:  # the answer has no cursor, so the host cannot truncate it
@@ -211,15 +219,15 @@ class RemoteRuns(Runs):
 
     async def set_retention(self, seconds: float, **change: Unpack[WriteKeywords]) -> None:
         fields = {"seconds": check_retention(seconds)}
-        await self._way.order(WIRE_PREFIX + "runs.set_retention", fields, **change)
+        await self._transport.order(WIRE_PREFIX + "runs.set_retention", fields, **change)
 
     def get(self, id: str) -> Run[Any]:
-        return RemoteRun(self._way, check_id(id), None)
+        return RemoteRun(self._transport, check_id(id), None)
 
     def known(self, id_: str, options: dict[str, Any] | None) -> RemoteRun[Any]:
         known: ProxyTypeInfo | None = (options or {}).get(KNOWN)
         signature = None if known is None else known.signature
-        return RemoteRun(self._way, id_, None if signature is None else signature.made)
+        return RemoteRun(self._transport, id_, None if signature is None else signature.made)
 
     def list(
         self,
@@ -233,7 +241,7 @@ class RemoteRuns(Runs):
         after: str = "",
         limit: int = 1000,
     ) -> LocalPages[Run[Any]]:
-        link, query = self._way.link, Query(pattern, status, agent, since, until, order)
+        link, query = self._transport.link, Query(pattern, status, agent, since, until, order)
 
         async def read(after: str) -> Page[Run[Any]]:
             if query == Query(pattern, status):  # hosts of every release know this call
@@ -245,7 +253,9 @@ class RemoteRuns(Runs):
                 fields = query.checked(after)._asdict()
                 found = await self._request("runs.list", None, **fields, after=after, limit=limit)
                 rows, more = found["runs"], [found["after"]]
-            return Page((RemoteRun[Any](self._way, row["id"], None, row) for row in rows), *more)
+            return Page(
+                (RemoteRun[Any](self._transport, row["id"], None, row) for row in rows), *more
+            )
 
         return cast(LocalPages[Run[Any]], RequestedPages(read, after))
 
@@ -262,5 +272,5 @@ class RemoteRuns(Runs):
 
     async def _request(self, operation: str, timeout: float | None, **fields: Any) -> Any:
         given = {name: value for name, value in fields.items() if value is not None}
-        seconds = self._way.seconds(timeout)
-        return await self._way.link.read(WIRE_PREFIX + operation, seconds, None, given)
+        seconds = self._transport.seconds(timeout)
+        return await self._transport.link.read(WIRE_PREFIX + operation, seconds, None, given)

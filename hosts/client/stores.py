@@ -49,10 +49,10 @@ class IssuedToken(NamedTuple):
 class RemoteSession(Session):
     """A client's store session, whose calls run one at a time. See `Session`."""
 
-    def __init__(self, way: RemoteTransport, token: bytes | None) -> None:
-        self._way = way
+    def __init__(self, transport: RemoteTransport, token: bytes | None) -> None:
+        self._transport = transport
         self._token = b"" if token is None else check_shape(token)
-        self._group_changes = way.group_changes
+        self._group_changes = transport.group_changes
         self._turn = asyncio.Lock()
         self._closed = False
         self._on_close = []
@@ -68,11 +68,11 @@ class RemoteSession(Session):
         )
 
     async def ready(self, timeout: float | None = None) -> None:
-        link, seconds = self._way.link, self._way.seconds(timeout)
+        link, seconds = self._transport.link, self._transport.seconds(timeout)
         await self.take_turn(lambda left_s, token: link.read("session", left_s, token), seconds)
 
     async def take_turn(self, send: Send, timeout_s: float) -> Any:
-        now = self._way.link.loop.time
+        now = self._transport.link.loop.time
         until = now() + timeout_s
         try:
             async with asyncio.timeout_at(until):
@@ -96,9 +96,9 @@ class RemoteSession(Session):
 
     async def _check_group(self, left_s: float) -> None:
         """If the token is from a former group, replace it and raise `StaleReplica`."""
-        group_changes, had_token = self._way.group_changes, bool(self._token)
+        group_changes, had_token = self._transport.group_changes, bool(self._token)
         if had_token and self._group_changes != group_changes:
-            _, self._token = await self._way.link.read("session", max(0.0, left_s), b"")
+            _, self._token = await self._transport.link.read("session", max(0.0, left_s), b"")
             self._group_changes = group_changes
             raise StaleReplica(
                 f"{NEW_GROUP}, so what this session wrote or saw may be lost. This call did "
@@ -126,8 +126,8 @@ class RemoteStore(Store):
     The host validates `settings` (see `Host.store`) on each call.
     """
 
-    def __init__(self, way: RemoteTransport, name: str, settings: dict[str, Any]) -> None:
-        self._way = way
+    def __init__(self, transport: RemoteTransport, name: str, settings: dict[str, Any]) -> None:
+        self._transport = transport
         self.name = check_store_name(name)
         self._settings = settings
 
@@ -139,20 +139,20 @@ class RemoteStore(Store):
         def send(left_s: float, token: bytes | None) -> Awaitable[Any]:
             return carry(left_s, (self.name, self._settings, token), *call, list(options.items()))
 
-        return await in_session(session, send, self._way.seconds(timeout_s))
+        return await in_session(session, send, self._transport.seconds(timeout_s))
 
     async def _change(self, method: str, options: dict[str, Any], *args: Any) -> Receipt:
         again = {name: options.pop(name, None) for name in ("request_id", "retry")}
 
         def carry(left_s: float, *call: Any) -> Awaitable[Any]:
-            return self._way.order("store.change", *call, timeout=left_s, **again)
+            return self._transport.order("store.change", *call, timeout=left_s, **again)
 
         *fields, token = await self._call(carry, options, method, args)
         return Receipt._make((*fields, IssuedToken(token)))
 
     async def _look(self, method: str, options: dict[str, Any], *args: Any) -> Any:
         def carry(left_s: float, *call: Any) -> Awaitable[Any]:
-            return self._way.link.read("store.read", left_s, *call)
+            return self._transport.link.read("store.read", left_s, *call)
 
         return await self._call(carry, options, method, args)
 

@@ -31,17 +31,17 @@ class RemoteTopic(Topic[Any]):
 
     def __init__(self, groups: RemoteGroups, name: str, kind: Any, **options: float | None) -> None:
         self.name = check_word(name, "topic")
-        self._groups, self._way, self._kind = groups, groups.transport, kind
+        self._groups, self._transport, self._kind = groups, groups.transport, kind
         self._options = check_options(name, options)
         self._told_in = -1
         """The client's `group_changes` when the options arrived: a new group may lack them."""
 
     @property
     def _where(self) -> tuple[str, dict[str, float]]:
-        return self.name, {} if self._told_in == self._way.group_changes else self._options
+        return self.name, {} if self._told_in == self._transport.group_changes else self._options
 
     async def _answer(self, asked: Awaitable[Any]) -> Any:
-        group_changes = self._way.group_changes
+        group_changes = self._transport.group_changes
         answer = await asked
         self._told_in = group_changes
         return answer
@@ -53,9 +53,11 @@ class RemoteTopic(Topic[Any]):
 
         def send(left_s: float, token: bytes | None) -> Awaitable[Any]:
             call = (self._where, message, update, token)
-            return self._answer(self._way.order("topic.publish", *call, timeout=left_s, **again))
+            return self._answer(
+                self._transport.order("topic.publish", *call, timeout=left_s, **again)
+            )
 
-        *fields, token = await in_session(session, send, self._way.seconds(timeout_s))
+        *fields, token = await in_session(session, send, self._transport.seconds(timeout_s))
         return Receipt._make((*fields, IssuedToken(token)))
 
     def watch(
@@ -68,7 +70,7 @@ class RemoteTopic(Topic[Any]):
         timeout: float | None = None,
     ) -> TopicWatch[Any]:
         policy = check_policy(group, retry, timeout)
-        link, asked = self._way.link, (self._where, check_word(pattern, "pattern"))
+        link, asked = self._transport.link, (self._where, check_word(pattern, "pattern"))
         cursor = rows.behind(link.revision) if after is None else after
         if group:
             which = ConsumerGroupId(self.name, check_word(group, "group"), pattern)
@@ -83,26 +85,31 @@ class RemoteTopic(Topic[Any]):
         self, which: ConsumerGroupId, cursor: int | str, retry: Retry, timeout_s: float | None
     ) -> TopicWatch[Any]:
         first = place_of(cursor)[0]
-        self._way.link.check()
+        self._transport.link.check()
         share = self._groups.share(which)
         share.options = share.options | self._where[1]
         return TopicWatch(Member(share, first, retry, timeout_s), self._kind)
 
     async def info(self, *, timeout: float | None = None) -> dict[str, Any]:
-        seconds = self._way.seconds(timeout)
-        return await self._answer(self._way.link.read("topic.info", seconds, self._where))
+        seconds = self._transport.seconds(timeout)
+        return await self._answer(self._transport.link.read("topic.info", seconds, self._where))
 
     async def _dead_page(self, group: str, after: str, timeout: float | None) -> dead_letters.Page:
-        call = ("topic.dead_letters", self._way.seconds(timeout), self._where, group, after)
-        return await self._answer(self._way.link.read(*call))
+        call = ("topic.dead_letters", self._transport.seconds(timeout), self._where, group, after)
+        return await self._answer(self._transport.link.read(*call))
 
     async def retry(self, id: str, *, timeout: float | None = None) -> bool:
-        call = ("topic.retry", self._way.seconds(timeout), self._where, dead_letters.check_id(id))
-        return await self._answer(self._way.link.change(*call))
+        call = (
+            "topic.retry",
+            self._transport.seconds(timeout),
+            self._where,
+            dead_letters.check_id(id),
+        )
+        return await self._answer(self._transport.link.change(*call))
 
     async def forget(self, listener: str, *, timeout: float | None = None) -> bool:
-        call = ("topic.forget", self._way.seconds(timeout), self._where, listener)
-        return await self._answer(self._way.link.change(*call))
+        call = ("topic.forget", self._transport.seconds(timeout), self._where, listener)
+        return await self._answer(self._transport.link.change(*call))
 
     async def purge(self, *, timeout: float | None = None) -> int:
         return (await self._request("topics.purge", timeout))["purged"]
@@ -112,8 +119,8 @@ class RemoteTopic(Topic[Any]):
         return (await self._request("topics.delete", timeout))["deleted"]
 
     async def _request(self, operation: str, timeout: float | None) -> Any:
-        name, seconds = WIRE_PREFIX + operation, self._way.seconds(timeout)
-        return await self._way.link.change(name, seconds, None, {"name": self.name})
+        name, seconds = WIRE_PREFIX + operation, self._transport.seconds(timeout)
+        return await self._transport.link.change(name, seconds, None, {"name": self.name})
 
     def __repr__(self) -> str:
         return f"<Topic {self.name!r} of a client>"

@@ -157,14 +157,14 @@ class RemoteWatch(Watch):
 
     def __init__(
         self,
-        way: RemoteTransport,
+        transport: RemoteTransport,
         space: Space,
         prefix: str,
         *,
         namespace: str | None,
         first: int | None,
     ) -> None:
-        link, self._large = way.link, way.large
+        link, self._large = transport.link, transport.large
         self._begin(space, prefix, first, link.revision)
         self._pages: RemoteStream = RemoteStream(
             link, "group.watch", space, prefix, namespace, cursor=self._next

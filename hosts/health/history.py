@@ -140,8 +140,8 @@ def _counters(group: Group, stores: Stores, agents: AgentEngine, queues: Jobs) -
         "store_writes": stores.replica.writer.written if stores.is_open else 0,
         "jobs_done": reported["done"] + reported["finish"],
         "jobs_failed": reported["fail"] + reported["give up"],
-        "runs_done": parts.runs_here.ended["done"],
-        "runs_failed": parts.runs_here.ended["failed"],
+        "runs_done": parts.local_runs.ended["done"],
+        "runs_failed": parts.local_runs.ended["failed"],
     }
     for name, latency in (
         ("commits", group.submitter.latency),

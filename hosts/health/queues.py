@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from quorate.core.group.group import Group
 from quorate.hosts.health.client_registry import Presence, Row
-from quorate.hosts.queues.jobs import LOOK_QUEUES, STATISTICS_QUEUES_MAX, Jobs
+from quorate.hosts.queues.jobs import CHECK_QUEUES, STATISTICS_QUEUES_MAX, Jobs
 
 UNSERVED_AFTER_S: Final = 10.0
 """A queue is not reported until its oldest ready job is this old, so that workers can start."""
@@ -39,10 +39,10 @@ class QueueActivity:
     async def unserved(self, timeout_s: float) -> list[Row]:
         """Describe the queues whose ready jobs have no worker, the longest wait first."""
         names, after, running = list[str](), "", self._running()
-        for _ in range(STATISTICS_QUEUES_MAX // LOOK_QUEUES):
-            page = self._group.machine.jobs.queues(after, LOOK_QUEUES)
+        for _ in range(STATISTICS_QUEUES_MAX // CHECK_QUEUES):
+            page = self._group.machine.jobs.queues(after, CHECK_QUEUES)
             names += [name for name in page if self._unattended_stages(name, running[name])]
-            if len(page) < LOOK_QUEUES:
+            if len(page) < CHECK_QUEUES:
                 break
             after = page[-1]
             await asyncio.sleep(0)

@@ -33,8 +33,8 @@ from quorate.hosts.settings.config import Settings
 FOUND = "found"
 AHEAD_AFTER_S = 3.0
 """With `found=True`, how long to wait for a host that does not answer."""
-LOOK_S = 0.25
-SAY_AFTER_S = 3.0
+CHECK_S = 0.25
+REPORT_AFTER_S = 3.0
 """How long a host waits before it logs the reason."""
 
 log = logging.getLogger("quorate")
@@ -242,10 +242,10 @@ class Bootstrap:
             self._found(verdict.folders)
             return
         self._waits_for = verdict.waits_for
-        if waited_s >= SAY_AFTER_S and self._waits_for != self._said:
+        if waited_s >= REPORT_AFTER_S and self._waits_for != self._said:
             self._said = self._waits_for
             log.warning("host %s waits: %s", self._host_id, self._waits_for)
-        self._timer = self._call_later(LOOK_S, self._look)
+        self._timer = self._call_later(CHECK_S, self._look)
 
     def _verdict(self, waited_s: float) -> Verdict:
         if self._settings.join:

@@ -8,7 +8,7 @@ from quorate.core.clock import Timer
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.datadir.folder import RESTORED
 from quorate.hosts.logs.host_log import HostLog
-from quorate.hosts.membership.bootstrap import SAY_AFTER_S, Bootstrap
+from quorate.hosts.membership.bootstrap import REPORT_AFTER_S, Bootstrap
 
 
 class Stalemate:
@@ -40,7 +40,7 @@ class Stalemate:
         self._cancel()
         self._logged = None
         if leader is None and not self._stopped:
-            self._timer = self._call_later(SAY_AFTER_S, self._check)
+            self._timer = self._call_later(REPORT_AFTER_S, self._check)
 
     def stop(self) -> None:
         """Stop checking. Safe to call twice."""
@@ -53,7 +53,7 @@ class Stalemate:
             self._timer = None
 
     def _check(self) -> None:
-        self._timer = self._call_later(SAY_AFTER_S, self._check)
+        self._timer = self._call_later(REPORT_AFTER_S, self._check)
         why = self._bootstrap.waits_for_copies()
         if why is not None and why != self._logged:
             self._host_log.tell("group.notice", f"no leader can be elected: {why}", "warning")

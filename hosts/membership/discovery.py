@@ -14,14 +14,14 @@ from quorate.core.wire.outbound import Resolver
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.settings.config import HOST_ID
 
-LOOK_S: Final = 0.25
-LOOK_MAX_S: Final = 4.0
+CHECK_S: Final = 0.25
+CHECK_MAX_S: Final = 4.0
 HOSTS_MAX: Final = 64
 
 
 async def discover(runtime: Runtime, name: str) -> None:
     """Resolve `name` ("name:port") with backoff, for as long as the host runs."""
-    resolver, pause_s = Resolver(runtime.loop), LOOK_S
+    resolver, pause_s = Resolver(runtime.loop), CHECK_S
     try:
         while True:
             if _misses_somebody(runtime):
@@ -30,10 +30,10 @@ async def discover(runtime: Runtime, name: str) -> None:
                 runtime.book.on_found(found)
                 runtime.bootstrap.on_found(runtime.own_address.founders() | found, trouble)
                 await asyncio.sleep(pause_s)
-                pause_s = min(1.5 * pause_s, LOOK_MAX_S)
+                pause_s = min(1.5 * pause_s, CHECK_MAX_S)
             else:
-                await asyncio.sleep(LOOK_MAX_S)
-                pause_s = LOOK_S
+                await asyncio.sleep(CHECK_MAX_S)
+                pause_s = CHECK_S
     finally:
         await resolver.close()
 

@@ -39,7 +39,7 @@ TRANSFER = "transfer"
 RETRY_S = 0.1
 CHANGE_TIMEOUT_S = 10.0
 ANNOUNCE_TIMEOUT_S = 2.0
-LOOK_S = 1.0
+CHECK_S = 1.0
 
 T = TypeVar("T")
 Role = Literal["voter", "learner"]
@@ -318,7 +318,7 @@ class Members:
             for peer, address in {**runtime.book.found(), **moved}.items():
                 with self._group.lasting.attempt(f"the update of the address of host {peer}"):
                     await self.readdress(peer, address, timeout=ANNOUNCE_TIMEOUT_S)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_S)
 
     async def replace(self, old: str, new: str, address: str, **change: Unpack[Again]) -> Member:
         """Add a new voter, wait until it has caught up, and then remove an old member.

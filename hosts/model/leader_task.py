@@ -23,9 +23,9 @@ class LeaderTask:
     namespaces: tuple[str, ...] = ()
     """If set, rounds stop once these namespaces are empty, after one final round."""
 
-    def __init__(self, world: AgentContext, name: str) -> None:
-        self._world = world
-        self._group = world.group
+    def __init__(self, context: AgentContext, name: str) -> None:
+        self._context = context
+        self._group = context.group
         self._name = name
         self._task: asyncio.Task[None] | None = None
         self._failing: set[str] = set()
@@ -39,7 +39,7 @@ class LeaderTask:
 
     def _on_not_leading(self) -> None:
         while self._failing:
-            self._world.lasting.succeeded(self._failing.pop())
+            self._context.lasting.succeeded(self._failing.pop())
 
     def on_beat(self) -> None:
         if not self._group.leads:
@@ -49,7 +49,7 @@ class LeaderTask:
         elif (self._task is None or self._task.done()) and self._may_have_work():
             work = self._round()
             if work is not None:
-                self._task = self._world.loop.create_task(work, name=self._name)
+                self._task = self._context.loop.create_task(work, name=self._name)
 
     def _may_have_work(self) -> bool:
         machine, spaces = self._group.machine, self.namespaces
@@ -65,11 +65,11 @@ class LeaderTask:
         try:
             done = await work
         except QuorateError as error:
-            self._world.lasting.failed(what, error)
+            self._context.lasting.failed(what, error)
             if len(self._failing) < FAILING_ITEMS_MAX:
                 self._failing.add(what)
             return None
-        self._world.lasting.succeeded(what)
+        self._context.lasting.succeeded(what)
         self._failing.discard(what)
         return done
 

@@ -37,7 +37,7 @@ EVENTS_KEPT = 256
 REPORTS_KEPT = 32
 REPORT_KEYS_MAX = 1000
 CHANGED_KEYS_MAX = 100_000
-KEYS_PER_LOOK = 2000
+KEYS_PER_CHECK = 2000
 REPORT_S_MAX = 600.0
 
 
@@ -319,7 +319,7 @@ class Partition:
                     report.on_diverged(found)
         if self.stores is None:
             return
-        for store, key in self._changed.take(KEYS_PER_LOOK):
+        for store, key in self._changed.take(KEYS_PER_CHECK):
             seen = self.stores.highs(store, key)
             if seen is None:
                 continue

@@ -227,11 +227,14 @@ class Worker:
 
     async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> How:
         """Upload a large result, and return the report that refers to it."""
-        way, what = self._home.way, f"the upload of a result of queue {self._home.name!r}"
+        transport, what = (
+            self._home.transport,
+            f"the upload of a result of queue {self._home.name!r}",
+        )
         try:
             with self._renewing(job, stage):
                 return "finish", await with_retries(
-                    way.lasting, what, partial(way.large.upload, result)
+                    transport.lasting, what, partial(transport.large.upload, result)
                 )
         except UsageError as error:
             return "give up", _text(error)

@@ -27,7 +27,7 @@ T = TypeVar("T")
 class QueueRef(NamedTuple):
     """The queue to which a job handle belongs."""
 
-    way: GroupTransport
+    transport: GroupTransport
     jobs: Jobs
     name: str
     type: Any
@@ -36,16 +36,16 @@ class QueueRef(NamedTuple):
         """Return an encoded value as a command carries it. A large one is uploaded first."""
         if len(data) <= VALUE_BYTES_MAX:
             return data
-        return await self.way.large.upload(data, change.get("timeout"), change.get("retry"))
+        return await self.transport.large.upload(data, change.get("timeout"), change.get("retry"))
 
     async def with_value(self, shown: Shown, timeout: float | None = None) -> Shown:
         """Return a job with its large value, if it has one. Raises `Collected`, `Unavailable`."""
-        return shown | {"data": await self.way.large.load(shown["data"], timeout)}
+        return shown | {"data": await self.transport.large.load(shown["data"], timeout)}
 
     async def wait_for_value(self, shown: Shown) -> Shown:
         """Like `with_value`, but wait while the cluster is unavailable."""
         what = f"loading a large job of queue {self.name!r}"
-        return await with_retries(self.way.lasting, what, partial(self.with_value, shown))
+        return await with_retries(self.transport.lasting, what, partial(self.with_value, shown))
 
     async def current(
         self, read: Callable[[], Awaitable[Shown]], load: Callable[[Shown], Awaitable[Shown]]
@@ -150,7 +150,7 @@ class Job(Awaitable[Any], Generic[T]):
         home = self._home
         if not self._taken:
             raise UsageError(f"job {self.id!r} was not taken here: use queue.take(), or cancel()")
-        await home.way.once.again(
+        await home.transport.once.again(
             lambda left_s: home.jobs.settle(left_s, home.name, self.id, self.token, (verb, said)),
             **change,
         )
@@ -234,7 +234,7 @@ class Job(Awaitable[Any], Generic[T]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        home, once = self._home, self._home.way.once
+        home, once = self._home, self._home.transport.once
         named = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
         await once.again(lambda s: home.jobs.retry(s, home.name, self.id, named or ""), **change)
 
@@ -249,7 +249,7 @@ class Job(Awaitable[Any], Generic[T]):
                 have happened.
         """
         home = self._home
-        await home.way.once.again(lambda s: home.jobs.cancel(s, home.name, self.id), **change)
+        await home.transport.once.again(lambda s: home.jobs.cancel(s, home.name, self.id), **change)
 
     def __repr__(self) -> str:
         return f"<Job {self.id!r} of {self._home.name!r}>"

@@ -43,8 +43,8 @@ if TYPE_CHECKING:
     from quorate.core.group.group import Group
 
 T = TypeVar("T")
-LOOK_ROWS: Final = 500
-LOOK_QUEUES: Final = 200
+CHECK_ROWS: Final = 500
+CHECK_QUEUES: Final = 200
 PAGE_BYTES: Final = 2 * 1024 * 1024
 STATISTICS_QUEUES_MAX: Final = 2000
 """`statistics` covers the first this many queues by name."""
@@ -402,7 +402,7 @@ class Jobs:
         checks.listing(status, limit)
         group = self._group
         await group.read_point("linearizable", left_s)
-        while rows := group.machine.jobs.rows(queue, after, LOOK_ROWS):
+        while rows := group.machine.jobs.rows(queue, after, CHECK_ROWS):
             for after, row in rows:
                 if status in ("", row.status) and (job := group.machine.jobs.get(queue, after)):
                     shown = self._shown(queue, after, *job)
@@ -425,7 +425,7 @@ class Jobs:
     async def figures(self, limit: int = sys.maxsize) -> dict[str, Any]:
         """Return the figures of the first queues by name, from this host's local state."""
         found: dict[str, Any] = {}
-        while (count := min(LOOK_QUEUES, limit - len(found))) and (
+        while (count := min(CHECK_QUEUES, limit - len(found))) and (
             page := self._figures(next(reversed(found), ""), count)
         ):
             found |= page

@@ -33,8 +33,8 @@ ROUND_S: Final = 0.2
 class Maintenance(LeaderTask):
     """Maintains all queues while this host is the leader."""
 
-    def __init__(self, world: AgentContext, jobs: Jobs) -> None:
-        super().__init__(world, "queue maintenance")
+    def __init__(self, context: AgentContext, jobs: Jobs) -> None:
+        super().__init__(context, "queue maintenance")
         self._jobs = jobs
         self._takes = Countdown(self._group)
 

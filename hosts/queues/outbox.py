@@ -86,8 +86,8 @@ class JobOutbox(LeaderTask):
 
     namespaces = (OUTBOX,)
 
-    def __init__(self, world: AgentContext, jobs: Jobs) -> None:
-        super().__init__(world, "the outbox of jobs")
+    def __init__(self, context: AgentContext, jobs: Jobs) -> None:
+        super().__init__(context, "the outbox of jobs")
         self._jobs = jobs
         self._number = 0
         self._due: dict[str, None] = {}
@@ -149,7 +149,7 @@ class JobOutbox(LeaderTask):
     def _send_soon(self, queue: str) -> None:
         self._due[queue] = None
         if not self._is_stopped and (self._sending is None or self._sending.done()):
-            self._sending = self._world.loop.create_task(
+            self._sending = self._context.loop.create_task(
                 self._send_due(), name="enqueue the jobs of turns", context=Context()
             )
 

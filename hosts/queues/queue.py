@@ -111,7 +111,7 @@ class Queue(Generic[T]):
         key_limit: int | None = None,
     ) -> None:
         self.name = checks.name(name)
-        self._way, self._jobs, self._retry = way, jobs, retry_of(retry)
+        self._transport, self._jobs, self._retry = way, jobs, retry_of(retry)
         self._stages = [one if isinstance(one, Stage) else Stage(one) for one in stages or ()]
         self._home = QueueRef(way, jobs, name, type)
         given: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max, "key_limit": key_limit}
@@ -128,13 +128,13 @@ class Queue(Generic[T]):
         self._rules = checks.rules({key: one for key, one in given.items() if one is not None})
         self._unsaid = self._rules
 
-    async def _say_rules(self, left_s: float) -> float:
+    async def _declare_rules(self, left_s: float) -> float:
         """Send this handle's options to the cluster once, and return the seconds that remain."""
-        until = self._way.clock.monotonic() + left_s
+        until = self._transport.clock.monotonic() + left_s
         if self._unsaid:
             await self._jobs.set_rules(left_s, self.name, self._unsaid)
             self._unsaid = {}
-        return max(0.0, until - self._way.clock.monotonic())
+        return max(0.0, until - self._transport.clock.monotonic())
 
     async def put(
         self,
@@ -190,15 +190,15 @@ class Queue(Generic[T]):
 
         async def attempt(left_s: float) -> Job[T]:
             if self._unsaid:
-                left_s = await self._say_rules(left_s)
+                left_s = await self._declare_rules(left_s)
             if known := await self._jobs.put(left_s, self.name, id_, stored, how):
                 return await self._stored_job(known, left_s)
             return Job(self._home, {"id": id_, "data": data, "key": how.key})
 
         if change.keys() - {"timeout", "request_id"}:
-            return await self._way.once.again(attempt, **change)
+            return await self._transport.once.again(attempt, **change)
         try:  # the same without the cost of a retry loop
-            return await attempt(self._way.seconds(change.get("timeout")))
+            return await attempt(self._transport.seconds(change.get("timeout")))
         except OutcomeUnknown as error:
             error.request_id = id_
             raise
@@ -279,9 +279,9 @@ class Queue(Generic[T]):
 
         async def attempt(left_s: float) -> None:
             nonlocal added
-            now = self._way.clock.monotonic
+            now = self._transport.clock.monotonic
             until = now() + left_s
-            await self._say_rules(left_s)
+            await self._declare_rules(left_s)
             while unsent:
                 chunk = unsent[0]
                 left_s = max(0.0, until - now())
@@ -294,7 +294,7 @@ class Queue(Generic[T]):
                 del unsent[0]
 
         try:
-            await self._way.once.again(attempt, **change)
+            await self._transport.once.again(attempt, **change)
             return [
                 await self._stored_job(known[id_], change.get("timeout"))
                 if id_ in known
@@ -320,7 +320,7 @@ class Queue(Generic[T]):
         holder: Any = turn.activation
         outbox: JobOutbox = holder.host.services.job_outbox
         self._unsaid = self._unsaid or outbox.unset(self.name, self._rules)
-        left_s = await self._say_rules(self._way.seconds(change.get("timeout")))
+        left_s = await self._declare_rules(self._transport.seconds(change.get("timeout")))
         stored = [await self._home.stored(data, change) for data in values]
         return await outbox.add(left_s, turn, self._home, values, stored, how)
 
@@ -334,7 +334,8 @@ class Queue(Generic[T]):
     def _id(self, request_id: str | None) -> str:
         if request_id is not None:
             return checks.job_id(request_id)
-        return f"{int(self._way.clock.wall() * 1000):011x}{self._way.rng.getrandbits(64):016x}"
+        now_ms = int(self._transport.clock.wall() * 1000)
+        return f"{now_ms:011x}{self._transport.rng.getrandbits(64):016x}"
 
     def take(self, *, ttl: float | None = None, wait: bool = True) -> AsyncIterator[Job[T]]:
         """Iterate over jobs. Each job is taken only when the iterator is advanced.
@@ -373,8 +374,10 @@ class Queue(Generic[T]):
 
     async def _declare(self) -> None:
         if self._unsaid:
-            way, what = self._way, f"the declaration of queue {self.name!r}"
-            await with_retries(way.lasting, what, lambda: self._say_rules(way.seconds(None)))
+            transport, what = self._transport, f"the declaration of queue {self.name!r}"
+            await with_retries(
+                transport.lasting, what, lambda: self._declare_rules(transport.seconds(None))
+            )
 
     async def work(
         self,
@@ -433,7 +436,10 @@ class Queue(Generic[T]):
             NotFound: The job does not exist or has expired.
             Unavailable: The cluster did not answer in time.
         """
-        home, read = self._home, partial(self._jobs.get, self._way.seconds(timeout), self.name, id)
+        home, read = (
+            self._home,
+            partial(self._jobs.get, self._transport.seconds(timeout), self.name, id),
+        )
         return Job(home, await home.current(read, partial(home.with_value, timeout=timeout)))
 
     def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[T]]:
@@ -455,7 +461,7 @@ class Queue(Generic[T]):
         checks.listing(status, limit)
 
         async def read(after: str) -> Page[Job[T]]:
-            left_s = self._way.seconds(None)
+            left_s = self._transport.seconds(None)
             found, last = await self._jobs.page(left_s, self.name, status, after, limit)
             return Page([Job(self._home, one) for one in found], last)
 
@@ -474,7 +480,7 @@ class Queue(Generic[T]):
         Raises:
             Unavailable: The cluster did not answer in time.
         """
-        return await self._jobs.describe(self._way.seconds(timeout), self.name)
+        return await self._jobs.describe(self._transport.seconds(timeout), self.name)
 
     async def purge(self, *, status: str = "waiting", timeout: float | None = None) -> int:
         """Delete the jobs that have a status. Jobs that are put meanwhile are kept.
@@ -493,7 +499,7 @@ class Queue(Generic[T]):
             Unavailable: The cluster did not answer in time. Some jobs may have been deleted.
         """
         checks.status(status)
-        return await self._purge(status, self._way.seconds(timeout), delete=False)
+        return await self._purge(status, self._transport.seconds(timeout), delete=False)
 
     async def delete(self, *, timeout: float | None = None) -> None:
         """Delete the queue with all its jobs, options and counters.
@@ -509,7 +515,7 @@ class Queue(Generic[T]):
         Raises:
             Unavailable: The cluster did not answer in time. Some jobs may have been deleted.
         """
-        await self._purge("", self._way.seconds(timeout), delete=True)
+        await self._purge("", self._transport.seconds(timeout), delete=True)
 
     async def _purge(self, status: str, left_s: float, *, delete: bool, start: Cursor = "") -> int:
         total, after = 0, start
@@ -529,7 +535,7 @@ class Queue(Generic[T]):
 
 async def declare_for_http(queue: Queue[T], timeout_s: float) -> None:
     """Store the options of a handle now, instead of at its first use."""
-    await queue._say_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
+    await queue._declare_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
 
 async def _load_taken(home: QueueRef, shown: Shown) -> Shown:
@@ -571,7 +577,7 @@ async def purge_for_http(
     if request_id is not None:
         start = await home.jobs.purge_start(timeout, home.name, delete)
         thing = f"queue.purge.start\0{home.name}\0{status}\0{delete}"
-        start = await home.way.once.first(thing, request_id, start, timeout)
+        start = await home.transport.once.first(thing, request_id, start, timeout)
     return await queue._purge(status, timeout, delete=delete, start=start)  # pyright: ignore[reportPrivateUsage]
 
 
@@ -605,7 +611,9 @@ async def retry_failed_for_http(queue: Queue[T], *, timeout: float) -> int:
 async def hand_back_for_http(queue: Queue[T], job: Job[T]) -> None:
     """Release a job that never reached its worker, and that can therefore still expire."""
     home = queue._home  # pyright: ignore[reportPrivateUsage]
-    await home.jobs.settle(home.way.seconds(None), home.name, job.id, job.token, ("release", None))
+    await home.jobs.settle(
+        home.transport.seconds(None), home.name, job.id, job.token, ("release", None)
+    )
 
 
 class _JobIterator(AsyncIterator[Job[T]]):

@@ -59,10 +59,10 @@ class Workers:
     """Takes jobs for one host or client, and drains its workers at shutdown."""
 
     def __init__(
-        self, way: GroupTransport, source: Source, suspects: Suspects | None = None
+        self, transport: GroupTransport, source: Source, suspects: Suspects | None = None
     ) -> None:
-        self._way, self.source = way, source
-        self.roster = Roster(way.clock.monotonic)
+        self._transport, self.source = transport, source
+        self.roster = Roster(transport.clock.monotonic)
         self.isolation = Isolation(suspects or Suspects())
         self._feeds: dict[tuple[str, Take], JobFetcher] = {}
         self._declared: dict[str, list[dict[str, Any]]] = {}
@@ -88,7 +88,7 @@ class Workers:
         return bool(self._tasks or self._held)
 
     def new_id(self) -> int:
-        return self._way.new_id()
+        return self._transport.new_id()
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that `drain` waits for."""
@@ -129,7 +129,7 @@ class Workers:
         """Return the feed for these terms. Use it at once, because an idle feed ends."""
         key = (queue, terms)
         if (feed := self._feeds.get(key)) is None:
-            self._way.own_loop.check()
+            self._transport.own_loop.check()
             self._check_open()
             feed = self._feeds[key] = JobFetcher(self, queue, terms, lambda: self._feeds.pop(key))
         return feed
@@ -270,7 +270,7 @@ class Workers:
                 take = take._replace(taker=self.new_id(), mode=job_commands.FIRST)
 
         what = f"the {'update' if reports else 'claim'} of a job of queue {queue!r}"
-        return await with_retries(self._way.lasting, what, attempt)
+        return await with_retries(self._transport.lasting, what, attempt)
 
     def send(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
@@ -296,7 +296,7 @@ class Workers:
         reports: list[Report] = [(job["id"], job["token"], "release", None) for job in jobs]
         try:
             await with_retries(
-                self._way.lasting,
+                self._transport.lasting,
                 f"the release of a job of queue {queue!r}",
                 lambda: self.send(CALL_S, queue, reports, None),
             )
@@ -316,7 +316,9 @@ class Workers:
             self._check_open()
             return self.source.settle(CALL_S, queue, id_, token, how)
 
-        await with_retries(self._way.lasting, f"the update of a job of queue {queue!r}", attempt)
+        await with_retries(
+            self._transport.lasting, f"the update of a job of queue {queue!r}", attempt
+        )
 
     def _hold(self, key: tuple[str, str, int], place: IsolationSlot, ttl_s: float) -> None:
         expiry = asyncio.get_running_loop().call_later(ttl_s, self.on_settled, *key, "release")
@@ -343,7 +345,7 @@ class Workers:
         Raises:
             Stopped: `close` was called.
         """
-        self._way.own_loop.check()
+        self._transport.own_loop.check()
         sigterm.protect(self)
         while True:
             await self._wait_active()

@@ -388,7 +388,7 @@ class Runtime(Hooks):
         if configuration.members:
             self.book.follow(configuration)
         self.group.on_folders({member.folder for member in configuration.members})
-        self._look_at_quorum()
+        self._check_quorum()
         self.time_keeper.on_members()
         self.stores.on_configuration(configuration)
         self.changes.notify()
@@ -489,11 +489,11 @@ class Runtime(Hooks):
         if up:
             self.bootstrap.on_peer(peer)
             self.time_keeper.on_members()
-        self._look_at_quorum()
+        self._check_quorum()
         self.stores.on_peer(peer, up=up)
         self.relay.on_link(peer, up=up)
 
-    def _look_at_quorum(self) -> None:
+    def _check_quorum(self) -> None:
         self.partition.on_links()
         voters = self.configuration.voters
         reached = sum(voter == self.host_id or self.mesh.is_up(voter) for voter in voters)

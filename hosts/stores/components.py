@@ -62,7 +62,7 @@ class StoreNotifier(MoverHooks):
     def send(self, peer: str, message: dict[str, Any], bulk: bool) -> bool:
         raise NotImplementedError
 
-    def world(self) -> StoreDependencies:
+    def context(self) -> StoreDependencies:
         raise NotImplementedError
 
 
@@ -78,7 +78,7 @@ class StoreParts:
             "scheduler": cast(Scheduler, loop),
             "rng": host.group.rng,
         }
-        self.plane = StoreContext(host.group, stores.world())
+        self.plane = StoreContext(host.group, stores.context())
         try:
             self.replica = StoreReplica(
                 host_id=host.host_id,

@@ -38,7 +38,7 @@ from quorate.hosts.stores.components import REPORT, STORE, StoreHost, StoreNotif
 
 RING_KEY = "ring"
 BEAT_S = 1.0
-LOOK_S = 0.05
+CHECK_S = 0.05
 PROBLEMS_KEPT = 64
 
 
@@ -60,7 +60,7 @@ class Stores(StoreNotifier):
         self._leaderless_since: float | None = host.clock.monotonic()
         self._proposing: asyncio.Task[None] | None = None
         self._ring_revision = 0
-        self._looked_at: int = -1
+        self._checked_at: int = -1
         self._applied_revision = -1
         self._catalog_changed = True
         """Whether an entry may have defined a store since the last look."""
@@ -124,7 +124,7 @@ class Stores(StoreNotifier):
         if self._look is not None:
             self._look.cancel()
         self._catalog_changed = True
-        self._look_now()
+        self._check_now()
 
     def _opened(self) -> StoreParts:
         found = self._open
@@ -137,7 +137,7 @@ class Stores(StoreNotifier):
                 found.plane.watcher = self.watcher
                 found.exchange.told = self.watcher.on_exchange
             self._take_members(host.configuration)
-            self._look_now()
+            self._check_now()
             found.replica.start()
             found.mover.start()
             found.plane.spawn(TombstoneCollector(found.plane).run(), "collect strong tombstones")
@@ -149,7 +149,7 @@ class Stores(StoreNotifier):
                 tell()
         return found
 
-    def world(self) -> StoreDependencies:
+    def context(self) -> StoreDependencies:
         """Return the host services that the stores use."""
         host, settings = self._host, self._host.settings
         return StoreDependencies(
@@ -242,15 +242,15 @@ class Stores(StoreNotifier):
                 self._catalog_changed |= machine.revision != self._applied_revision
             self._applied_revision = machine.revision
             if self._look is None and not self._stopped:
-                self._look = self._host.loop.call_later(LOOK_S, self._look_now)
+                self._look = self._host.loop.call_later(CHECK_S, self._check_now)
 
-    def _look_now(self) -> None:
+    def _check_now(self) -> None:
         """Apply changes to the ring record and the store definitions."""
         self._look = None
         stores, machine = self._open, self._host.folder.state.machine
-        if stores is None or self._stopped or machine.revision == self._looked_at:
+        if stores is None or self._stopped or machine.revision == self._checked_at:
             return
-        self._looked_at = machine.revision
+        self._checked_at = machine.revision
         try:
             if self._catalog_changed:  # a scan sorts all unflushed keys of the group
                 stores.request_handler.look()  # first: a new ring needs the replica counts

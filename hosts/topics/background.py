@@ -46,9 +46,9 @@ def size_of(write: Command | rows.Stored) -> int:
 class BackgroundWork:
     """The background jobs of one host's topics."""
 
-    def __init__(self, world: AgentContext) -> None:
-        self.world = world
-        self.group = world.group
+    def __init__(self, context: AgentContext) -> None:
+        self.context = context
+        self.group = context.group
         self._running: dict[BackgroundJob, asyncio.Task[None]] = {}
         self._asked: set[BackgroundJob] = set()
         self._timers: dict[BackgroundJob, tuple[float, Timer]] = {}
@@ -96,7 +96,7 @@ class BackgroundWork:
             return
         self._asked.add(background_job)
         if background_job not in self._running:
-            self._running[background_job] = self.world.loop.create_task(
+            self._running[background_job] = self.context.loop.create_task(
                 self._do(background_job), name="topics"
             )
 
@@ -125,9 +125,9 @@ class BackgroundWork:
             pause_s = 0.0
             try:
                 await work(*names)
-                self.world.lasting.succeeded(what)
+                self.context.lasting.succeeded(what)
             except Exception as error:
-                self.world.lasting.failed(what, error)
+                self.context.lasting.failed(what, error)
                 pause_s = TROUBLE_S if isinstance(error, Unavailable) else PROBLEM_S
             if pause_s:
                 self._asked.add(background_job)

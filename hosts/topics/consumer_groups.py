@@ -98,38 +98,38 @@ class GroupConsumer(Consumers):
     def check(self) -> None:
         self.background.check()
 
-    def look_soon(self) -> None:
+    def check_soon(self) -> None:
         self._is_settled = False
         self._host.shares[self.key] = self
         self.background.soon(self._consume, self._topic, self._name)
 
-    def look_within(self, seconds: float) -> None:
+    def check_within(self, seconds: float) -> None:
         self.background.within(seconds + TIMER_SLACK_S, self._consume, self._topic, self._name)
 
     def on_released(self, position: int) -> None:
         self._loose.add(position)
-        self.look_soon()
+        self.check_soon()
 
     def on_row(self, kind: str, number: int, index: GroupIndex | None) -> None:
         """Start a round if a row of the group concerns this process. See `GroupIndex.on_row`."""
         if index is None:
-            self.look_soon()
+            self.check_soon()
         elif kind == rows.IDLE:
             is_next = next(iter(index.line), self._lease) == self._lease
             is_in_the_way = not self.asking and self._lease in index.line and len(index.line) > 1
             if is_next and (self._is_deferring or is_in_the_way):
-                self.look_soon()
+                self.check_soon()
         elif kind == rows.CLAIM and (claim := index.claims.get(number)):
             is_free = not claim.lease or claim.lease in index.lost
             if claim.lease and claim.lease == self._lease:
                 self.on_released(number)  # the member that asked for it may have gone
             elif is_free and self.asking:
-                self.look_soon()
+                self.check_soon()
 
     def on_forgotten(self) -> None:
         self._stop_waiting()
         self._passed = 0
-        self.look_soon()
+        self.check_soon()
 
     def _stop_waiting(self) -> None:
         if self._waiter is not None:
@@ -151,7 +151,7 @@ class GroupConsumer(Consumers):
         kept = rows.get(self.background.group.machine, self._key)
         if kept is None and (self.asking or self.first is not None):
             await self._create(log)
-            return self.look_soon()
+            return self.check_soon()
         self.first, self._is_deferring = None, False
         plan = Round()
         self._plan_releases(index, plan)
@@ -166,20 +166,20 @@ class GroupConsumer(Consumers):
                 del self.finished[position]
             if plan.dead:
                 await dead_letters.trim(self.background, self._id, len(index.dead))
-            return self.look_soon()
+            return self.check_soon()
         self._is_settled = True
         self.notification.notify()
         if kept is None and not (self.asking or self.working or self.held):
             self._retire()
         elif self._has_room(plan) and not self._is_deferring:
             if self._passed < log.last:
-                self.look_soon()
+                self.check_soon()
             else:
-                self._waiter = Waiter(log, self._pattern, self.look_soon)
+                self._waiter = Waiter(log, self._pattern, self.check_soon)
         return None
 
     def _retire(self) -> None:
-        """Stop following a deleted group. `look_soon` starts again."""
+        """Stop following a deleted group. `check_soon` starts again."""
         self._passed = 0
         if self._host.shares.get(self.key) is self:  # a delegated share is never listed
             del self._host.shares[self.key]
@@ -229,7 +229,7 @@ class GroupConsumer(Consumers):
         now_ms, own = self.background.now_ms(), index.by_lease.get(self._lease, set[int]())
         self.failed = {at: failure for at, failure in self.failed.items() if at in own}
         self.notification.notify()
-        self._look_at_suspect(plan)
+        self._check_suspect(plan)
         plan.may_copy = len(index.claims) <= COPIED_MESSAGES_MAX
         loose = self._loose if self._loose_of == (index, self._lease) else own
         self._loose = {at for at in loose if at in own and at not in self.held}
@@ -293,7 +293,7 @@ class GroupConsumer(Consumers):
         left_s = index.stalled[1] + TURN_S * len(ahead) - now
         if left_s > 0:
             self._is_deferring = True
-            self.look_within(left_s)
+            self.check_within(left_s)
         return left_s <= 0
 
     # --- taking -----------------------------------------------------------------------------------
@@ -302,10 +302,10 @@ class GroupConsumer(Consumers):
         """Return whether a member could get a message now. If not, arrange to look again."""
         time = self.background.group.time
         if (due_ms := index.advance(time.now_ms())) is not None:
-            self.look_within(time.seconds_until(due_ms))
+            self.check_within(time.seconds_until(due_ms))
         if index.has_ready_suspects and self._is_any_suspect_running():
-            self.process.apart.on_next_leave(self.look_soon)
-            self.look_within(self._suspects_left_s())
+            self.process.apart.on_next_leave(self.check_soon)
+            self.check_within(self._suspects_left_s())
         self._passed = max(kept[2], self._passed, log.floor)
         for entry in log.after(self._passed):
             if self._pattern.matches(entry.subject):
@@ -375,12 +375,12 @@ class GroupConsumer(Consumers):
         plan.dead.append((row, f"group {self._name!r} made {claim.attempts} attempts"))
         return dead_letters.added(self._claim_key(claim.position), entry, row)
 
-    def _look_at_suspect(self, plan: Round) -> None:
+    def _check_suspect(self, plan: Round) -> None:
         self._forget_ended_suspect()
         suspect = self.process.suspects.get(self._id)
         if suspect is not None and (left_s := suspect[1] + ALONE_S - self._now()) > 0:
             plan.is_closed = True
-            self.look_within(left_s)
+            self.check_within(left_s)
 
     def _isolate(self, claim: Claim, plan: Round) -> bool:
         """Return whether a suspect can run alone now. If not, make room for it."""
@@ -388,10 +388,10 @@ class GroupConsumer(Consumers):
         if plan.taken:
             return False
         if self.held and (left_s := max(self.held.values()) + ALONE_S - self._now()) > 0:
-            self.look_within(left_s)
+            self.check_within(left_s)
             return False
         if not self._start_suspect(claim.position, claim.attempts):
-            self.look_within(self.process.apart.on_next_leave(self.look_soon))
+            self.check_within(self.process.apart.on_next_leave(self.check_soon))
             return False
         return True
 

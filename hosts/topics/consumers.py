@@ -100,12 +100,12 @@ class Consumers(ABC):
         """Raise an error if this process cannot serve callers."""
 
     @abstractmethod
-    def look_soon(self) -> None:
+    def check_soon(self) -> None:
         """Start a round, because a member has asked for a message or has reported on one."""
 
     def on_released(self, position: int) -> None:
         """Start a round, because a member no longer holds this message."""
-        self.look_soon()
+        self.check_soon()
 
     def _give(self, taken: Sequence[Taken]) -> None:
         """Give messages to the members that wait. The next round hands back the rest."""
@@ -164,7 +164,7 @@ class Consumers(ABC):
         if self.held or not self._is_settled:
             while self.held:
                 self.on_released(self.held.popitem()[0])
-            self.look_soon()
+            self.check_soon()
             while self._lease and not self._is_settled and not self.is_stopped:
                 await self.notification.wait()
 

@@ -83,7 +83,7 @@ def copied(claim_key: str, row: rows.Row) -> Command:
 
 async def trim(background: BackgroundWork, group_id: str, count: int) -> None:
     """Delete the earliest messages of a group's list of `count` while it is over its limit."""
-    over = min(count - max(1, background.world.settings.dead_letters_max), TXN_OPS_MAX // 2)
+    over = min(count - max(1, background.context.settings.dead_letters_max), TXN_OPS_MAX // 2)
     if over <= 0:
         return
     prefix = rows.key_of(rows.DEAD, group_id, "")

@@ -63,7 +63,7 @@ class Member:
         self.notification = Advance(self._transport.own_loop.create_future)
         if share.first is None:
             share.first = first
-        share.look_soon()
+        share.check_soon()
 
     @property
     def cursor(self) -> str:
@@ -96,7 +96,7 @@ class Member:
         share.check()
         self.finish()
         share.asking[self], self._is_asking = None, True
-        share.look_soon()
+        share.check_soon()
         try:
             while (given := self._held) is None:
                 if self._refusal is not None:
@@ -105,7 +105,7 @@ class Member:
                 share.check()
         except asyncio.CancelledError:
             self.release(None)
-            share.look_soon()  # it may have to leave the group's line
+            share.check_soon()  # it may have to leave the group's line
             raise
         finally:
             self._is_asking, self._refusal = False, None
@@ -171,7 +171,7 @@ class Member:
         self._on_left(may_wait=False)  # a message whose loop was left is not done
         if self._held is not None or self._is_overdue:
             self._share.finished[self._position] = None
-            self._share.look_soon()
+            self._share.check_soon()
             self.release(None)
 
     def release(self, cause: BaseException | str | None) -> None:

@@ -30,7 +30,7 @@ PAGE_BYTES: Final = 128 * 1024
 PACKED_BYTES: Final = 64
 """Added to the size of a message in a pack, so that it counts about as much as one alone."""
 CACHED_PACKS_MAX: Final = 64
-LOOK_ENTRIES: Final = 2000
+CHECK_ENTRIES: Final = 2000
 """The number of entries that are scanned before yielding to the event loop."""
 UNUSED_S: Final = 300.0
 SWEEP_S: Final = 30.0
@@ -102,7 +102,7 @@ class Log:
         if self._read_to is not None:
             self._read_rows(self._read_to)
         if self._read_to is None:
-            enough = len(self.entries) + LOOK_ENTRIES
+            enough = len(self.entries) + CHECK_ENTRIES
             while self._unsorted and len(self.entries) < enough:
                 self.entries += heappop(self._unsorted)
             self.complete = not self._unsorted
@@ -160,10 +160,10 @@ class Log:
                 waiter.wake()
 
     def after(self, position: int) -> Iterator[Entry]:
-        """Return the next `LOOK_ENTRIES` entries. Consume them before awaiting anything."""
+        """Return the next `CHECK_ENTRIES` entries. Consume them before awaiting anything."""
         entries = self.entries
         first = bisect_right(entries, position, key=_POSITION)
-        return map(entries.__getitem__, range(first, min(len(entries), first + LOOK_ENTRIES)))
+        return map(entries.__getitem__, range(first, min(len(entries), first + CHECK_ENTRIES)))
 
     def row(self, entry: Entry) -> rows.Row:
         stored = self.stored(entry)

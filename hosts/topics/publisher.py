@@ -71,7 +71,7 @@ class Publisher:
 
     @cached_property
     def _store(self) -> StoreComponents:
-        request_handler = self._background.world.request_handler()
+        request_handler = self._background.context.request_handler()
         request_handler.store(STORE, replicas=REPLICAS_MAX_HOSTS, resolver="lww")
         parts = request_handler.parts(STORE)
         parts.core.called = "topic"
@@ -210,7 +210,7 @@ class Publisher:
         index = plane.strong.applied_index
         if wanted.session is not None:
             wanted.session.saw({}, index, 0)
-        held, past = plane.world.strong_holders(index), Past({}, index, 0)
+        held, past = plane.context.strong_holders(index), Past({}, index, 0)
         return Receipt(
             *("strong", "strong", first.version, group.term, index, held),
             *(True, plane.epoch, past, plane.keyring),
@@ -269,7 +269,7 @@ class Publisher:
         if wanted.session is not None:
             wanted.session.saw({}, index, 0)
         version = Version(GROUP, answer[0] * rows.SLOTS, 0)
-        held, past = plane.world.strong_holders(index), Past({}, index, 0)
+        held, past = plane.context.strong_holders(index), Past({}, index, 0)
         return Receipt(
             "strong", "strong", version, term, index, held, True, plane.epoch, past, plane.keyring
         )

@@ -130,11 +130,11 @@ class DelegatedShare(GroupConsumer):
         for id_, (position, age) in state.get("suspects", {}).items():
             process.suspects[id_] = position, now - age
 
-    def look_soon(self) -> None:
+    def check_soon(self) -> None:
         self._is_settled = False
         self._changed.set()
 
-    def look_within(self, seconds: float) -> None:
+    def check_within(self, seconds: float) -> None:
         self._look_at = min(self._look_at, self._now() + seconds + TIMER_SLACK_S)
 
     @property

@@ -17,12 +17,12 @@ from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step
-from quorate.hosts.topics.message_index import LOOK_ENTRIES, Entry, Log, Logs
+from quorate.hosts.topics.message_index import CHECK_ENTRIES, Entry, Log, Logs
 from quorate.hosts.topics.routing import Router
 from quorate.hosts.topics.subjects import Subjects
 
-LOOK_S: Final = 1.0
-LOOK_MAX_S: Final = 3600.0
+CHECK_S: Final = 1.0
+CHECK_MAX_S: Final = 3600.0
 """Cluster time and this host's timers may drift apart."""
 TOPICS_AT_ONCE: Final = 4
 _POSITION: Final = attrgetter("position")
@@ -38,8 +38,8 @@ class Retention:
         self._group = background.group
         self._trimming = asyncio.Semaphore(TOPICS_AT_ONCE)
 
-    def look_later(self, topic: str) -> None:
-        self._background.within(LOOK_S, self._trim, topic)
+    def check_later(self, topic: str) -> None:
+        self._background.within(CHECK_S, self._trim, topic)
 
     async def _trim(self, topic: str) -> None:
         async with self._trimming:
@@ -60,7 +60,7 @@ class Retention:
         if len(going) == ROUND_STEPS:
             self._background.soon(self._trim, topic)
         else:
-            wait_s = LOOK_S if over else min(max(due_s, LOOK_S), LOOK_MAX_S)
+            wait_s = CHECK_S if over else min(max(due_s, CHECK_S), CHECK_MAX_S)
             self._background.within(wait_s, self._trim, topic)
 
     async def drop(self, topic: str, log: Log, going: list[Entry]) -> None:
@@ -104,7 +104,7 @@ class Retention:
             for key, position in (found := groups.of(subject)):
                 if position < last:
                     missed[key] = max(last, missed.get(key, 0))
-            if (steps := steps + len(found)) >= LOOK_ENTRIES:
+            if (steps := steps + len(found)) >= CHECK_ENTRIES:
                 steps = 0
                 await asyncio.sleep(0)
         writes = [rows.put(*one) for one in missed.items()]

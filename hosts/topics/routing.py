@@ -34,10 +34,10 @@ from quorate.hosts.topics.subjects import Subjects
 
 PAGE_AGENTS: Final = 500
 STARTS_AT_ONCE: Final = 64
-LOOK_S: Final = 1.0
+CHECK_S: Final = 1.0
 BEHIND_MESSAGES_MAX: Final = 10_000
 """How many messages that their topic has dropped may wait for one agent. More are dead-lettered."""
-LOOK_EVERY: Final = 1000
+CHECK_EVERY: Final = 1000
 LINES_KNOWN_MAX: Final = 100_000
 TOPICS_KNOWN_MAX: Final = 10_000
 
@@ -81,7 +81,7 @@ class Router:
 
     def on_wanted(self, name: str) -> None:
         lives = self._group.machine.agent(name) is not None
-        self._background.within(LOOK_S if lives else 0, self._bring_up, name)
+        self._background.within(CHECK_S if lives else 0, self._bring_up, name)
 
     def on_agents(self, changes: Iterable[AgentChange]) -> None:
         if self._read_to == "":
@@ -186,18 +186,18 @@ class Router:
         if len(self._told) >= LINES_KNOWN_MAX:
             self._told.clear()
         self._told[line] += 1
-        if not self._told[line] % LOOK_EVERY and line not in self._behind:
+        if not self._told[line] % CHECK_EVERY and line not in self._behind:
             kept = f"{line}{floor + 1:016x}"
             older = takewhile(lambda one: one.key < kept, self._group.machine.kv_rows(line, TOLD))
             waiting = (one for one in older if waits(one.value))
             if any(islice(waiting, BEHIND_MESSAGES_MAX, None)):
                 self._behind.add(line)
-                self._background.within(LOOK_S, self._count_again, line)
+                self._background.within(CHECK_S, self._count_again, line)
         return line in self._behind
 
     async def _count_again(self, line: str) -> None:
         self._behind.discard(line)
-        self._told[line] = LOOK_EVERY - 1
+        self._told[line] = CHECK_EVERY - 1
 
     async def _bring_up(self, name: str) -> None:
         """Keep an agent started for as long as messages wait for it, even if it stops meanwhile."""
@@ -213,11 +213,11 @@ class Router:
             async with self._starting:
                 what, lasting = (
                     f"the start of topic handler {name!r}",
-                    self._background.world.lasting,
+                    self._background.context.lasting,
                 )
                 try:
                     await self._start(codec.loads(wanted.value), name)
                     lasting.succeeded(what)
                 except QuorateError as error:  # its messages eventually become dead letters
                     lasting.failed(what, error)
-        self._background.within(LOOK_S, self._bring_up, name)
+        self._background.within(CHECK_S, self._bring_up, name)

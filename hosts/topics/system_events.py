@@ -24,7 +24,7 @@ HOST_EVENTS: Final = rows.key_of(rows.EVENTS, "hosts")
 """[term, members, those that are down], as they were published last."""
 SUBJECTS: Final = {f"agent.{what}": f"agents.{what}" for what in ("started", "moved", "stopped")}
 WAITING_EVENTS_MAX: Final = 1000
-LOOK_S: Final = 0.5
+CHECK_S: Final = 0.5
 
 
 class OwnEvents:
@@ -59,7 +59,7 @@ class OwnEvents:
 
     def give_up(self, row: Row, why: str) -> None:
         text = f"topic {row.topic!r}: message {row.id} ({row.subject!r}) was dead-lettered: {why}"
-        self._background.world.on_problem(text)
+        self._background.context.on_problem(text)
         if row.topic != OWN_TOPIC:  # avoid a feedback loop
             told = {"topic": row.topic, "subject": row.subject, "id": row.id, "why": why}
             self.emit("topics.failed", told)
@@ -118,8 +118,8 @@ class OwnEvents:
     async def _tell_of_hosts(self) -> None:
         if not self.active:
             return
-        self._background.within(LOOK_S, self._tell_of_hosts)
-        group, members = self._group, sorted(self._background.world.members())
+        self._background.within(CHECK_S, self._tell_of_hosts)
+        group, members = self._group, sorted(self._background.context.members())
         down = [host for host in members if host in self.unreachable()]
         mark = rows.get(group.machine, HOST_EVENTS)
         now: list[Any] = [group.term, members, down]

@@ -23,7 +23,7 @@ from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
 from quorate.hosts.topics.declarations import read_handler
 from quorate.hosts.topics.members import Member
-from quorate.hosts.topics.message_index import LOOK_ENTRIES
+from quorate.hosts.topics.message_index import CHECK_ENTRIES
 from quorate.hosts.topics.publisher import draft_of
 from quorate.hosts.topics.subjects import Subjects
 from quorate.hosts.topics.topics import Topics
@@ -201,7 +201,7 @@ class Topic(Generic[T]):
             ],
         }
         last = log.last
-        page_entries = max(1, LOOK_ENTRIES // max(1, len(groups)))
+        page_entries = max(1, CHECK_ENTRIES // max(1, len(groups)))
         while first < last and (page := list(islice(log.after(first), page_entries))):
             for entry in page:
                 for key, at in wanted.of(entry.subject):

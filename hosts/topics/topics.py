@@ -57,9 +57,11 @@ class Topics:
     this host on the topic "quorate".
     """
 
-    def __init__(self, world: AgentContext, start: Callable[[str, str], Awaitable[object]]) -> None:
-        self._group = world.group
-        self.background = background = BackgroundWork(world)
+    def __init__(
+        self, context: AgentContext, start: Callable[[str, str], Awaitable[object]]
+    ) -> None:
+        self._group = context.group
+        self.background = background = BackgroundWork(context)
         self.logs = Logs(background)
         self.declared = PendingDeclarations(background)
         self.early = UnsequencedMessages(background, self.logs, self.declared.wait)
@@ -73,7 +75,7 @@ class Topics:
         """The shares that follow the log. One whose group was deleted leaves until it is used."""
         self._known_shares = WeakValueDictionary[tuple[str, str], GroupConsumer]()
         """Also those that only a member refers to: two for one group would undo their claims."""
-        self._process = Process(world.group, world.loop, world.group.suspects)
+        self._process = Process(context.group, context.loop, context.group.suspects)
         self._delegated = RemoteGroupRequests()
         self.takes = Takes(background, self.delegated)
         self._is_leaving = False
@@ -176,7 +178,7 @@ class Topics:
         for key, index in self.logs.groups.items():
             if index.on_lease_gone(lease):
                 for share in self._shares_of(key):
-                    share.look_soon()
+                    share.check_soon()
 
     def _on_group_row(
         self, kind: str, key: tuple[str, str], number: int, value: bytes | None, revision: int
@@ -200,7 +202,7 @@ class Topics:
         elif kind == rows.EVENTS and not self.events.active:
             self.events.look()
         elif kind == rows.OPTION and self._group.leads:
-            self._retention.look_later(name)
+            self._retention.check_later(name)
         elif kind == rows.WANTED and value and self._group.leads:
             self._router.on_wanted(name)
 
@@ -210,7 +212,7 @@ class Topics:
 
     def _look_after(self, topic: str) -> None:
         self._router.on_message(topic)
-        self._retention.look_later(topic)
+        self._retention.check_later(topic)
 
     def on_leader(self) -> None:
         self._router.forget()
@@ -270,7 +272,7 @@ class Topics:
     def wake_groups(self) -> None:
         """Start a round of each consumer group, because the host may take messages again."""
         for share in self._shares.values():
-            share.look_soon()
+            share.check_soon()
 
     def stop(self) -> None:
         """Stop all background work. Waiting calls raise `Stopped`. Safe to call twice."""

@@ -56,7 +56,7 @@ class UnsequencedMessages:
 
     def __init__(self, background: BackgroundWork, logs: Logs, declared: Work) -> None:
         self._background, self._logs, self._declared = background, logs, declared
-        self._request_handler = background.world.request_handler
+        self._request_handler = background.context.request_handler
         self._number = 0
         self._changed: dict[str, None] = {}
         self.notification = Advance(background.group.own_loop.create_future)

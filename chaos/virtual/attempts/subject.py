@@ -59,7 +59,7 @@ class AttemptsSubject(Subject):
         self._unstable_at = 0.0
         self._leaderless: list[float] = []
         self._clock_was_wrong = self._majority_was_down = False
-        self._looks = 0
+        self._checks = 0
 
     def begin(self) -> None:
         rng, configuration = self._rng, self._configuration
@@ -195,8 +195,8 @@ class AttemptsSubject(Subject):
 
     def look(self) -> None:
         self._sample()
-        self._looks += 1
-        if self._looks % 10 == 0 and (violation := next(self._violations(), "")):
+        self._checks += 1
+        if self._checks % 10 == 0 and (violation := next(self._violations(), "")):
             self.world.find(violation)
 
     def _sample(self) -> None:

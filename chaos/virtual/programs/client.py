@@ -20,7 +20,7 @@ from quorate.hosts.host import Host
 T = TypeVar("T")
 ENDED = ("done", "failed", "cancelled")
 AGAIN_S = 0.1
-LOOK_S = 0.5
+CHECK_S = 0.5
 LATE_WITHIN_S = 0.02
 REPAIR_S = 30.0
 
@@ -79,7 +79,7 @@ class Client:
                 assert life is not None
                 life.call_soon(partial(_submit, request, machine, answer))
                 while not answer.done() and not life.over:
-                    await asyncio.wait([answer], timeout=LOOK_S)
+                    await asyncio.wait([answer], timeout=CHECK_S)
                 if answer.done() and answer.result():
                     return answer.result()[0]
             await asyncio.sleep(AGAIN_S)

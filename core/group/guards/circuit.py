@@ -21,7 +21,7 @@ from quorate.core.group.transport import GroupTransport
 STATE: Final = "state"
 REST: Final = "rest"
 USUAL: Final[Options] = {"failures": 5, "rest": 30.0}
-LOOK_S: Final = 0.25
+CHECK_S: Final = 0.25
 """How long a client waits for its host's copy of the rows."""
 PROBE_WAIT_MIN_S: Final = 0.5
 State = Literal["closed", "open", "half_open"]
@@ -53,8 +53,8 @@ NOTHING: Final = Notification()
 class Circuit(GuardState):
     """The state of one breaker in this process."""
 
-    def __init__(self, way: GroupTransport, name: str) -> None:
-        super().__init__(way, name, Rows(way, BREAKERS, name, f"breaker {name!r}"))
+    def __init__(self, transport: GroupTransport, name: str) -> None:
+        super().__init__(transport, name, Rows(transport, BREAKERS, name, f"breaker {name!r}"))
         self._found: dict[str, Row] = {}
         self._rest_seen = (0, 0.0)
         """The lease of the rest period, and when this process first saw it."""
@@ -127,9 +127,9 @@ class Circuit(GuardState):
     async def admit(self) -> AdmittedCall:
         """Admit a call, or raise `BreakerOpen`."""
         with suppress(Unavailable):
-            self._see(await self.rows.read("local", LOOK_S))
+            self._see(await self.rows.read("local", CHECK_S))
             if self._is_open():
-                await self._deadlines.refresh(LOOK_S)
+                await self._deadlines.refresh(CHECK_S)
         if not self._is_open():
             return AdmittedCall(self._spell, probe=False)
         if self._rest_left_s() <= 0:
@@ -211,7 +211,9 @@ class Circuit(GuardState):
                 self._see(await self._read())
                 if self._deletions:
                     return
-                if self._now() > self._notified_at + self._option("rest") + self._way.seconds(None):
+                if self._now() > self._notified_at + self._option("rest") + self._transport.seconds(
+                    None
+                ):
                     self._notification = NOTHING  # too old, as after a long network partition
                 if self._notification == NOTHING:
                     self._own = None
@@ -220,7 +222,7 @@ class Circuit(GuardState):
                 self._record(None)
             except QuorateError as error:
                 self._record(error)
-                if not may_pass(self._way, error):
+                if not may_pass(self._transport, error):
                     return
                 await asyncio.sleep(AGAIN_S)
 

@@ -19,23 +19,25 @@ FRESH_S: Final = 1.0
 class Deadlines:
     """Converts between cluster time and this process's monotonic clock, always erring late."""
 
-    def __init__(self, way: GroupTransport) -> None:
-        self._way = way
+    def __init__(self, transport: GroupTransport) -> None:
+        self._transport = transport
         self._ms: int | None = None
         self._asked_at = self._answered_at = -inf
 
     async def refresh(self, timeout: float | None = None) -> None:
         """Read the cluster time, unless the last reading is fresh. Raises `Unavailable`."""
-        asked_at = self._way.clock.monotonic()
+        asked_at = self._transport.clock.monotonic()
         if asked_at > self._answered_at + FRESH_S:
-            self._ms = await self._way.read_time_ms(timeout)
-            self._asked_at, self._answered_at = asked_at, self._way.clock.monotonic()
+            self._ms = await self._transport.read_time_ms(timeout)
+            self._asked_at, self._answered_at = asked_at, self._transport.clock.monotonic()
 
     def after(self, seconds: float) -> int:
         """Return the deadline that is `seconds` from now."""
         if self._ms is None:
             return 0
-        return self._ms + ceil(1000 * (self._way.clock.monotonic() - self._asked_at + seconds))
+        return self._ms + ceil(
+            1000 * (self._transport.clock.monotonic() - self._asked_at + seconds)
+        )
 
     def local(self, deadline_ms: int) -> float:
         """Return a deadline as a time of the monotonic clock; infinity if it is not known."""

@@ -23,11 +23,11 @@ Options = dict[str, Any]
 class GuardState(ABC):
     """The base class for one guard's options and background task in this process."""
 
-    def __init__(self, way: GroupTransport, name: str, rows: Rows) -> None:
+    def __init__(self, transport: GroupTransport, name: str, rows: Rows) -> None:
         self.name = name
-        self._way = way
-        self._now = way.clock.monotonic
-        self._deadlines = Deadlines(way)
+        self._transport = transport
+        self._now = transport.clock.monotonic
+        self._deadlines = Deadlines(transport)
         self.rows = rows
         self.task: asyncio.Task[None] | None = None
         self.over = False
@@ -93,11 +93,13 @@ class GuardState(ABC):
 
     def _begin(self) -> None:
         if (self.task is None or self.task.done()) and not self.over:
-            self.task = Context().run(self._way.own_loop.create_task, self._run(), self.rows.what)
+            self.task = Context().run(
+                self._transport.own_loop.create_task, self._run(), self.rows.what
+            )
 
     def _record(self, error: QuorateError | None) -> None:
         """Record the outcome of an exchange with the group, so that a lasting error is reported."""
-        self._way.lasting.ended(f"the update of {self.rows.what}", error)
+        self._transport.lasting.ended(f"the update of {self.rows.what}", error)
 
     @abstractmethod
     async def _run(self) -> None:

@@ -25,8 +25,8 @@ WIND_DOWN_S: Final = 0.5
 class Guards:
     """The local state of all guards, by name."""
 
-    def __init__(self, way: GroupTransport, leases: Leases) -> None:
-        self.way = way
+    def __init__(self, transport: GroupTransport, leases: Leases) -> None:
+        self.transport = transport
         self._leases = leases
         self._local_quotas: dict[str, LocalQuota] = {}
         self._circuits: dict[str, Circuit] = {}
@@ -35,13 +35,17 @@ class Guards:
     def local_quota(self, name: str, options: Options) -> LocalQuota:
         self._check()
         known = self._local_quotas
-        local_quota = known.get(name) or _add(known, name, LocalQuota(self.way, self._leases, name))
+        local_quota = known.get(name) or _add(
+            known, name, LocalQuota(self.transport, self._leases, name)
+        )
         local_quota.name_options(options)
         return local_quota
 
     def circuit(self, name: str, options: Options) -> Circuit:
         self._check()
-        circuit = self._circuits.get(name) or _add(self._circuits, name, Circuit(self.way, name))
+        circuit = self._circuits.get(name) or _add(
+            self._circuits, name, Circuit(self.transport, name)
+        )
         circuit.name_options(options)
         return circuit
 
@@ -66,8 +70,8 @@ class Guards:
             guard_state.forget_told()
 
     def _check(self) -> None:
-        self.way.own_loop.check()
-        if self.stopped or self.way.stopped:
+        self.transport.own_loop.check()
+        if self.stopped or self.transport.stopped:
             raise Stopped("the host is stopped or stopping")
 
     async def stop(self, *, give_up: bool) -> None:

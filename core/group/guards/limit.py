@@ -63,7 +63,7 @@ class Limit:
             LimitExceeded: `amount` is more than the whole limit.
             UsageError: `amount` is invalid, or no caller has set the limit's amount.
         """
-        seconds = None if timeout is None and wait else self._guards.way.seconds(timeout)
+        seconds = None if timeout is None and wait else self._guards.transport.seconds(timeout)
         return Budget(self, check_number("amount", amount, 0, AMOUNTS_MAX), seconds, wait)
 
     async def delete(self, *, timeout: float | None = None) -> bool:

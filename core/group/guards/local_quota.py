@@ -36,7 +36,7 @@ PER_S: Final = 60.0
 TAKERS_MAX: Final = 65_536
 PLACE_TTL_S: Final = 5.0
 """How long a dead process keeps its position in the queue."""
-LOOK_S: Final = 1.0
+CHECK_S: Final = 1.0
 """How often a queued process checks whether it still needs to wait."""
 REVOKES_AT_ONCE: Final = 100
 GATHER_S: Final = 0.02
@@ -67,8 +67,8 @@ class Taker(NamedTuple):
 class LocalQuota(GuardState):
     """The state of one rate limit in this process."""
 
-    def __init__(self, way: GroupTransport, leases: Leases, name: str) -> None:
-        super().__init__(way, name, Rows(way, LIMITS, name, f"limit {name!r}"))
+    def __init__(self, transport: GroupTransport, leases: Leases, name: str) -> None:
+        super().__init__(transport, name, Rows(transport, LIMITS, name, f"limit {name!r}"))
         self._leases = leases
         self._ledger = Ledger()
         self._amount = 0
@@ -130,7 +130,7 @@ class LocalQuota(GuardState):
             raise Overloaded(
                 f"{self.rows.what}: {TAKERS_MAX} callers are already waiting in this process"
             )
-        served: asyncio.Future[Slice] = self._way.own_loop.create_future()
+        served: asyncio.Future[Slice] = self._transport.own_loop.create_future()
         self._takers[served] = Taker(size, wait)
         self._begin()
         try:
@@ -237,7 +237,7 @@ class LocalQuota(GuardState):
             except LeaseExpired:
                 continue  # this process was stalled
             except QuorateError as error:
-                if not may_pass(self._way, error):
+                if not may_pass(self._transport, error):
                     self._refuse(error, waiting_too=True)
                     self._takers.clear()
                     break
@@ -258,7 +258,7 @@ class LocalQuota(GuardState):
             if own.size == size:
                 del self._shrunk[own]
         if debt := self._debt:
-            await self._write(f"{self._way.new_id():x}", debt, 0.0)
+            await self._write(f"{self._transport.new_id():x}", debt, 0.0)
             self._debt = max(0, self._debt - debt)  # `delete` may have cleared it
 
     async def _look(self, part: str) -> int:
@@ -285,7 +285,7 @@ class LocalQuota(GuardState):
 
     async def _fetch(self) -> None:
         """Make one attempt to get a slice."""
-        part = f"{self._way.new_id():x}"
+        part = f"{self._transport.new_id():x}"
         room = await self._look(part)
         self._refuse_beyond(room)
         if (first := self._serve()) is None:
@@ -315,12 +315,12 @@ class LocalQuota(GuardState):
                 if room >= first:
                     await self._open(part, min(size, room))
                     return
-                await self.rows.wait_changed(min(LOOK_S, self._ledger.next_end - self._now()))
+                await self.rows.wait_changed(min(CHECK_S, self._ledger.next_end - self._now()))
                 await asyncio.sleep(GATHER_S)
                 await self._settle()
         finally:
             self._in_line = False
-            if not self._way.stopped:
+            if not self._transport.stopped:
                 self._leases.drop(place)
 
     async def _open(self, part: str, size: int) -> None:
@@ -331,19 +331,21 @@ class LocalQuota(GuardState):
         try:
             own = await self._write(part, size, ledger.open_s(self._per_s, self._trip_s))
         except LeaseExpired:
-            self._trip_s = min(self._now() - began, self._way.seconds(None))
+            self._trip_s = min(self._now() - began, self._transport.seconds(None))
             raise
         room = 0
         try:
             room = await self._look(part)
         finally:
             self._shrink(own, max(0, min(size, room)))
-        self._trip_s = min(self._now() - began, self._way.seconds(None))
+        self._trip_s = min(self._now() - began, self._transport.seconds(None))
         self._slice = own
         if self._is_stopping:  # its takers were refused, and no timer will return it
             self._close()
             return
-        self._closing = self._way.scheduler.call_later(max(0, own.until - self._now()), self._close)
+        self._closing = self._transport.scheduler.call_later(
+            max(0, own.until - self._now()), self._close
+        )
 
     async def _write(self, part: str, size: int, open_s: float) -> Slice:
         await self._deadlines.refresh()

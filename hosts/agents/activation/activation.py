@@ -71,7 +71,7 @@ EMPTY: Final[deque[Message]] = deque(maxlen=0)
 class ActivationHost(Protocol):
     """The services that an activation needs from its host."""
 
-    world: AgentContext
+    context: AgentContext
     pace: TurnGate
     pools: Pools
     crashes: Crashes
@@ -192,7 +192,7 @@ class Activation:
         self.paused = False
         self.throttle_s = 0.0
         """The minimum pause between turns. It is above 0 while the agent is throttled."""
-        self.brought_up = host.world.loop.create_future()
+        self.brought_up = host.context.loop.create_future()
         """Resolves when the agent is ready for turns, or fails with the activation error."""
         self.start_counts = False
         """Whether a failure of this activation is the agent's fault, and not the cluster's."""
@@ -226,7 +226,7 @@ class Activation:
 
     @property
     def host_id(self) -> str:
-        return self.host.world.host_id
+        return self.host.context.host_id
 
     @property
     def holds(self) -> bool:
@@ -303,7 +303,7 @@ class Activation:
         return refusal is None
 
     def _overflow(self, message: Message) -> None:
-        parked_max = self.host.world.settings.parked_messages_max
+        parked_max = self.host.context.settings.parked_messages_max
         waits = self.cls.cls.mailbox_full == "wait" and message.kind == "ask"
         if not waits or len(self.queue) >= self.queue_max + parked_max:
             self.host.mailboxes.refused += 1
@@ -365,7 +365,9 @@ class Activation:
 
     def start(self, guard: Guard | None = None) -> None:
         """Begin the activation. `guard` counts the crashes of its hooks."""
-        self._pump = self.host.world.loop.create_task(self._live(guard), name=f"agent {self.name}")
+        self._pump = self.host.context.loop.create_task(
+            self._live(guard), name=f"agent {self.name}"
+        )
 
     def nudge(self) -> None:
         """Wake the message loop, because the host may act again or the agent has resumed."""
@@ -383,7 +385,7 @@ class Activation:
                 self._fail_start(error, guard)
                 return
             if isinstance(error, asyncio.CancelledError) and self.alive:
-                host.world.loop.call_later(LOOP_ENDS_S, self._fail_if_alive, error, guard)
+                host.context.loop.call_later(LOOP_ENDS_S, self._fail_if_alive, error, guard)
             raise
         finally:
             if guard is not None:
@@ -393,7 +395,7 @@ class Activation:
     def _fail_start(self, error: BaseException, guard: Guard | None) -> None:
         self.host.on_start_failed(self, error)
         if guard is not None and guard.is_given_up:
-            self.host.world.loop.call_soon(guard.finish)  # after the failure has been proposed
+            self.host.context.loop.call_soon(guard.finish)  # after the failure has been proposed
 
     def _fail_if_alive(self, error: BaseException, guard: Guard | None) -> None:
         if self.alive:
@@ -409,7 +411,7 @@ class Activation:
         if self._stop_reason is not None:
             self.host.on_stops_itself(self, self._stop_reason)
         else:
-            self._pump = self.host.world.loop.create_task(self._work(), name=f"agent {self.name}")
+            self._pump = self.host.context.loop.create_task(self._work(), name=f"agent {self.name}")
 
     async def _work(self) -> None:
         """Handle the messages in the mailbox, one at a time."""
@@ -422,7 +424,7 @@ class Activation:
                     queue = self.queue = EMPTY
                 if self._backlog is not None and not self._backlog.on_idle(now()):
                     self._backlog = None
-                self._wake = host.world.loop.create_future()
+                self._wake = host.context.loop.create_future()
                 await self._wake
                 self._wake = None
                 continue
@@ -628,7 +630,7 @@ class Activation:
         """
         if not isinstance(error, asyncio.CancelledError | GeneratorExit):
             return not isinstance(error, KeyboardInterrupt)
-        task = asyncio.current_task(self.host.world.loop)
+        task = asyncio.current_task(self.host.context.loop)
         mine = task is not None and (task is self._pump or task in self.shared_turns.values())
         return mine and task is not None and not task.cancelling()
 
@@ -729,7 +731,7 @@ class Activation:
         self.shared_started += 1
         work = self._shared(turn, message, method)
         name = f"agent {self.name} {message.method}"
-        self.shared_turns[turn] = self.host.world.loop.create_task(work, name=name)
+        self.shared_turns[turn] = self.host.context.loop.create_task(work, name=name)
 
     async def _shared(self, turn: Turn, message: Message, method: Method) -> None:
         current_turn.set(turn)
@@ -861,7 +863,7 @@ class Activation:
         self.paused = True
         if self.turn is None and not self.shared_turns:
             return True
-        loop = self.host.world.loop
+        loop = self.host.context.loop
         self._still, self._arrivals = loop.create_future(), arrivals
         timer = loop.call_later(timeout_s, _wake_up, self._still)
         try:

@@ -62,7 +62,7 @@ class Activations:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         classes: Classes,
         bindings: Bindings,
         directory: Directory,
@@ -87,13 +87,13 @@ class Activations:
         `stand_in(record)` returns the temporary instance to use without a majority. For the others,
         see `ActivationHost`.
         """
-        self.world = world
-        self.now = world.group.clock.monotonic
-        self.pace = TurnGate(world.loop, self.now)
+        self.context = context
+        self.now = context.group.clock.monotonic
+        self.pace = TurnGate(context.loop, self.now)
         self.mailboxes = LineStatistics()
-        has_threads = isinstance(world.group.clock, SystemClock)  # the simulator has none
-        self.pools = Pools(world.loop, self.now, classes.pools, threads=has_threads)
-        self.crashes = Crashes(world, bindings, lease)
+        has_threads = isinstance(context.group.clock, SystemClock)  # the simulator has none
+        self.pools = Pools(context.loop, self.now, classes.pools, threads=has_threads)
+        self.crashes = Crashes(context, bindings, lease)
         self._classes = classes
         self._bindings = bindings
         self._directory = directory
@@ -124,7 +124,7 @@ class Activations:
         self.running: dict[Activation, None] = {}
         self._ending: set[asyncio.Task[Any]] = set()
         """The remaining tasks of activations that have ended, including their cleanup."""
-        self._to_look_at: list[Activation] = []
+        self._to_check: list[Activation] = []
         self._slice_agents = 0
         self._checkpoints: dict[tuple[str, int], tuple[int, Any]] = {}
         """(name, life) -> (epoch, checkpoint), to be restored if the next binding is here."""
@@ -143,18 +143,18 @@ class Activations:
         known to be here, `Fenced` if the lease is in doubt, `AgentNotFound`, `StartFailed` or
         `UnknownClass`.
         """
-        me = self.world.host_id
+        me = self.context.host_id
         found = self.here.get(target)
         record = found.record if found is not None else self._directory.look(target)
         if record is None or epoch > record.epoch:
             if home_of(target) is not None or (
-                record is None and self.world.group.machine.revision >= epoch
+                record is None and self.context.group.machine.revision >= epoch
             ):
                 raise AgentNotFound(f"agent {target!r} does not exist")
             raise Moved(f"host {me!r} does not know the location of agent {target!r} yet")
         if found is not None:
             return found
-        instead = self._stand_in(record) if self.world.cut_off() else None
+        instead = self._stand_in(record) if self.context.cut_off() else None
         if instead is not None:
             return instead
         if record.host != me or record.lease != self._lease.lease:
@@ -189,7 +189,7 @@ class Activations:
 
     def prepare(self, name: str, life: int, epoch: int, checkpoint: Any) -> None:
         """Keep a checkpoint that was made at `epoch`, unless the agent has moved on since."""
-        record = self.world.group.machine.agent(name)
+        record = self.context.group.machine.agent(name)
         if record is None or record.epoch <= epoch:
             self._checkpoints[name, life] = epoch, checkpoint
 
@@ -258,7 +258,7 @@ class Activations:
                 if activation is not None and home_of(name) is None:
                     self._on_died(activation, why.partition(" ")[2])
                 continue
-            mine = record.host == self.world.host_id and record.lease == self._lease.lease
+            mine = record.host == self.context.host_id and record.lease == self._lease.lease
             kept = self._checkpoints.get((name, record.life))
             if kept is not None and not mine and record.epoch > kept[0]:
                 self.forget(name, record.life)  # the source may have failed to cancel the move
@@ -285,7 +285,7 @@ class Activations:
         try:
             self.bring_up(record)
         except UsageError as error:
-            self.world.on_problem(f"agent {record.name!r}: {error}")
+            self.context.on_problem(f"agent {record.name!r}: {error}")
             if record.status == "starting":
                 self._spawn(self._refuse_start(record, str(error)))
 
@@ -295,7 +295,7 @@ class Activations:
                 record.name, epoch=record.epoch, life=record.life, reason=why[:REASON_CHARS_MAX]
             )
         except QuorateError as error:
-            self.world.on_problem(f"agent {record.name!r}: {error}")
+            self.context.on_problem(f"agent {record.name!r}: {error}")
 
     def _on_died(self, activation: Activation, reason: str) -> None:
         """End the activation of an agent that the Raft group has stopped."""
@@ -328,7 +328,7 @@ class Activations:
                 cancelled = task is not None and task.cancelling()
                 if cancelled or isinstance(error, KeyboardInterrupt | GeneratorExit):
                     raise
-                self.world.on_problem(
+                self.context.on_problem(
                     f"agent {activation.name!r}: on_stop raised {as_agent_error(error)}"
                 )
         activation.become(LifecycleEvent.STOPPED)
@@ -382,7 +382,7 @@ class Activations:
             if self.here.get(activation.name) is activation:
                 action(activation)
 
-        in_slices(self.world.loop, deque(self.here.values()), act_if_here, on_done)
+        in_slices(self.context.loop, deque(self.here.values()), act_if_here, on_done)
 
     def take_away(self, name: str) -> Activation | None:
         """Remove the activation of an agent that has moved. The caller must end it."""
@@ -401,13 +401,13 @@ class Activations:
 
     # --- passivation ------------------------------------------------------------------------------
 
-    def look_for_idle(self, now: float) -> None:
+    def check_for_idle(self, now: float) -> None:
         """Passivate idle agents, checking one slice of the agents per call."""
-        if not self._to_look_at:
-            self._to_look_at = list(self.here.values())
-            self._slice_agents = max(SLICE_AGENTS_MIN, len(self._to_look_at) // SLICES)
-        for _ in range(min(self._slice_agents, len(self._to_look_at))):
-            activation = self._to_look_at.pop()
+        if not self._to_check:
+            self._to_check = list(self.here.values())
+            self._slice_agents = max(SLICE_AGENTS_MIN, len(self._to_check) // SLICES)
+        for _ in range(min(self._slice_agents, len(self._to_check))):
+            activation = self._to_check.pop()
             idle_s = activation.cls.cls.idle_after_s
             if (
                 idle_s is not None
@@ -420,7 +420,7 @@ class Activations:
             ):
                 self._spawn(self.passivate(activation))
 
-    def look_for_late(self, now: float) -> None:
+    def check_for_late(self, now: float) -> None:
         """Interrupt turns that take too long."""
         for activation in list(self.running):
             turn = activation.turn
@@ -434,7 +434,7 @@ class Activations:
             return False
         activation.last_active = self.now()
         if "on_passivate" in activation.cls.overrides:
-            done = self.world.loop.create_future()
+            done = self.context.loop.create_future()
             activation.post(
                 lambda agent: agent.on_passivate(),
                 label="on_passivate",
@@ -452,7 +452,7 @@ class Activations:
     # --- shutdown ---------------------------------------------------------------------------------
 
     def _spawn(self, work: Any) -> None:
-        self._ends(self.world.loop.create_task(work))
+        self._ends(self.context.loop.create_task(work))
 
     def _ends(self, task: asyncio.Task[Any]) -> None:
         if not task.done():
@@ -470,7 +470,9 @@ class Activations:
                 message.fail(Fenced(f"agent {activation.name!r}: its host stopped"))
         self.pools.stop()
         if stubborn := await end_tasks(self._ending, ENDING_S):
-            self.world.on_problem(f"{stubborn} agent turns kept running after they were cancelled")
+            self.context.on_problem(
+                f"{stubborn} agent turns kept running after they were cancelled"
+            )
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -80,17 +80,17 @@ class Activation(Protocol):
 class Crashes:
     """The suspect work of one host."""
 
-    def __init__(self, world: AgentContext, bindings: Bindings, lease: HostLease) -> None:
-        self.world, self.bindings, self.lease = world, bindings, lease
+    def __init__(self, context: AgentContext, bindings: Bindings, lease: HostLease) -> None:
+        self.context, self.bindings, self.lease = context, bindings, lease
         self.started: dict[Guard, None] = {}
         """The guards that are between `start` and the end of an attempt."""
-        self.isolation = Isolation[Guard](world.loop, self.started)
+        self.isolation = Isolation[Guard](context.loop, self.started)
         self.watched: set[Activation] = set()
         """The activations that may have records."""
-        self.collector = _Collector(world)
+        self.collector = _Collector(context)
         self._taken: set[str] = set()
         """Agents that were taken over and have not been activated here yet."""
-        self._writes = TaskSet(world.group.own_loop, "crash record")
+        self._writes = TaskSet(context.group.own_loop, "crash record")
         self._stopped = False
         self.recorded_under = 0
         """The last lease under which a start was recorded."""
@@ -107,7 +107,7 @@ class Crashes:
 
     async def _report_survival(self, lease: int) -> None:
         """Write the report, retrying until this host can reach the group or stops."""
-        group = self.world.group
+        group = self.context.group
         data = CrashRecord("", 0, group.time.now_ms()).encode()
         command = commands.put_stamped(survival_key(lease), data, 0, CRASHES)
         while not group.stopped:
@@ -130,7 +130,7 @@ class Crashes:
         """Look for the records of a new activation, and return the guard of its hooks, if any."""
         if activation.anonymous or activation.degraded:
             return None
-        machine, is_taken = self.world.group.machine, activation.name in self._taken
+        machine, is_taken = self.context.group.machine, activation.name in self._taken
         if is_supervised_start(machine, activation.record):
             self.recorded_under = activation.record.lease  # its binding records the start
         if follows_lost_start(machine, activation.name, activation.record):
@@ -164,7 +164,7 @@ class Crashes:
         if not suspect and activation not in self.watched:
             return None
         key = key_of(activation.life, work)
-        if not suspect and self.world.group.machine.kv_get(key, CRASHES) is None:
+        if not suspect and self.context.group.machine.kv_get(key, CRASHES) is None:
             return None
         if activation.alive:
             self.watched.add(activation)
@@ -179,7 +179,7 @@ class Crashes:
         activation: Any = turn.activation
         guard = self.guard(activation, f"resent {id_}", "the message", suspect=True)
         assert guard is not None
-        now = self.world.group.clock.monotonic
+        now = self.context.group.clock.monotonic
         left_s, turn.until = turn.until and turn.until - now(), 0.0
         try:
             await guard.admit()
@@ -212,7 +212,7 @@ class Crashes:
         return guard in self.isolation.running and self.started.keys() == {guard}
 
     async def _write(self, guard: Guard, writes: list[commands.Command]) -> None:
-        group = self.world.group
+        group = self.context.group
         for command in writes:
             for _ in range(WRITE_ATTEMPTS_MAX):  # a lost write costs at most one crash too many
                 with group.lasting.attempt(RECORDING):
@@ -246,7 +246,7 @@ class Guard:
 
     def __init__(self, crashes: Crashes, activation: Activation, key: str, what: str) -> None:
         self._crashes, self._activation, self._key, self._what = crashes, activation, key, what
-        self._group = crashes.world.group
+        self._group = crashes.context.group
         self._crashes_max = activation.cls.cls.crashes_max
         self.kind = "agent"
         """Suspects of different kinds do not run together."""
@@ -319,7 +319,7 @@ class Guard:
         )
         if not self.is_given_up:
             self.is_given_up = True
-            self._crashes.world.on_problem(text)
+            self._crashes.context.on_problem(text)
         raise TooManyCrashes(text)
 
     async def _share_host(self) -> None:
@@ -406,8 +406,8 @@ class Guard:
 class _Collector(LeaderTask):
     """Deletes, on the leader, the records of work that ended without deleting its own."""
 
-    def __init__(self, world: AgentContext) -> None:
-        super().__init__(world, "collect crash records")
+    def __init__(self, context: AgentContext) -> None:
+        super().__init__(context, "collect crash records")
         self._from, self._next_at = "", 0.0
 
     def _round(self) -> Coroutine[Any, Any, None] | None:

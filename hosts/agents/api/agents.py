@@ -132,7 +132,7 @@ class Agents:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         *,
         classes: Classes,
         bindings: Bindings,
@@ -151,9 +151,9 @@ class Agents:
         statistics: Callable[[], dict[str, Any]],
         jobs: Jobs,
     ) -> None:
-        self._host_id = world.host_id
-        self._group = world.group
-        self._now = world.group.clock.monotonic
+        self._host_id = context.host_id
+        self._group = context.group
+        self._now = context.group.clock.monotonic
         self._classes = classes
         self._bindings = bindings
         self._hosts = hosts
@@ -167,13 +167,13 @@ class Agents:
         self._migration = migration
         self._remote = remote
         self._topics = topics
-        self._drain_timeout_s = world.settings.drain_timeout_s
+        self._drain_timeout_s = context.settings.drain_timeout_s
         self._reports = reports
-        self._queue = partial(Queue[Any], world.group, jobs)
+        self._queue = partial(Queue[Any], context.group, jobs)
         self._statistics = statistics
         self._proxies: dict[str, AgentProxy] = {}
-        self._given_args = GivenArgs(world.group.own_loop, self.get)
-        self._history = AgentHistory(world.group)
+        self._given_args = GivenArgs(context.group.own_loop, self.get)
+        self._history = AgentHistory(context.group)
 
     def _until(self, timeout: float | None) -> float:
         """Return the deadline of a call that starts now. Raises `UsageError` on another loop."""

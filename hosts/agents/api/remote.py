@@ -65,7 +65,7 @@ class AgentRpc:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         *,
         hosts: AgentHosts,
         directory: Directory,
@@ -75,13 +75,13 @@ class AgentRpc:
         goals: Goals,
         drain: Drain,
         is_moving: Callable[[str], bool],
-        look_at_hosts: Callable[[], None],
+        check_hosts: Callable[[], None],
     ) -> None:
-        """`look_at_hosts()` reloads the host records and notifies their listeners."""
-        self._world = world
-        self._host_id = world.host_id
-        self._group = world.group
-        self._now = world.group.clock.monotonic
+        """`check_hosts()` reloads the host records and notifies their listeners."""
+        self._context = context
+        self._host_id = context.host_id
+        self._group = context.group
+        self._now = context.group.clock.monotonic
         self._hosts = hosts
         self._directory = directory
         self._lease = lease
@@ -90,9 +90,9 @@ class AgentRpc:
         self._goals = goals
         self._drain = drain
         self._is_moving = is_moving
-        self._look_at_hosts = look_at_hosts
-        self._tasks = TaskSet(world.group.own_loop, "agent request")
-        self._awaited = {world.host_id}
+        self._check_hosts = check_hosts
+        self._tasks = TaskSet(context.group.own_loop, "agent request")
+        self._awaited = {context.host_id}
         """Hosts whose first connection was waited for. If one is not connected now, it is down."""
         requests = self._group.requests
         requests.handle(DESCRIBE, self._on_describe)
@@ -179,7 +179,7 @@ class AgentRpc:
         await self._hear_of(name, epoch)
         activation = self._activations.activation_for(name, epoch)
         found: dict[str, Any] = {}
-        ended: asyncio.Future[BaseException | None] = self._world.loop.create_future()
+        ended: asyncio.Future[BaseException | None] = self._context.loop.create_future()
 
         async def look(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
@@ -236,7 +236,7 @@ class AgentRpc:
         self._group.own_loop.check()
         until = self._now() + self._group.seconds(timeout)
         await self.catch_up(until)
-        if host not in (members := self._world.members()):
+        if host not in (members := self._context.members()):
             raise NotFound(f"host {host!r} is not a member; members are {', '.join(members)}")
         is_old = self._is_up(host) and self._group.versions.release_of(host) == OLD_RELEASE
         if is_old and None in change.values():
@@ -255,7 +255,7 @@ class AgentRpc:
         await self.catch_up(until)
 
     def _is_up(self, host: str) -> bool:
-        return host == self._host_id or self._world.is_up(host)
+        return host == self._host_id or self._context.is_up(host)
 
     async def catch_up(self, until: float) -> None:
         """Wait until this host has applied every change acknowledged earlier on any host.
@@ -263,23 +263,23 @@ class AgentRpc:
         Raises `Unavailable`.
         """
         await self._group.read_point("linearizable", self._left_s(until))
-        self._look_at_hosts()
+        self._check_hosts()
 
     async def hear_hosts(self, until: float) -> None:
         """Make every reachable host publish its newly registered classes, and then catch up."""
-        hosts = [host for host in self._world.members() if self._world.is_up(host)]
+        hosts = [host for host in self._context.members() if self._context.is_up(host)]
         max_wait = min(until, self._now() + COMING_S)
         await asyncio.gather(*(self._have_told(h, max_wait) for h in [self._host_id, *hosts]))
         await self.catch_up(until)
 
     async def hear_host(self, host: str, kind: str, version: int, until: float) -> None:
         """Give a member that has just started, or just registered a class, time to announce it."""
-        world, row = self._world, self._hosts.get(host)
-        if host not in world.members():
+        context, row = self._context, self._hosts.get(host)
+        if host not in context.members():
             return
         connects_until = min(self._now() + CONNECT_S, (self._now() + until) / 2)
         while host not in self._awaited and self._now() < connects_until:
-            if world.is_up(host):
+            if context.is_up(host):
                 break
             await asyncio.sleep(CONNECT_POLL_S)
         self._awaited.add(host)
@@ -318,7 +318,7 @@ class AgentRpc:
 
         Raises `Timeout`, `NotFound`.
         """
-        seconds = self._world.settings.drain_timeout_s if timeout is None else timeout
+        seconds = self._context.settings.drain_timeout_s if timeout is None else timeout
         until = self._now() + self._group.seconds(seconds)
         await self.settings(host, {"draining": True}, seconds)
         if host not in self._hosts.rows:

@@ -38,11 +38,11 @@ if TYPE_CHECKING:
 
 STRATEGIES: Final = ("one_for_one", "one_for_all", "rest_for_one")
 AGENTS_MAX: Final = 256
-LOOK_S: Final = 2.0
+CHECK_S: Final = 2.0
 """The period of the check for failed and unplaced children. Deaths are reported immediately."""
-LOOK_SOON_MAX_S: Final = 60.0
+CHECK_SOON_MAX_S: Final = 60.0
 """A longer wait is ended by the periodic check."""
-NEXT_LOOK_S: Final = 0.02
+NEXT_CHECK_S: Final = 0.02
 DUE_MARGIN_MS: Final = 5
 RETRY: Final = Retry(delay=0.2, delay_max=15)
 """The default backoff after failed starts."""
@@ -97,7 +97,7 @@ class Keeper(Agent):
     eager = True
     idle_after_s = None
     turn_timeout_s = None
-    _next_look: Timer | None = None
+    _next_check: Timer | None = None
     _not_before_ms: Mapping[str, int] = {}
     """The due times of the last turn, which hold even if its commit has failed."""
 
@@ -107,16 +107,18 @@ class Keeper(Agent):
         return {f"{self.name}/{name}": words for name, words in self.args["children"]}
 
     def _mine(self, name: str) -> AgentRecord | None:
-        record = self._activation.host.world.group.machine.agent(name)
+        record = self._activation.host.context.group.machine.agent(name)
         return record if record is not None and f"agent:{self.name}" in record.owners else None
 
     @property
-    def _world(self) -> AgentContext:
-        return self._activation.host.world
+    def _context(self) -> AgentContext:
+        return self._activation.host.context
 
     def _is_lost(self, name: str) -> bool:
         record = self._mine(name)
-        return record is not None and failed_starts.is_lost_start(self._world.group.machine, record)
+        return record is not None and failed_starts.is_lost_start(
+            self._context.group.machine, record
+        )
 
     async def on_start(self) -> None:
         """Start the children. If a host is lost on the way, `_look` continues within the budget."""
@@ -133,7 +135,7 @@ class Keeper(Agent):
             self.timer(self._look, after=0)
 
     async def on_activate(self) -> None:
-        self.timer(self._look, every=LOOK_S)
+        self.timer(self._look, every=CHECK_S)
 
     async def on_down(self, name: str, reason: str) -> None:
         await self._look()
@@ -167,15 +169,15 @@ class Keeper(Agent):
             await self.state.put("lives", lives)
         if waiting != before:
             await self.state.put(WAITING, {name: list(one) for name, one in waiting.items()})
-            now_ms = self._world.group.time.now_ms()
+            now_ms = self._context.group.time.now_ms()
             for due_ms in {one.due_ms for name, one in waiting.items() if one != before.get(name)}:
-                if 0 < due_ms - now_ms < LOOK_SOON_MAX_S * 1000:
+                if 0 < due_ms - now_ms < CHECK_SOON_MAX_S * 1000:
                     self.timer(self._look, after=(due_ms - now_ms + DUE_MARGIN_MS) / 1000)
         if has_counted:  # the restart follows in the next turn, when the count is committed
             # This turn may still fail, so the delay and the single timer prevent a busy loop.
-            if self._next_look is not None:
-                self._next_look.cancel()
-            self._next_look = self.timer(self._look, after=NEXT_LOOK_S)
+            if self._next_check is not None:
+                self._next_check.cancel()
+            self._next_check = self.timer(self._look, after=NEXT_CHECK_S)
         return None
 
     def _lives(self, name: str, life: int) -> bool:
@@ -183,11 +185,11 @@ class Keeper(Agent):
         return record is not None and record.life == life and record.status != "failed"
 
     def _due_ms(self, wait_s: float) -> int:
-        return self._world.group.time.now_ms() + max(1, int(wait_s * 1000))
+        return self._context.group.time.now_ms() + max(1, int(wait_s * 1000))
 
     def _backoff_s(self, failures: int) -> float:
         _, first_s, max_s = self.args.get("retry") or (0, RETRY.delay, RETRY.delay_max)
-        return backoff_s(failures, first_s, max_s, self._world.group.rng.random())
+        return backoff_s(failures, first_s, max_s, self._context.group.rng.random())
 
     async def _count_deaths(self, lives: dict[str, int], waiting: dict[str, _Waiting]) -> None:
         names = list(self._plan())
@@ -214,13 +216,13 @@ class Keeper(Agent):
         try:
             errors = await self._start_missing(lives, waiting)
         except Unavailable as error:  # an old child could not be stopped
-            return self._world.lasting.failed(f"the supervisor {self.name!r}", error)
-        self._world.lasting.succeeded(f"the supervisor {self.name!r}")
+            return self._context.lasting.failed(f"the supervisor {self.name!r}", error)
+        self._context.lasting.succeeded(f"the supervisor {self.name!r}")
         for name, error in errors.items():
-            self._world.lasting.failed(f"the start of agent {name!r}", error)
+            self._context.lasting.failed(f"the start of agent {name!r}", error)
             waiting[name] = await self._after_failure(name, error, waiting.get(name, _Waiting()))
         for name in waiting.keys() & lives.keys():
-            self._world.lasting.succeeded(f"the start of agent {name!r}")
+            self._context.lasting.succeeded(f"the start of agent {name!r}")
             del waiting[name]
         return None
 
@@ -230,7 +232,7 @@ class Keeper(Agent):
             return False
         record = self._mine(name)
         hangs = isinstance(error, Timeout) and record is not None and record.status == "starting"
-        return not (hangs and self._world.group.quorum_reachable)
+        return not (hangs and self._context.group.quorum_reachable)
 
     async def _after_failure(self, name: str, error: QuorateError, last: _Waiting) -> _Waiting:
         """Apply the retry policy to a failed start. Raises `_GiveUp`."""
@@ -239,9 +241,14 @@ class Keeper(Agent):
         if "size" in self.args or self._was_not_run(name, error):  # a pool has no budget
             wait_s = wait_s or failed_starts.NOT_RUN_WAIT_S
         is_lost = kind == "host_lost"
-        if is_lost and record and has_survived(self._world.group.machine, record.lease):
+        if is_lost and record and has_survived(self._context.group.machine, record.lease):
             return last._replace(life=record.life)
-        if is_lost and last.losses and record and not has_begun(self._world.group.machine, record):
+        if (
+            is_lost
+            and last.losses
+            and record
+            and not has_begun(self._context.group.machine, record)
+        ):
             return last._replace(life=record.life)  # it was still waiting for other suspects
         if wait_s is not None:
             return last._replace(due_ms=self._due_ms(wait_s))
@@ -260,7 +267,7 @@ class Keeper(Agent):
         """Count a restart, and return the number of restarts in the window. Raises `_GiveUp`."""
         if "size" in self.args:
             return 0
-        now, (most, window_s) = self._world.group.time.now_ms() / 1000, self.args["budget"]
+        now, (most, window_s) = self._context.group.time.now_ms() / 1000, self.args["budget"]
         times = [at for at in await self.state.get("restarts", default=[]) if at > now - window_s]
         if len(times) >= most:
             raise _GiveUp(f"gave up after {most} restarts in {window_s:g} s: {why:.300}")
@@ -296,7 +303,7 @@ class Keeper(Agent):
         for name in missing:
             try:
                 due_ms = max(waiting.get(name, _Waiting()).due_ms, self._not_before_ms.get(name, 0))
-                if due_ms <= self._world.group.time.now_ms():
+                if due_ms <= self._context.group.time.now_ms():
                     await start(name)
             except QuorateError as error:
                 errors[name] = error

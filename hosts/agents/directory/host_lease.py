@@ -58,10 +58,10 @@ Listener = Callable[[str], None]
 class HostLease:
     """Holds this host's lease, and publishes its labels, capacity, classes and draining flag."""
 
-    def __init__(self, world: AgentContext, classes: Classes) -> None:
-        self._world = world
-        self._group = world.group
-        self._ttl_s = world.settings.lease_s
+    def __init__(self, context: AgentContext, classes: Classes) -> None:
+        self._context = context
+        self._group = context.group
+        self._ttl_s = context.settings.lease_s
         self._classes = classes
         self.is_leaving = False
         """Whether the host drains itself for a shutdown, which is not stored."""
@@ -74,7 +74,7 @@ class HostLease:
         self._confirmed_at = float("-inf")
         self._candidate = 0
         """The lease with which the host is joining. It is renewed, but no agent relies on it."""
-        self._freezes = FreezeDetector(world.group.clock.monotonic, self._ttl_s)
+        self._freezes = FreezeDetector(context.group.clock.monotonic, self._ttl_s)
         self._late_since = self._doubtful_since = float("inf")
         self._started = False
         self.on_survived: Callable[[int], None] = lambda lease: None
@@ -91,7 +91,7 @@ class HostLease:
         self.released.set()
         self._told: HostRow | None = None
         self._stopped = False
-        self._clock = world.group.clock.monotonic
+        self._clock = context.group.clock.monotonic
         self._counts = dict.fromkeys(("joined", "doubtful", "lost", "keepalives"), 0)
 
     # --- queries ----------------------------------------------------------------------------------
@@ -107,11 +107,11 @@ class HostLease:
     @property
     def draining(self) -> bool:
         """Whether this host takes no agents."""
-        return self.is_leaving or "draining" in overrides.read(self._group, self._world.host_id)
+        return self.is_leaving or "draining" in overrides.read(self._group, self._context.host_id)
 
     def covers(self, record: AgentRecord) -> bool:
         """Whether a binding is to this host, under its present lease."""
-        return record.host == self._world.host_id and record.lease == self.lease != 0
+        return record.host == self._context.host_id and record.lease == self.lease != 0
 
     async def wait_valid(self, until: float, alive: Callable[[], bool] = lambda: True) -> bool:
         """Wait until this host may act for its agents.
@@ -122,9 +122,9 @@ class HostLease:
             left_s = until - self._clock()
             if left_s <= 0 or self._stopped or not alive():
                 return False
-            waiter = self._world.loop.create_future()
+            waiter = self._context.loop.create_future()
             self._waiters[waiter] = None
-            timer = self._world.loop.call_later(left_s, _wake, waiter)
+            timer = self._context.loop.call_later(left_s, _wake, waiter)
             try:
                 await waiter
             finally:
@@ -148,7 +148,7 @@ class HostLease:
         self._join_soon()
 
     def _spawn(self, work: Any, name: str) -> None:
-        task = self._world.loop.create_task(work, name=name)
+        task = self._context.loop.create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -174,7 +174,7 @@ class HostLease:
         await self.released.wait()
         await group.read_point("linearizable", CALL_TIMEOUT_S)
         await group.refresh_time(CALL_TIMEOUT_S)  # agents store times as soon as they run
-        known = group.machine.kv_get(PREFIX + self._world.host_id, NAMESPACE)
+        known = group.machine.kv_get(PREFIX + self._context.host_id, NAMESPACE)
         former = None if known is None else read_row(known.value)
         # left by an earlier process of this host
         if former is not None and former.lease != self.lease:
@@ -205,9 +205,12 @@ class HostLease:
         self._plan()
 
     def _row(self) -> HostRow:
-        settings, stored = self._world.settings, overrides.read(self._group, self._world.host_id)
+        settings, stored = (
+            self._context.settings,
+            overrides.read(self._group, self._context.host_id),
+        )
         return HostRow(
-            self._world.host_id,
+            self._context.host_id,
             self.lease,
             self._run,
             dict(stored.get("labels", settings.labels)),
@@ -245,7 +248,7 @@ class HostLease:
     def on_beat(self) -> None:
         """Publish changed overrides, because the host that stored them may not reach this one."""
         if self.lease and not self._joining:
-            stored = overrides.read(self._group, self._world.host_id)
+            stored = overrides.read(self._group, self._context.host_id)
             if stored != self._overrides:
                 self._overrides = stored
                 self.on_overrides(stored)
@@ -398,7 +401,7 @@ class HostLease:
         for listener in tuple(self._listeners):
             listener(state)
         waiters, self._waiters = deque(self._waiters), {}
-        in_slices(self._world.loop, waiters, _wake)
+        in_slices(self._context.loop, waiters, _wake)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -106,16 +106,16 @@ class AgentHosts:
         """The last rows of the hosts that have lost their leases and are still connected."""
         self._speaks: dict[str, int] = {}
         """Outlives a host's row, so that a host without a lease is not taken for an old one."""
-        self._looked_at: int = -1
+        self._checked_at: int = -1
         self.changes = 0
         """How often the rows have changed."""
 
     def look(self) -> bool:
         """Reload the rows, and return whether they changed."""
         machine = self._group.machine
-        if machine.revision == self._looked_at:
+        if machine.revision == self._checked_at:
             return False
-        self._looked_at = machine.revision
+        self._checked_at = machine.revision
         rows: dict[str, HostRow] = {}
         for record in machine.kv_range(prefix=PREFIX, ns=NAMESPACE, limit=HOSTS_MAX):
             row = read_row(record.value)

@@ -19,7 +19,7 @@ from quorate.hosts.model.timing import Goal, Timing
 log = logging.getLogger("quorate.goals")
 
 WINDOW_S: Final = 60.0
-LOOK_S: Final = 1.0
+CHECK_S: Final = 1.0
 
 
 class Window:
@@ -28,7 +28,7 @@ class Window:
     def __init__(self, timing: Timing, goal: Goal) -> None:
         self._timing = timing
         self._goal = goal
-        self._looks: deque[tuple[float, int, int]] = deque()
+        self._checks: deque[tuple[float, int, int]] = deque()
         """(time, calls, late calls), with cumulative counts."""
         self._before = (0, 0)
         self._told_at, self._told_late = -math.inf, 0
@@ -36,9 +36,9 @@ class Window:
     def look(self, now: float) -> bool:
         """Take a sample, and return whether a missed target must be reported now."""
         late = self._timing.late
-        self._looks.append((now, self._timing.calls, late))
-        while self._looks[0][0] <= now - WINDOW_S:
-            self._before = self._looks.popleft()[1:]
+        self._checks.append((now, self._timing.calls, late))
+        while self._checks[0][0] <= now - WINDOW_S:
+            self._before = self._checks.popleft()[1:]
         if late == self._told_late or now < self._told_at + WINDOW_S or self.shown()["met"]:
             return False
         self._told_at, self._told_late = now, late
@@ -55,13 +55,13 @@ class Goals:
     """The latency targets of one host. `emit(subject, value)` publishes a cluster event."""
 
     def __init__(
-        self, world: AgentContext, classes: Classes, emit: Callable[[str, Any], None]
+        self, context: AgentContext, classes: Classes, emit: Callable[[str, Any], None]
     ) -> None:
-        self._world = world
+        self._context = context
         self._classes = classes
         self._windows: dict[tuple[str, str], Window] = {}
         self._known: set[Timing] = set()
-        self._looked_at = -math.inf
+        self._checked_at = -math.inf
         self._emit = emit
 
     def on_class(self) -> None:
@@ -74,15 +74,15 @@ class Goals:
                     self._windows[cls.kind, name] = Window(timing, timing.goal)
 
     def on_beat(self, now: float) -> None:
-        if not self._windows or now < self._looked_at + LOOK_S:
+        if not self._windows or now < self._checked_at + CHECK_S:
             return
-        self._looked_at = now
+        self._checked_at = now
         for (kind, method), window in self._windows.items():
             if window.look(now):
                 self._tell({"kind": kind, "method": method, **window.shown()})
 
     def _tell(self, missed: dict[str, Any]) -> None:
-        missed["host"] = self._world.host_id
+        missed["host"] = self._context.host_id
         log.warning(
             "%(kind)s.%(method)s misses its goal on host %(host)s: %(late)d of %(calls)d calls of "
             "the last minute took longer than %(ms)g ms",

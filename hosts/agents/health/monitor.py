@@ -41,7 +41,7 @@ LATE_S: Final = 1.0
 WEIGH_S: Final = 10.0
 WEIGHED_AGENTS_MAX: Final = 4
 CHECK_S: Final = 30.0
-QUIET_LOOKS: Final = 10
+QUIET_CHECKS: Final = 10
 FINDINGS: Final = ("high_memory", "high_cpu", "unresponsive", "corrupted_state")
 
 
@@ -88,18 +88,18 @@ class HealthMonitor:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         here: Mapping[str, Activation],
         restarts: Restarts,
         backups: Backups,
     ) -> None:
-        self._world = world
-        self._now = world.group.clock.monotonic
+        self._context = context
+        self._now = context.group.clock.monotonic
         self._here = here
         self._restarts = restarts
         self._backups = backups
         self._seen: dict[Activation, _MonitoredAgent] = {}
-        self._to_look_at: list[Activation] = []
+        self._to_check: list[Activation] = []
         self._slice_agents = 0
         self._beat_at = 0.0
         self._late_until = 0.0
@@ -116,17 +116,17 @@ class HealthMonitor:
         self._lag_s = max(self._lag_s, lag_s)
         if lag_s > LATE_S:
             self._late_until = now + 2 * SLICES * BEAT_S
-        if not self._to_look_at:
+        if not self._to_check:
             self._begin_pass()
         self._weighed = 0
-        for _ in range(min(self._slice_agents, len(self._to_look_at))):
-            activation = self._to_look_at.pop()
+        for _ in range(min(self._slice_agents, len(self._to_check))):
+            activation = self._to_check.pop()
             if self._here.get(activation.name) is activation and not activation.anonymous:
                 self._look_at(activation, now)
 
     def _begin_pass(self) -> None:
-        self._to_look_at = list(self._here.values())
-        self._slice_agents = min(SLICE_AGENTS_MAX, 1 + len(self._to_look_at) // SLICES)
+        self._to_check = list(self._here.values())
+        self._slice_agents = min(SLICE_AGENTS_MAX, 1 + len(self._to_check) // SLICES)
         self._lag_before_s, self._lag_s = self._lag_s, 0.0
         for activation in [one for one in self._seen if self._here.get(one.name) is not one]:
             del self._seen[activation]
@@ -148,7 +148,7 @@ class HealthMonitor:
             self._do(activation, seen, order)
         self._check_later(activation, seen, now)
         seen.quiet = seen.quiet + 1 if idle and not seen.track.findings else 0
-        if seen.quiet > QUIET_LOOKS and cls.memory_mb is None and not _is_checked(activation):
+        if seen.quiet > QUIET_CHECKS and cls.memory_mb is None and not _is_checked(activation):
             activation.meter = None
             self._seen.pop(activation, None)
 
@@ -261,7 +261,7 @@ class HealthMonitor:
             if other is seen:
                 seen.checked_turns = activation.turns
                 if error is not None:
-                    self._world.on_problem(
+                    self._context.on_problem(
                         f"agent {activation.name!r}: its state was not checked: {said(error)}"
                     )
                 return
@@ -276,7 +276,7 @@ class HealthMonitor:
             if not rises:
                 return
         self._counts[order.finding] += 1
-        self._world.on_problem(f"agent {name!r}: {order.finding}: {order.text}: {order.remedy}")
+        self._context.on_problem(f"agent {name!r}: {order.finding}: {order.text}: {order.remedy}")
         if order.remedy == "clean_up":
             seen.weighed_at = float("-inf")
             self._clean_up(activation)

@@ -101,16 +101,16 @@ class Restarts:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         bindings: Bindings,
         this_host: DeliveryHost,
         *,
         let_go: Callable[[Activation], None],
         vouch: Callable[[str, int, int], None],
     ) -> None:
-        self._world = world
-        self._group = world.group
-        self._now = world.group.clock.monotonic
+        self._context = context
+        self._group = context.group
+        self._now = context.group.clock.monotonic
         self._bindings = bindings
         self._this_host = this_host
         self._let_go = let_go
@@ -122,7 +122,7 @@ class Restarts:
         self._repairs: dict[Life, Work] = {}
         self.reasons: dict[Life, tuple[float, str]] = {}
         """The Unix time and the reason of each agent's last failure on this host."""
-        self._tasks = TaskSet(world.group.own_loop, "restart")
+        self._tasks = TaskSet(context.group.own_loop, "restart")
         self._stopped = False
         self._counts = dict.fromkeys(("restarts", "given_up"), 0)
         self.last: deque[tuple[float, str, str]] = deque(maxlen=RESTARTS_KEPT)
@@ -132,7 +132,7 @@ class Restarts:
 
     def on_broke(self, activation: Activation, error: QuorateError) -> None:
         """Handle a failed activation of an agent that is still bound to this host."""
-        self._world.lasting.failed(_activating(activation.name), error)
+        self._context.lasting.failed(_activating(activation.name), error)
         has_run = hasattr(activation, "state")  # its constructor runs once the state is open
         wait_s = retry_after_s(error)
         if wait_s is None and self._is_trouble(error, has_run=has_run):
@@ -219,7 +219,7 @@ class Restarts:
         try:
             self._this_host.bring_up(name)
         except QuorateError as error:  # the next message retries the activation
-            self._world.lasting.failed(_activating(name), error)
+            self._context.lasting.failed(_activating(name), error)
 
     async def _rebind(self, name: str, epoch: int) -> None:
         """Rebind the agent to this host under a new epoch."""
@@ -234,7 +234,7 @@ class Restarts:
             except Refused:
                 return  # it has moved or died
             except QuorateError as error:
-                self._world.lasting.failed(_activating(name), error)
+                self._context.lasting.failed(_activating(name), error)
                 await asyncio.sleep(AGAIN_S)
                 continue
             self._vouch(name, epoch, bound.epoch)
@@ -256,7 +256,7 @@ class Restarts:
 
     def on_brought_up(self, activation: Activation) -> None:
         """Record a successful activation. Earlier restarts still count until their window ends."""
-        self._world.lasting.succeeded(_activating(activation.name))
+        self._context.lasting.succeeded(_activating(activation.name))
         if self._repairs or self._troubles:
             self._repairs.pop((activation.name, activation.life), None)
             self._troubles.pop((activation.name, activation.life), None)
@@ -266,10 +266,10 @@ class Restarts:
     def _give_up(self, activation: Activation, why: str) -> None:
         self._counts["given_up"] += 1
         name, epoch = activation.name, activation.epoch
-        self._world.on_problem(
+        self._context.on_problem(
             f"agent {name!r} is marked as failed and will not be restarted: {why}"
         )
-        self._world.lasting.succeeded(_activating(name))
+        self._context.lasting.succeeded(_activating(name))
         self._repairs.pop((name, activation.life), None)
         self._record_failure(activation, why)
 
@@ -277,7 +277,7 @@ class Restarts:
             try:
                 await self._bindings.update(name, epoch, status="failed", timeout=CALL_TIMEOUT_S)
             except QuorateError as error:
-                self._world.on_problem(f"agent {name!r} could not be marked as failed: {error}")
+                self._context.on_problem(f"agent {name!r} could not be marked as failed: {error}")
             finally:
                 if self._waiting.get(name, (0,))[0] == epoch:
                     del self._waiting[name]

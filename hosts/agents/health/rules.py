@@ -30,13 +30,13 @@ CPU_HIGH_RATIO: Final = 0.5
 CPU_FINE_RATIO: Final = 0.25
 LAG_HIGH_S: Final = 0.05
 """The loop lag from which CPU use is a problem. On an idle host it harms nobody."""
-CPU_LOOKS: Final = 3
+CPU_CHECKS: Final = 3
 THROTTLE_FIRST_S: Final = 0.02
 THROTTLE_LONGEST_S: Final = 1.0
 
 TURN_GRACE_S: Final = 5.0
 """How long an interrupted turn may take to end."""
-STUCK_LOOKS: Final = 10
+STUCK_CHECKS: Final = 10
 
 
 class HealthSample(NamedTuple):
@@ -165,10 +165,10 @@ def _cpu(track: HealthHistory, look: HealthSample) -> RemedyAction | None:
     else:
         track.cpu_high = track.cpu_fine = 0
     before = track.throttle_s
-    if track.cpu_high >= CPU_LOOKS and before < THROTTLE_LONGEST_S:
+    if track.cpu_high >= CPU_CHECKS and before < THROTTLE_LONGEST_S:
         track.cpu_high = 0
         track.throttle_s = min(THROTTLE_LONGEST_S, max(THROTTLE_FIRST_S, 2 * before))
-    elif before and track.cpu_fine >= CPU_LOOKS:
+    elif before and track.cpu_fine >= CPU_CHECKS:
         track.cpu_fine = 0
         track.throttle_s = before / 2 if before / 2 >= THROTTLE_FIRST_S else 0.0
     else:
@@ -194,7 +194,7 @@ def _responding(track: HealthHistory, look: HealthSample) -> RemedyAction | None
             f"a turn has run for {look.running_s:.1f} s and does not end, although it was "
             "interrupted",
         )
-    if track.stuck >= STUCK_LOOKS:
+    if track.stuck >= STUCK_CHECKS:
         track.stuck = 0
         return RemedyAction(
             "unresponsive", "restart", f"{look.queued} messages are waiting, but no turn starts"

@@ -128,9 +128,9 @@ class RestoreReport(NamedTuple):
 class Backups:
     """Takes and restores the state copies of one host's agents."""
 
-    def __init__(self, world: AgentContext) -> None:
-        self._world = world
-        self._group = world.group
+    def __init__(self, context: AgentContext) -> None:
+        self._context = context
+        self._group = context.group
         self.reports: deque[RestoreReport] = deque(maxlen=REPORTS_KEPT)
         self._counts = dict.fromkeys(("taken", "too_large", "restored"), 0)
 
@@ -225,7 +225,7 @@ class Backups:
         self.reports.append(
             RestoreReport(
                 activation.name,
-                self._world.host_id,
+                self._context.host_id,
                 activation.epoch,
                 now,
                 why,
@@ -234,7 +234,7 @@ class Backups:
                 removed,
             )
         )
-        self._world.on_problem(
+        self._context.on_problem(
             f"agent {activation.name!r}: its state was corrupted ({why}); it was restored from a "
             f"copy taken {now - last.at:.0f} s ago"
         )

@@ -81,13 +81,13 @@ class Anonymous:
         self._classes = classes
         self._activations = activations
         self._calls = calls
-        self._number = activations.world.group.rng.getrandbits(32) << 16
+        self._number = activations.context.group.rng.getrandbits(32) << 16
         self._alive: dict[str, Activation] = {}
 
     async def spawn(self, cls: type[AgentHooks], args: dict[str, Any]) -> AgentProxy:
         """See `Agents.spawn`. Raises `StartFailed`, `Refused`."""
         found, host = self._classes.of(cls), self._activations
-        host_id = host.world.host_id
+        host_id = host.context.host_id
         if len(self._alive) >= ANONYMOUS_AGENTS_MAX:
             raise Refused(f"this host already has {ANONYMOUS_AGENTS_MAX} unnamed agents")
         self._number += 1

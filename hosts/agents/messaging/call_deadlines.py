@@ -38,7 +38,7 @@ class CallDeadlines:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         activations: Activations,
         streams: Streams,
         outbox: Outbox,
@@ -46,11 +46,11 @@ class CallDeadlines:
         forwards: Forwards,
         speaks: Callable[[str], int],
     ) -> None:
-        self._clock = world.group.clock.monotonic
+        self._clock = context.group.clock.monotonic
         self._here = activations.here
         self._streams = streams
         self._outbox = outbox
-        self._keepalive = Keepalive(world, outbox)
+        self._keepalive = Keepalive(context, outbox)
         self._calls = calls
         self._forwards = forwards
         self._speaks = speaks

@@ -59,7 +59,7 @@ class Calls:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         directory: Directory,
         tenancy: HostLease,
         activations: Activations,
@@ -71,20 +71,20 @@ class Calls:
         interceptor: Interceptor,
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
-        self._world = world
-        self.now: Callable[[], float] = world.group.clock.monotonic
+        self._context = context
+        self.now: Callable[[], float] = context.group.clock.monotonic
         self._here = activations.here
         self._methods = MethodsHere(activations.here, directory, classes)
         self.method_of, self._said_s = self._methods.find, self._methods.timeout_s
         self.common_name = self._methods.common_name
         self._slow, self._checked = classes.slow, classes.checked
         self._on_dead = dead_letters.add
-        self._deadlines = world.group.deadlines
-        self._own_loop = world.group.own_loop
-        self._host_id = world.host_id
-        self._program = Sender(world.host_id)
-        self._timeout_s = world.settings.timeout_s
-        self.asks_max = world.settings.calls_pending_max
+        self._deadlines = context.group.deadlines
+        self._own_loop = context.group.own_loop
+        self._host_id = context.host_id
+        self._program = Sender(context.host_id)
+        self._timeout_s = context.settings.timeout_s
+        self.asks_max = context.settings.calls_pending_max
         self.asks = 0
         self.latency = Histogram()
         self.breakers = Breakers()
@@ -93,7 +93,7 @@ class Calls:
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
         self.finder = Finder(
-            world,
+            context,
             directory,
             tenancy,
             activations,
@@ -103,12 +103,14 @@ class Calls:
         )
         self._pending, self._holds = self.finder.pending, self.finder.holds
         self._routes = self.finder.routes
-        self._repeats = Repeats(world.loop, world.group.rng, self._timeout_s, self.ask, interceptor)
+        self._repeats = Repeats(
+            context.loop, context.group.rng, self._timeout_s, self.ask, interceptor
+        )
         self.named = self._repeats.named
-        giving_up = self.giving_up = GivingUp(world, self._here, self._pending, outbox, directory)
+        giving_up = self.giving_up = GivingUp(context, self._here, self._pending, outbox, directory)
         self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
         self.tell_host_of = giving_up.tell_host_of
-        self.guaranteed = GuaranteedSender(world, directory, self.ask, dead_letters)
+        self.guaranteed = GuaranteedSender(context, directory, self.ask, dead_letters)
         self.interceptor = interceptor
         self.runs: StartedRuns
         self.dispatch, self.forget = self.finder.dispatch, self.finder.forget

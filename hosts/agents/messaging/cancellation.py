@@ -35,18 +35,18 @@ class GivingUp:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         here: dict[str, Activation],
         pending: dict[int, OutgoingMessage],
         outbox: Outbox,
         directory: Directory,
     ) -> None:
         self._directory = directory
-        self._world = world
-        self._clock = world.group.clock.monotonic
-        self._deadlines = world.group.deadlines
-        self._create_future = world.loop.create_future
-        self._host_id = world.host_id
+        self._context = context
+        self._clock = context.group.clock.monotonic
+        self._deadlines = context.group.deadlines
+        self._create_future = context.loop.create_future
+        self._host_id = context.host_id
         self._here = here
         self._pending = pending
         self._outbox = outbox
@@ -88,7 +88,7 @@ class GivingUp:
         turn = None if activation is None else activation.turn_of(message)
         if turn is not None and (turn.started_at or not turn.shared):
             return OutcomeUnknown(f"{what}: it was still running at the deadline")
-        if self._world.cut_off():
+        if self._context.cut_off():
             return Partitioned(f"{what}: this host cannot reach a majority; it was not handled")
         if reason := self._directory.why_unplaced(message.target):
             return Timeout(f"{what}: the call was not handled because {reason}")

@@ -47,7 +47,7 @@ SUSPECT_S: Final = 0.1
 AGAIN_S: Final = 0.5
 ALERT_S: Final = 5.0
 """How long an agent is probed quickly after it was in a circle."""
-ALERT_LOOK_S: Final = 0.005
+ALERT_CHECK_S: Final = 0.005
 KEPT_S: Final = 5.0
 """How long a probe is remembered. By default no ask waits longer for its reply."""
 PATH_NAMES_MAX: Final = 96
@@ -69,24 +69,26 @@ class _Begun(NamedTuple):
 class DeadlockDetector:
     """The deadlock detector of one host. `look` is called a few times a second."""
 
-    def __init__(self, world: AgentContext, directory: Directory, activations: Activations) -> None:
-        self._host_id = world.host_id
-        self._send_to = world.send
-        self._now = world.group.clock.monotonic
+    def __init__(
+        self, context: AgentContext, directory: Directory, activations: Activations
+    ) -> None:
+        self._host_id = context.host_id
+        self._send_to = context.send
+        self._now = context.group.clock.monotonic
         self._directory = directory
         self._here = activations.here
         self._running = activations.running
-        self._scheduler = world.group.scheduler
+        self._scheduler = context.group.scheduler
         self._alert: dict[str, float] = {}
         """Agent here -> until when it is probed quickly."""
-        self._is_looking = False
+        self._is_checking = False
         self._number = 0
         self._probed: dict[str, _Begun] = {}
         """Agent here -> its last probe."""
         self._passed: dict[tuple[str, int, str, str], float] = {}
         """(host, number, agent that began it, agent here that passed it on) -> when."""
         self._arriving: deque[dict[str, Any]] = deque()
-        self._wall = world.group.clock.wall
+        self._wall = context.group.clock.wall
         self.found = 0
         self.last: deque[tuple[float, str, str]] = deque(maxlen=CIRCLES_KEPT)
         """(Unix time, agent, the cycle)"""
@@ -110,11 +112,11 @@ class DeadlockDetector:
     def _be_alert(self, names: Iterable[str]) -> None:
         until = self._now() + ALERT_S
         self._alert.update((name, until) for name in names if name in self._here)
-        if not self._is_looking:
-            self._is_looking = True
-            self._scheduler.call_later(ALERT_LOOK_S, self._look_at_alert)
+        if not self._is_checking:
+            self._is_checking = True
+            self._scheduler.call_later(ALERT_CHECK_S, self._check_alert)
 
-    def _look_at_alert(self) -> None:
+    def _check_alert(self) -> None:
         """Probe each waiting turn at once, and then with backoff."""
         now = self._now()
         for name, until in list(self._alert.items()):
@@ -126,12 +128,12 @@ class DeadlockDetector:
             if turn is None or not turn.waits_for:
                 continue
             if before is not None and before.turn is turn:
-                wait_s = backoff_s(before.probes, ALERT_LOOK_S, AGAIN_S)
+                wait_s = backoff_s(before.probes, ALERT_CHECK_S, AGAIN_S)
                 if now - before.at < wait_s:
                     continue
             if any(_waits(message) for message in activation.queue):
                 self._begin(activation, turn, now)
-        self._is_looking = False
+        self._is_checking = False
         if self._alert:
             self._be_alert(())
 

@@ -33,23 +33,23 @@ class _Flush:
 class Flushes:
     """The flushes that one host is waiting for."""
 
-    def __init__(self, world: AgentContext, outbox: Outbox) -> None:
-        self._world = world
+    def __init__(self, context: AgentContext, outbox: Outbox) -> None:
+        self._context = context
         self._outbox = outbox
         self._waiting: dict[int, _Flush] = {}
-        self._token = world.group.rng.getrandbits(40) << 20
+        self._token = context.group.rng.getrandbits(40) << 20
 
     async def ask(self, target: str, host: str) -> bool:
         """Return whether `host`, and each host that it forwards to, confirmed the flush."""
-        world = self._world
-        if host != world.host_id and not world.is_up(host):
+        context = self._context
+        if host != context.host_id and not context.is_up(host):
             return False
         self._token += 1
         token = self._token
-        flush = self._waiting[token] = _Flush(world.loop.create_future())
-        parts = [wire.FLUSH, token, target, world.host_id, 0, 0]
+        flush = self._waiting[token] = _Flush(context.loop.create_future())
+        parts = [wire.FLUSH, token, target, context.host_id, 0, 0]
         self._outbox.add(host, parts, lambda: self._end(token, False))
-        timer = world.loop.call_later(FLUSH_TIMEOUT_S, self._end, token, False)
+        timer = context.loop.call_later(FLUSH_TIMEOUT_S, self._end, token, False)
         try:
             return await flush.waiter
         finally:
@@ -69,8 +69,8 @@ class Flushes:
 
     def open(self, target: str, host: str, upto: int) -> None:
         """Tell `host` to accept messages again: the sender has all returned ones up to `upto`."""
-        parts = [wire.OPEN, target, self._world.host_id, 0, 0, upto]
-        if host == self._world.host_id:
+        parts = [wire.OPEN, target, self._context.host_id, 0, 0, upto]
+        if host == self._context.host_id:
             # Local streams are delivered at once. They would overtake a queued envelope, and be
             # returned again.
             self._outbox.to_self(parts)

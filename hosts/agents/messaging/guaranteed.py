@@ -159,9 +159,9 @@ EXTENSION_S: Final = 30.0
 class Keepalive:
     """Extends deadlines for the guaranteed tells that one host receives."""
 
-    def __init__(self, world: AgentContext, outbox: Outbox) -> None:
-        self._now = world.group.clock.monotonic
-        self._scheduler = world.group.scheduler
+    def __init__(self, context: AgentContext, outbox: Outbox) -> None:
+        self._now = context.group.clock.monotonic
+        self._scheduler = context.group.scheduler
         self._outbox = outbox
 
     def watch(self, activation: Activation, message: Message) -> None:
@@ -199,7 +199,7 @@ LINE_BYTES_MAX: Final = 64 << 20
 """The approximate limits on the stored messages from one agent to another."""
 STORED_BYTES_MAX: Final = 512 << 10
 """The largest arguments of a client's dead letter that the group keeps."""
-LOOK_EVERY: Final = 64
+CHECK_EVERY: Final = 64
 LINES_KNOWN_MAX: Final = 10_000
 PAGE_ROWS: Final = 16
 
@@ -219,10 +219,10 @@ class GuaranteedSender:
     """The guaranteed tells that one host sends."""
 
     def __init__(
-        self, world: AgentContext, directory: Directory, ask: Ask, dead_letters: DeadLetters
+        self, context: AgentContext, directory: Directory, ask: Ask, dead_letters: DeadLetters
     ) -> None:
-        self._world = world
-        self._group = world.group
+        self._context = context
+        self._group = context.group
         self._directory = directory
         self._ask = ask
         self._dead_letters = dead_letters
@@ -238,8 +238,8 @@ class GuaranteedSender:
             self._group.clock.monotonic,
             self._group.rng.random,
             lambda: self._stopped,
-            world.lasting,
-            world.settings.timeout_s,
+            context.lasting,
+            context.settings.timeout_s,
         )
 
     def tell(
@@ -289,15 +289,15 @@ class GuaranteedSender:
         if (
             record is not None
             and self._directory.runs(record)
-            and record.host != self._world.host_id
+            and record.host != self._context.host_id
             and self._directory.speaks(record.host) < 2
         ):
             raise wire.too_new(target, method, record.host)
         self._number += 1
         key = key_of(target, holder.life, holder.epoch, self._number)
-        self._look_at_line(line_of(key), holder.name, target)
+        self._check_line(line_of(key), holder.name, target)
         told = DurableMessage(
-            *(self._group.time.now_ms(), self._world.host_id, holder.name),
+            *(self._group.time.now_ms(), self._context.host_id, holder.name),
             *(holder.epoch, method, body, level),
             carried=tracing.capture(),
         ).retried(retry)
@@ -311,25 +311,25 @@ class GuaranteedSender:
 
     async def _bring_up(self, starts: Starts) -> None:
         with suppress(QuorateError):  # the message waits a while for another starter
-            await starts(self._group.clock.monotonic() + self._world.settings.timeout_s)
+            await starts(self._group.clock.monotonic() + self._context.settings.timeout_s)
 
     def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Start a task outside any turn."""
         outside = current_turn.set(None)
         try:
-            task = self._world.loop.create_task(work, name=name)
+            task = self._context.loop.create_task(work, name=name)
         finally:
             current_turn.reset(outside)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def _look_at_line(self, line: str, sender: str, target: str) -> None:
+    def _check_line(self, line: str, sender: str, target: str) -> None:
         """Raise `Overloaded` if a stored queue is too long. The scan runs only periodically."""
         count = self._told.pop(line, 0) + 1
         if len(self._told) >= LINES_KNOWN_MAX:
             del self._told[next(iter(self._told))]
         self._told[line] = count
-        if count % LOOK_EVERY:
+        if count % CHECK_EVERY:
             return
         messages = size_bytes = 0
         start = ""
@@ -386,12 +386,12 @@ class GuaranteedSender:
             send, letter.target, letter.options, letter.retry, letter.told_at
         )
         if error is not None:
-            self._keep_dead(letter, letter.sender or f"host {self._world.host_id}", str(error))
+            self._keep_dead(letter, letter.sender or f"host {self._context.host_id}", str(error))
 
     def _sender(self, name: str) -> Sender:
         """Return the sender with its current epoch, because it may have moved."""
         record = self._directory.peek(name) if name else None
-        return Sender(self._world.host_id, name, 0 if record is None else record.epoch)
+        return Sender(self._context.host_id, name, 0 if record is None else record.epoch)
 
     def _keep_dead(self, letter: _Letter, who: str, why: str) -> None:
         dead = DeadLetter(self._group.clock.wall(), letter.target, letter.method, "tell", who, why)

@@ -66,7 +66,7 @@ class Inbox:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         directory: Directory,
         lease: HostLease,
         activations: Activations,
@@ -85,18 +85,18 @@ class Inbox:
         """
         self.on_cancel = on_cancel
         self.on_read = on_read
-        self._host_id = world.host_id
-        self._group = world.group
-        self._call_soon = world.loop.call_soon
+        self._host_id = context.host_id
+        self._group = context.group
+        self._call_soon = context.loop.call_soon
         self._directory = directory
         self._here = activations.here
         self._activation_for = activations.activation_for
         self._outbox = outbox
-        outbox.to_self = lambda parts: self._on_envelope(world.host_id, parts)
+        outbox.to_self = lambda parts: self._on_envelope(context.host_id, parts)
         self._calls = calls
         self._on_dead = on_dead
         self._is_moving = is_moving
-        self._clock = world.group.clock.monotonic
+        self._clock = context.group.clock.monotonic
         self._peers: dict[str, Peer] = {}
         self.forwards = Forwards()
         self._flushes: dict[str, list[wire.Envelope]] = {}
@@ -368,9 +368,9 @@ class Inbox:
     def _on_lease(self, state: str) -> None:
         """Retry waiting flushes once the lease is held or lost, after the agents were notified."""
         if self._flushes and state != "doubtful":
-            self._call_soon(self._look_at_flushes)
+            self._call_soon(self._check_flushes)
 
-    def _look_at_flushes(self) -> None:
+    def _check_flushes(self) -> None:
         for name in list(self._flushes):
             self.stays(name)
 

@@ -92,13 +92,13 @@ def _unread(envelope: wire.Envelope) -> None:
 class Outbox:
     """The outgoing envelopes of one host."""
 
-    def __init__(self, world: AgentContext, speaks: Callable[[str], int]) -> None:
+    def __init__(self, context: AgentContext, speaks: Callable[[str], int]) -> None:
         """`speaks(host)` returns the agent protocol version of a host."""
-        self._world = world
+        self._context = context
         self._speaks = speaks
-        self._call_soon = world.loop.call_soon
-        self._send = world.send
-        self._host_id = world.host_id
+        self._call_soon = context.loop.call_soon
+        self._send = context.send
+        self._host_id = context.host_id
         self.to_self: Callable[[wire.Envelope], None] = _unread
         """Receives the envelopes that are addressed to this host."""
         self._waiting: dict[str, list[Row]] = {}
@@ -115,14 +115,14 @@ class Outbox:
         self.far: set[str] = set()
         """The hosts for which compression is worthwhile."""
 
-    def look_at_links(self) -> None:
+    def check_links(self) -> None:
         """Update the set of distant hosts. Called periodically."""
-        world = self._world
+        context = self._context
         self.far = {
             host
-            for host in world.members()
-            if host != world.host_id
-            and (world.rtt_s(host) or 0.0) >= FAR_S
+            for host in context.members()
+            if host != context.host_id
+            and (context.rtt_s(host) or 0.0) >= FAR_S
             and self._speaks(host) >= 2
         }
 
@@ -148,7 +148,7 @@ class Outbox:
             self._measure(everything)
         for peer, rows in everything.items():
             self._send_all(peer, rows)
-        self._world.flush()
+        self._context.flush()
         for peer in everything:
             if peer not in self.congested and self._queued_bytes(peer):
                 self.congested[peer] = LinkAdmission(
@@ -158,13 +158,13 @@ class Outbox:
             self._measure(everything)
 
     def _measure(self, peers: Iterable[str]) -> None:
-        now = self._world.group.clock.monotonic()
+        now = self._context.group.clock.monotonic()
         for peer in peers:
             if peer in self.congested and not self.congested[peer].measure(now):
                 del self.congested[peer]
 
     def _queued_bytes(self, peer: str) -> int:
-        queued_bytes = self._world.queued_bytes
+        queued_bytes = self._context.queued_bytes
         bulk_bytes = queued_bytes(peer, Lane.BULK) if peer in self._in_bulk else 0
         return queued_bytes(peer, Lane.CALLS) + bulk_bytes
 
@@ -199,7 +199,7 @@ class Outbox:
             self._in_bulk.add(peer)
             return Lane.BULK
         if peer in self._in_bulk:
-            if self._world.queued_bytes(peer, Lane.BULK):
+            if self._context.queued_bytes(peer, Lane.BULK):
                 return Lane.BULK
             self._in_bulk.remove(peer)
         return Lane.CALLS
@@ -209,24 +209,24 @@ class Outbox:
     def _keep_or_tell(self, peer: str, row: Row) -> None:
         envelope, unsent = row
         # a peer sees a broken link itself
-        if envelope[0] in SENT_AGAIN or not self._world.is_up(peer):
+        if envelope[0] in SENT_AGAIN or not self._context.is_up(peer):
             unsent()
             return
         size_bytes = self._kept_bytes.get(peer, 0) + _size(envelope) + ENVELOPE_BYTES
         if size_bytes > KEPT_BYTES_MAX and peer in self._kept:
             if envelope[0] == wire.REPLY:
-                self._say_unsent(peer, envelope[1])
+                self._report_unsent(peer, envelope[1])
             unsent()
             return
         self._kept_bytes[peer] = size_bytes
         kept = self._kept.get(peer)
         if kept is None:
             self._kept[peer] = [row]
-            self._world.loop.call_later(AGAIN_S, self._send_kept, peer)
+            self._context.loop.call_later(AGAIN_S, self._send_kept, peer)
         else:
             kept.append(row)
 
-    def _say_unsent(self, peer: str, id_: int) -> None:
+    def _report_unsent(self, peer: str, id_: int) -> None:
         """Tell the caller that its reply was dropped."""
         text = (
             "the method has finished, but its reply was dropped because the connection from its "

@@ -51,7 +51,7 @@ AGAIN_S: Final = 0.003
 applied.
 """
 AGAIN_MAX_S: Final = 0.25
-LOOK_AGAIN_S: Final = 0.25
+CHECK_AGAIN_S: Final = 0.25
 ROUTE_KEPT_S: Final = 30.0
 HELD_MESSAGES_MAX: Final = 65_536
 OVERTAKEN_NAMES_MAX: Final = 4096
@@ -64,7 +64,7 @@ class Finder:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         directory: Directory,
         tenancy: HostLease,
         activations: Activations,
@@ -74,23 +74,23 @@ class Finder:
         stand_in: Callable[[AgentRecord], str | None],
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
-        self._world = world
-        self._group = world.group
-        self._clock = world.group.clock.monotonic
+        self._context = context
+        self._group = context.group
+        self._clock = context.group.clock.monotonic
         self._directory = directory
         self._may_act = tenancy.valid
         self._outbox = outbox
         self._activation_for = activations.activation_for
         self._on_dead = on_dead
         self._stand_in = stand_in
-        self._host_id = world.host_id
-        self._program = Sender(world.host_id)
-        self._next_id = world.group.rng.getrandbits(30) << wire.RUN_SHIFT
+        self._host_id = context.host_id
+        self._program = Sender(context.host_id)
+        self._next_id = context.group.rng.getrandbits(30) << wire.RUN_SHIFT
         self.pending: dict[int, OutgoingMessage] = {}
         """Asks that were sent to other hosts, by number."""
         self.routes: dict[str, Route] = {}
         self.holds: dict[str, Hold] = {}
-        self._flushes = Flushes(world, outbox)
+        self._flushes = Flushes(context, outbox)
         self.on_flushed = self._flushes.on_flushed
         self._overtaken: dict[str, int] = {}
         """Name -> the message number up to which returned messages are not resent."""
@@ -255,7 +255,9 @@ class Finder:
             hold = self.holds[target] = Hold()
             self._counts["held"] += 1
             if not self._stopped:
-                task = self._world.loop.create_task(self._find(target, hold), name=f"find {target}")
+                task = self._context.loop.create_task(
+                    self._find(target, hold), name=f"find {target}"
+                )
                 self._tasks.add(task)
                 task.add_done_callback(self._tasks.discard)
         return hold
@@ -303,7 +305,7 @@ class Finder:
     def _why_undelivered(self, target: str) -> str:
         record = self._directory.look(target)
         host = record.host if record is not None and self._directory.runs(record) else self._host_id
-        if host != self._host_id and not self._world.is_up(host):
+        if host != self._host_id and not self._context.is_up(host):
             return (
                 f"agent {target!r} is on host {host!r}, but the link from {self._host_id!r} to "
                 f"{host!r} is down and no other host can relay the call"
@@ -336,26 +338,26 @@ class Finder:
                 raise AgentNotFound(f"agent {target!r} does not exist")
         if record.status == "failed":
             raise StartFailed(f"agent {target!r} is marked as failed: see `describe`")
-        if self._world.cut_off():
+        if self._context.cut_off():
             instead = self._stand_in(record)
             if instead is not None:
                 return instead, record.epoch
         told_host, told_epoch = hold.told
-        if told_epoch > record.epoch and told_host and self._world.is_up(told_host):
+        if told_epoch > record.epoch and told_host and self._context.is_up(told_host):
             return told_host, told_epoch  # the peer's information is newer
         if not directory.runs(record):
             self._refuse_cut_off(target)
-            await directory.wait(target, min(until, self._clock() + LOOK_AGAIN_S))
+            await directory.wait(target, min(until, self._clock() + CHECK_AGAIN_S))
             return "", 0
         host = record.host
-        if not (self._may_act() if host == self._host_id else self._world.is_up(host)):
+        if not (self._may_act() if host == self._host_id else self._context.is_up(host)):
             self._refuse_cut_off(target)
-            await directory.wait(target, min(until, self._clock() + LOOK_AGAIN_S))
+            await directory.wait(target, min(until, self._clock() + CHECK_AGAIN_S))
             return "", 0
         return host, record.epoch
 
     def _refuse_cut_off(self, target: str) -> None:
-        if self._world.cut_off():
+        if self._context.cut_off():
             raise Partitioned(
                 f"agent {target!r}: this host cannot reach a majority or the agent's host"
             )
@@ -388,9 +390,9 @@ class Finder:
                 if not route.quiet:
                     self._overtaken[name] = self._next_id
                 del self.routes[name]
-        self.look_again()
+        self.check_again()
 
-    def look_again(self) -> None:
+    def check_again(self) -> None:
         """Make held messages look up their agents again, because the set of hosts changed."""
         if self.holds:
             self._directory.wake_all()

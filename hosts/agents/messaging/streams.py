@@ -238,12 +238,12 @@ class StreamWriter:
     """The stream of one ask. As the message's `origin`, it sits between the turn and the caller."""
 
     def __init__(
-        self, world: AgentContext, outbox: Outbox, message: Message, *, limit_s: float, kept: bool
+        self, context: AgentContext, outbox: Outbox, message: Message, *, limit_s: float, kept: bool
     ) -> None:
         """`limit_s` bounds the wait for the next item, and for the reader. 0 means no limit."""
-        self._clock = world.group.clock.monotonic
-        self._deadlines = world.group.deadlines
-        self._loop = world.loop
+        self._clock = context.group.clock.monotonic
+        self._deadlines = context.group.deadlines
+        self._loop = context.loop
         self._outbox = outbox
         self.message = message
         self.limit_s = limit_s
@@ -427,17 +427,17 @@ Owner = tuple[str, int]
 class Streams:
     """The streams of one host."""
 
-    def __init__(self, world: AgentContext, outbox: Outbox, speaks: Callable[[str], int]) -> None:
+    def __init__(self, context: AgentContext, outbox: Outbox, speaks: Callable[[str], int]) -> None:
         """`speaks(host)` returns the agent protocol version of a host."""
         self._speaks = speaks
-        self._world = world
-        self._clock = world.group.clock.monotonic
+        self._context = context
+        self._clock = context.group.clock.monotonic
         self._outbox = outbox
         self._readers: dict[tuple[str, int], tuple[Activation | None, StreamWriter]] = {}
         """(the reader's host, the number of its ask) -> its stream."""
         self.kept: dict[Owner, dict[str, tuple[Activation | None, StreamWriter]]] = {}
         """Streams by request ID. One that finished on another host has no activation."""
-        world.group.requests.handle(CARRY, self._on_carry)
+        context.group.requests.handle(CARRY, self._on_carry)
 
     # --- readers ----------------------------------------------------------------------------------
 
@@ -467,7 +467,7 @@ class Streams:
             message.fail(Compacted(text) if request_id else UsageError("after= needs a request_id"))
             return False
         pieces = StreamWriter(
-            self._world, self._outbox, message, limit_s=limit_s, kept=bool(request_id)
+            self._context, self._outbox, message, limit_s=limit_s, kept=bool(request_id)
         )
         pieces.attach(reader, message.id, 0)
         message.origin = pieces
@@ -550,7 +550,7 @@ class Streams:
         """
         if self._speaks(to) < 2:
             return
-        requests = self._world.group.requests
+        requests = self._context.group.requests
         for id_, found in list(self.kept.get((name, life), {}).items()):
             if self._goes_on(*found) and found[1].end is not None:
                 row = [name, life, id_, *found[1].row()]
@@ -559,7 +559,7 @@ class Streams:
     def _on_carry(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, life, id_, method, count, rows = args
         message = Message("ask", str(method))
-        pieces = StreamWriter(self._world, self._outbox, message, limit_s=0, kept=True)
+        pieces = StreamWriter(self._context, self._outbox, message, limit_s=0, kept=True)
         pieces.restore(int(count), [bytes(row) for row in rows])
         self.kept.setdefault((str(name), int(life)), {})[str(id_)] = None, pieces
         reply(True)

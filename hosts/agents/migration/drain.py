@@ -41,16 +41,16 @@ class Drain:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         *,
         lease: HostLease,
         candidates: Candidates,
         move: Move,
         here: Mapping[str, Activation],
     ) -> None:
-        self._world = world
-        self._group = world.group
-        self._now = world.group.clock.monotonic
+        self._context = context
+        self._group = context.group
+        self._now = context.group.clock.monotonic
         self._lease = lease
         self._candidates = candidates
         self._move = move
@@ -76,7 +76,7 @@ class Drain:
         while records := self._group.machine.agents_on(self._lease.lease, limit=PAGE_AGENTS):
             if self._now() >= until:
                 raise Timeout(
-                    f"{len(records)} agents are still on host {self._world.host_id!r}: "
+                    f"{len(records)} agents are still on host {self._context.host_id!r}: "
                     f"{problem or 'the deadline passed'}"
                 )
             names = [record.name for record in records if record.name not in streaming]
@@ -84,7 +84,7 @@ class Drain:
                 activation = self._here.get(name)
                 if activation is not None and activation.long_turns():
                     work = self._move_one(name, until, until - self._now())
-                    streaming[name] = self._world.loop.create_task(work)
+                    streaming[name] = self._context.loop.create_task(work)
             waiting = iter([name for name in names if name not in streaming])
             workers = min(AT_ONCE_MOVES, len(names))
             results = await asyncio.gather(
@@ -127,7 +127,7 @@ class Drain:
         if not lease or self._no_way_out() or not self._group.machine.agents_on_count(lease):
             return
         self._lease.is_leaving = True
-        drain = self._world.loop.create_task(self.run(self._now() + timeout_s))
+        drain = self._context.loop.create_task(self.run(self._now() + timeout_s))
         why = ""
         try:
             while not drain.done() and not (why := self._no_way_out()):
@@ -138,11 +138,11 @@ class Drain:
         if isinstance(end, asyncio.CancelledError):
             end = why
         if not isinstance(end, int):
-            self._world.on_problem(f"not all agents could be moved: {end}")
+            self._context.on_problem(f"not all agents could be moved: {end}")
 
     def _no_way_out(self) -> str:
         """Return why no agent can leave this host now, or an empty string."""
-        if self._world.cut_off():
+        if self._context.cut_off():
             return "this host cannot reach a majority"
         if not self._candidates.anyone_else():
             return "no other host that takes agents can be reached"

@@ -51,7 +51,7 @@ async def wait_streams(activation: Activation, until: float) -> None:
 
 
 def _ended(activation: Activation, turn: Turn) -> asyncio.Future[None]:
-    ended = activation.host.world.loop.create_future()
+    ended = activation.host.context.loop.create_future()
     turn.on_closed.append(partial(ended.set_result, None))
     return ended
 

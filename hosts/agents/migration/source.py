@@ -80,14 +80,14 @@ COMING_S: Final = 2.0
 class MigrationSource:
     """Moves agents away from one host.
 
-    `look_at_hosts()` reloads the host rows. `vouch(name, epoch, next_epoch)` keeps the agent's
+    `check_hosts()` reloads the host rows. `vouch(name, epoch, next_epoch)` keeps the agent's
     earlier messages valid. `carry(name, life, to, until)` transfers its finished streams. Tests
     inject faults with `on_step(name, step)`.
     """
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         bindings: Bindings,
         *,
         directory: Directory,
@@ -96,13 +96,13 @@ class MigrationSource:
         classes: Classes,
         activations: Activations,
         inbox: Inbox,
-        look_at_hosts: Callable[[], None],
+        check_hosts: Callable[[], None],
         vouch: Callable[[str, int, int], None],
         carry: Callable[[str, int, str, float], Awaitable[None]],
     ) -> None:
-        self._world = world
-        self._group = world.group
-        self._now = world.group.clock.monotonic
+        self._context = context
+        self._group = context.group
+        self._now = context.group.clock.monotonic
         self._bindings = bindings
         self._directory = directory
         self._hosts = hosts
@@ -110,16 +110,16 @@ class MigrationSource:
         self._classes = classes
         self._activations = activations
         self._inbox = inbox
-        self._look_at_hosts = look_at_hosts
+        self._check_hosts = check_hosts
         self._vouch = vouch
         self._carry = carry
         self._moving: dict[str, str] = {}
         """Name -> target host, for agents that are paused for a move."""
-        self._tasks = TaskSet(world.group.own_loop, "move")
+        self._tasks = TaskSet(context.group.own_loop, "move")
         self.on_step: Callable[[str, str], None] = _nothing
         self._counts = dict.fromkeys(("moved", "stayed"), 0)
         self._stopped = False
-        world.group.requests.handle(MOVE, self._on_move)
+        context.group.requests.handle(MOVE, self._on_move)
 
     def is_moving(self, name: str) -> bool:
         """Return whether the agent is paused here for a move."""
@@ -279,11 +279,11 @@ class MigrationSource:
             row = self._hosts.get(to)
             if row is not None and row.classes.get(record.kind, 0) >= version:
                 return row
-            comes = to == self._world.host_id or self._world.is_up(to)
+            comes = to == self._context.host_id or self._context.is_up(to)
             if not comes or self._now() >= max_wait:
                 break
             await self._directory.wait(record.name, min(max_wait, self._now() + AGAIN_S))
-            self._look_at_hosts()
+            self._check_hosts()
         if row is None:
             raise NotFound(
                 f"no host {to!r} runs agents now; the available hosts are: "

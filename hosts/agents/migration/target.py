@@ -34,21 +34,21 @@ class MigrationTarget:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         *,
         lease: HostLease,
         classes: Classes,
         activations: Activations,
         cover: Callable[[bytes, float], Awaitable[None]],
     ) -> None:
-        self._world = world
+        self._context = context
         self._lease = lease
         self._classes = classes
         self._activations = activations
         self._wait_covered = cover
-        self._tasks = TaskSet(world.group.own_loop, "move")
+        self._tasks = TaskSet(context.group.own_loop, "move")
         self.received = 0
-        requests = world.group.requests
+        requests = context.group.requests
         requests.handle(PREPARE, self._on_prepare)
         requests.handle(COVER, self._on_cover)
         requests.handle(FORGET, self._on_forget)
@@ -62,7 +62,7 @@ class MigrationTarget:
 
     async def _cover(self, token: bytes) -> bool:
         if token:
-            until = self._world.group.clock.monotonic() + CALL_TIMEOUT_S
+            until = self._context.group.clock.monotonic() + CALL_TIMEOUT_S
             await self._wait_covered(token, until)
         return True
 
@@ -74,13 +74,13 @@ class MigrationTarget:
         epoch, data, local, token = checkpoint
         self._classes.find(kind)
         if self._lease.draining:
-            raise Refused(f"host {self._world.host_id!r} is being drained")
+            raise Refused(f"host {self._context.host_id!r} is being drained")
         if not self._lease.valid():
-            raise NotCommitted(f"host {self._world.host_id!r} cannot run agents now")
+            raise NotCommitted(f"host {self._context.host_id!r} cannot run agents now")
         await self._cover(bytes(token))
         if epoch is True:  # earlier releases do not send the epoch
-            await self._world.group.read_point("linearizable", CALL_TIMEOUT_S)
-            record = self._world.group.machine.agent(name)
+            await self._context.group.read_point("linearizable", CALL_TIMEOUT_S)
+            record = self._context.group.machine.agent(name)
             epoch = record.epoch if record else 0
         if epoch:
             value = (codec.decode_value(data), codec.decode_value(local))

@@ -49,7 +49,7 @@ class DownNotices(Deliveries):
             record = self._group.machine.agent(watcher)
             if record is not None and placed_here(record):
                 self.schedule.add(watcher, seq, AT_ONCE_MS)
-                self._look_soon()
+                self._check_soon()
 
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
         return {down.seq: AT_ONCE_MS for down in self._group.machine.downs_for(record.name)}
@@ -72,7 +72,7 @@ class DownNotices(Deliveries):
         told = DurableMessage(
             self.now_ms(), holder.host_id, row.target, 0, *call, why=delivery.why_dead
         )
-        keep_dead_hook(self._world, turn, delivery, told.retried(_policy(type(agent))))
+        keep_dead_hook(self._context, turn, delivery, told.retried(_policy(type(agent))))
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         try:

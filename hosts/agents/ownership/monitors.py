@@ -46,7 +46,7 @@ class Monitor:
         self.life = life
         """The incarnation that is watched, or 0 while none is known."""
         self._future: asyncio.Future[Exit] = monitors.create_future()
-        self._looking: asyncio.Task[None] | None = None
+        self._checking: asyncio.Task[None] | None = None
         self._given = False
 
     @property
@@ -95,10 +95,10 @@ class Monitor:
 class Monitors:
     """The monitors of one host."""
 
-    def __init__(self, world: AgentContext) -> None:
-        self._group = world.group
-        self.create_future = world.group.own_loop.create_future
-        self.check_loop = world.group.own_loop.check
+    def __init__(self, context: AgentContext) -> None:
+        self._group = context.group
+        self.create_future = context.group.own_loop.create_future
+        self.check_loop = context.group.own_loop.check
         self._by_name: dict[str, weakref.WeakValueDictionary[int, Monitor]] = {}
         self._number = 0
         self._stopped = False

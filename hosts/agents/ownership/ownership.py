@@ -31,14 +31,14 @@ REASONS_KEPT: Final = 10_000
 class Ownership:
     """The ownership components of one host."""
 
-    def __init__(self, world: AgentContext, bindings: Bindings, this_host: DeliveryHost) -> None:
-        self._group = world.group
+    def __init__(self, context: AgentContext, bindings: Bindings, this_host: DeliveryHost) -> None:
+        self._group = context.group
         self._bindings = bindings
         self._reasons: OrderedDict[str, str] = OrderedDict()
         self._this_host = this_host
-        self.leases = OwnerLeases(world.group, world.host_id)
-        self.downs = DownNotices(world, this_host)
-        self.monitors = Monitors(world)
+        self.leases = OwnerLeases(context.group, context.host_id)
+        self.downs = DownNotices(context, this_host)
+        self.monitors = Monitors(context)
         self.downs.explain = self.monitors.explain = self.explain
 
     # --- owners -----------------------------------------------------------------------------------

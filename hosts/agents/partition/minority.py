@@ -67,7 +67,7 @@ class Minority:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         *,
         directory: Directory,
         hosts: AgentHosts,
@@ -75,7 +75,7 @@ class Minority:
         classes: Classes,
         activations: Activations,
     ) -> None:
-        self._world = world
+        self._context = context
         self._directory = directory
         self._hosts = hosts
         self._lease = lease
@@ -93,8 +93,8 @@ class Minority:
 
     def look(self) -> None:
         """Check whether this host has lost or regained the majority, and update its agents."""
-        if self._lease.valid() or not self._world.cut_off():
-            if self._detached and not self._world.cut_off():
+        if self._lease.valid() or not self._context.cut_off():
+            if self._detached and not self._context.cut_off():
                 self._meet()
             return
         for activation in list(self._activations.here.values()):
@@ -107,7 +107,7 @@ class Minority:
                 self._refuse_waiting(activation)
 
     def _go_on(self, activation: Activation, policy: str, *, stands_in: bool) -> None:
-        wall = self._world.group.clock.wall()
+        wall = self._context.group.clock.wall()
         self._detached[activation.name] = _Detached(activation, wall, stands_in=stands_in)
         activation.degraded = True
         activation.read_only = not policies.may_write(policy)
@@ -120,7 +120,7 @@ class Minority:
                 activation.queue.remove(message)
                 message.fail(
                     Partitioned(
-                        f"agent {activation.name!r} is paused: its host {self._world.host_id!r} "
+                        f"agent {activation.name!r} is paused: its host {self._context.host_id!r} "
                         "cannot reach a majority; the message was not handled"
                     )
                 )
@@ -130,16 +130,16 @@ class Minority:
 
         Returns None if the agent's policy is to pause, or if no reachable host can run it.
         """
-        if not self._world.cut_off() or not policies.goes_on(self.policy_of(record)):
+        if not self._context.cut_off() or not policies.goes_on(self.policy_of(record)):
             return None
         able = [
             row.id
             for row in self._hosts.rows.values()
             if record.kind in row.classes
-            and (row.id == self._world.host_id or self._world.is_up(row.id))
+            and (row.id == self._context.host_id or self._context.is_up(row.id))
         ]
         if self._classes.get(record.kind) is not None:
-            able.append(self._world.host_id)
+            able.append(self._context.host_id)
         return policies.stand_in(record.name, record.host, able)
 
     def activation_for(self, record: AgentRecord) -> Activation | None:
@@ -147,7 +147,7 @@ class Minority:
         found = self._detached.get(record.name)
         if found is not None:
             return found.activation
-        if self._lease.valid() or self.stand_in(record) != self._world.host_id:
+        if self._lease.valid() or self.stand_in(record) != self._context.host_id:
             return None
         here = self._activations.here.get(record.name)
         if here is None:
@@ -171,7 +171,7 @@ class Minority:
         """After the partition heals, end and report the activations that are no longer bound
         here.
         """
-        if self._world.cut_off():
+        if self._context.cut_off():
             return
         lease = self._lease.lease
         for name, one in list(self._detached.items()):
@@ -191,10 +191,10 @@ class Minority:
             ApartReport(
                 activation.name,
                 policies.policy_of(activation.spec.partition, activation.cls.cls.partition),
-                self._world.host_id,
+                self._context.host_id,
                 activation.epoch,
                 one.since,
-                self._world.group.clock.wall(),
+                self._context.group.clock.wall(),
                 activation.turns - one.turns_before,
                 activation.commits > one.writes_before,
                 "" if now is None else now.host,

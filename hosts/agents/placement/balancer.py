@@ -31,7 +31,7 @@ CALM_S: Final = 10.0
 """How long the hosts and the leader must have been stable."""
 MOVES_MAX: Final = 16
 """The maximum number of moves in one step."""
-HOT_LOOKS: Final = 3
+HOT_CHECKS: Final = 3
 """The number of consecutive checks that must find a host overloaded before its agents move."""
 COOLING_S: Final = 300.0
 LEFT_ALONE_S: Final = 60.0
@@ -159,7 +159,7 @@ class Balancer:
         """Return the pool without the load of hosts that have been overloaded only briefly."""
         patient = self._hot
         self._hot = {view.id: patient.get(view.id, 0) + 1 for view in pool.views if view.overloaded}
-        early = {host for host, looks in self._hot.items() if looks < HOT_LOOKS}
+        early = {host for host, looks in self._hot.items() if looks < HOT_CHECKS}
         return pool.without_load(early) if early else pool
 
     def _movable(self, pool: HostPool, counts: Counts) -> Mapping[str, list[MovableAgent]]:

@@ -122,7 +122,7 @@ class Replacer:
     def look(self) -> None:
         """Start a full pass now, because leases ended, or hosts joined or gained capacity."""
         self._futile_passes = 0
-        self._look_within(0.0, everything=True)
+        self._check_within(0.0, everything=True)
 
     def on_changes(self, changes: Collection[tuple[str, AgentRecord | None, str]]) -> None:
         """Schedule a pass if an applied entry left an agent unplaced or may have freed capacity."""
@@ -134,20 +134,20 @@ class Replacer:
             elif not record.lease and why != "updated":
                 self._fresh[name] = None
         if self._fresh:
-            self._look_within(0.0)
+            self._check_within(0.0)
         elif self.waiting:
-            self._look_within(max(NOTIFICATION_S, self._rest_s), everything=True)
+            self._check_within(max(NOTIFICATION_S, self._rest_s), everything=True)
 
     def on_time(self) -> None:
         """Check periodically for unplaced agents, in case an event was missed."""
         if self._leads_since is None or self._again is not None or not self._goes_on():
             return
         if self._ended_leases() or self._group.machine.agents_on_count(0):
-            self._look_within(0.0, everything=True)
+            self._check_within(0.0, everything=True)
 
     # --- scheduling -------------------------------------------------------------------------------
 
-    def _look_within(self, delay_s: float, *, everything: bool = False) -> None:
+    def _check_within(self, delay_s: float, *, everything: bool = False) -> None:
         if self._stopped or not self._group.leads:
             return
         self._all = self._all or everything
@@ -178,7 +178,7 @@ class Replacer:
         delay_s = max(self._rest_s, self._backoff_s * (0.75 + 0.5 * self._group.rng.random()))
         self._futile_passes += 1
         due_s = max(BACKOFF_MIN_S, self._deadline - self._group.time.now_ms() / 1000)
-        self._look_within(min(delay_s, due_s), everything=True)
+        self._check_within(min(delay_s, due_s), everything=True)
 
     @property
     def _backoff_s(self) -> float:
@@ -223,7 +223,7 @@ class Replacer:
         if not self._cut_off:
             self._group.lasting.succeeded(PLACEMENT)
         if grace_s > 0 and self._left:
-            self._look_within(grace_s, everything=True)
+            self._check_within(grace_s, everything=True)
         else:
             took_s = self._group.clock.monotonic() - began
             self._plan_next(took_s, everything=everything)

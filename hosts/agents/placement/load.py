@@ -30,7 +30,7 @@ from quorate.hosts.model.context import LoadSample, Probe, Send
 
 TYPE: Final = "agents.load"
 TELL_S: Final = 1.0
-LAG_LOOK_S: Final = 0.1
+LAG_CHECK_S: Final = 0.1
 SMOOTHING: Final = 0.4
 """The weight of a new measurement. A change is about 80% reflected after three seconds."""
 LAG_FADES: Final = 0.9
@@ -82,7 +82,7 @@ class LoadMeter:
         """Start measuring and reporting."""
         if self._tell is None:
             self._measure(1.0)
-            self._plan_look()
+            self._plan_check()
             self._tell = self._scheduler.call_later(0.0, self._on_tell)
 
     def stop(self) -> None:
@@ -93,15 +93,15 @@ class LoadMeter:
 
     # --- measuring --------------------------------------------------------------------------------
 
-    def _plan_look(self) -> None:
-        due = self._now() + LAG_LOOK_S
+    def _plan_check(self) -> None:
+        due = self._now() + LAG_CHECK_S
 
-        def on_look() -> None:
+        def on_check() -> None:
             late_s = max(0.0, self._now() - due)
             self._lag_s = max(late_s, self._lag_s * LAG_FADES)
-            self._plan_look()
+            self._plan_check()
 
-        self._look = self._scheduler.call_later(LAG_LOOK_S, on_look)
+        self._look = self._scheduler.call_later(LAG_CHECK_S, on_check)
 
     def _measure(self, part: float) -> None:
         reading: LoadSample = self._probe()

@@ -44,7 +44,7 @@ class Placement:
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         bindings: Bindings,
         hosts: AgentHosts,
         classes: Classes,
@@ -52,43 +52,43 @@ class Placement:
         move: MoveAgent,
         probe: Probe = nothing_measured,
     ) -> None:
-        group = world.group
+        group = context.group
         clock, scheduler = group.clock, group.scheduler
         self._classes = classes
         self._beats = 0
         self.meter = LoadMeter(
-            world.host_id,
+            context.host_id,
             clock=clock,
             scheduler=scheduler,
-            send=world.send,
-            members=world.members,
+            send=context.send,
+            members=context.members,
             probe=probe,
             on_notification=lambda: self.candidates.on_load(),
         )
         self.occupancy = Occupancy(lambda: group.machine, clock=clock, scheduler=scheduler)
         self.candidates = Candidates(
-            world.host_id,
+            context.host_id,
             machine=lambda: group.machine,
             rows=lambda: hosts.rows,
             version=lambda: hosts.changes,
             occupancy=self.occupancy,
             meter=self.meter,
-            is_up=world.is_up,
-            rtt_s=world.rtt_s,
+            is_up=context.is_up,
+            rtt_s=context.rtt_s,
             clock=clock,
         )
         self.replacer = Replacer(
             group,
             bindings,
             self.candidates,
-            world.loop,
-            members=world.members,
+            context.loop,
+            members=context.members,
             rows=lambda: hosts.rows,
-            is_up=world.is_up,
+            is_up=context.is_up,
         )
-        self.replacer.on_unplaced = MissingClasses(world, hosts).on_unplaced
+        self.replacer.on_unplaced = MissingClasses(context, hosts).on_unplaced
         self.balancer = Balancer(
-            group, self.candidates, world.loop, move=move, is_quiet=lambda: self.replacer.idle
+            group, self.candidates, context.loop, move=move, is_quiet=lambda: self.replacer.idle
         )
 
     # --- lifecycle and events ---------------------------------------------------------------------
@@ -175,8 +175,8 @@ class Placement:
 class MissingClasses:
     """Warns once for each period in which a class is missing. The leader's placer feeds it."""
 
-    def __init__(self, world: AgentContext, hosts: AgentHosts) -> None:
-        self._world = world
+    def __init__(self, context: AgentContext, hosts: AgentHosts) -> None:
+        self._context = context
         self._hosts = hosts
         self._seen: dict[str, tuple[float, float]] = {}
         """Kind -> when it was first and last found missing."""
@@ -186,12 +186,12 @@ class MissingClasses:
         reason = self._hosts.missing_class(record)
         if not reason:
             return
-        now = self._world.group.clock.monotonic()
+        now = self._context.group.clock.monotonic()
         first, last = self._seen.get(record.kind, (now, now))
         if now - last > FORGET_AFTER_S:
             first = last = now
         self._seen[record.kind] = first, now
         if last < first + LOG_AFTER_S <= now:
-            self._world.on_problem(
+            self._context.on_problem(
                 f"agents such as {record.name!r} cannot run, and their open runs wait: {reason}"
             )

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def keep_dead_hook(
-    world: AgentContext,
+    context: AgentContext,
     turn: Turn,
     delivery: Delivery,
     told: DurableMessage,
@@ -29,7 +29,7 @@ def keep_dead_hook(
     """Add the dead letter to the commit of `turn`, and log it.
 
     Args:
-        world: The host.
+        context: The host.
         turn: The turn that settles the work.
         delivery: The work.
         told: The call of the hook, with the reason.
@@ -40,7 +40,7 @@ def keep_dead_hook(
     digest = blake2b(f"{holder.life}*{delivery.key}*{repeats}".encode(), digest_size=10).hexdigest()
     line = f"{holder.name}*{told.method}.{digest}*"
     key = f"{line}{delivery.due_ms:016x}"
-    for row in world.group.machine.kv_rows(line, TOLD) if repeats else ():
+    for row in context.group.machine.kv_rows(line, TOLD) if repeats else ():
         earlier = read_told(row.value)
         if earlier is not None and earlier.why:
             key, told, delivery.is_logged = row.key, told._replace(at_ms=earlier.at_ms), True
@@ -50,7 +50,7 @@ def keep_dead_hook(
     buffer.add_row(TOLD, key, told.encode())
     if not delivery.is_logged:
         delivery.is_logged = True
-        world.on_problem(
+        context.on_problem(
             f"agent {holder.name!r}: {told.method} for {delivery.key!r} failed {delivery.failures} "
             f"times and is now a dead letter: {told.why}"
         )

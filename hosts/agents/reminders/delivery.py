@@ -37,10 +37,10 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
 
-DELIVERIES_PER_LOOK_MAX: Final = 1000
-NO_LEASE_LOOK_S: Final = 1.0
+DELIVERIES_PER_CHECK_MAX: Final = 1000
+NO_LEASE_CHECK_S: Final = 1.0
 """How often a host with work that is due checks whether its lease is valid again."""
-LOADS_PER_LOOK_MAX: Final = 200
+LOADS_PER_CHECK_MAX: Final = 200
 SCAN_PAGE_AGENTS: Final = 500
 
 
@@ -58,9 +58,9 @@ class Deliveries:
 
     what: str = "delivery"
 
-    def __init__(self, world: AgentContext, this_host: DeliveryHost) -> None:
-        self._world = world
-        self._group = world.group
+    def __init__(self, context: AgentContext, this_host: DeliveryHost) -> None:
+        self._context = context
+        self._group = context.group
         self._this_host = this_host
         self.schedule = Schedule()
         self._changed: dict[str, bool] = {}
@@ -108,7 +108,7 @@ class Deliveries:
 
     def on_held(self) -> None:
         """Resume deliveries now that the host holds its lease."""
-        self._look_soon()
+        self._check_soon()
 
     def on_snapshot_installed(self) -> None:
         """Reload the work of all agents placed here, after a snapshot skipped log entries."""
@@ -137,14 +137,14 @@ class Deliveries:
         taken, changed = set(self._group.machine.agent_taken), self._changed
         for name in names:
             changed[name] = name in taken or changed.get(name, False)
-        self._look_soon()
+        self._check_soon()
 
     # --- scheduling -------------------------------------------------------------------------------
 
     def now_ms(self) -> int:
         return self._group.time.now_ms()
 
-    def _look_soon(self) -> None:
+    def _check_soon(self) -> None:
         if not self._soon and not self._stopped:
             self._soon = True
             self._group.scheduler.call_soon(self._look)
@@ -156,29 +156,29 @@ class Deliveries:
             self._timer = None
         if self._stopped:
             return
-        for name in list(islice(self._changed, LOADS_PER_LOOK_MAX)):
+        for name in list(islice(self._changed, LOADS_PER_CHECK_MAX)):
             is_taken = self._changed.pop(name)
             self._load(name)
             if is_taken:
                 self.schedule.suspect(name, self.now_ms())
         has_more = self._this_host.valid() and self._start_due()
         if self._changed or has_more:
-            self._look_soon()
+            self._check_soon()
         else:
             self._plan()
 
     def _start_due(self) -> bool:
         """Start one batch of the work that is due. Return whether more may be ready."""
         queue = self._queue
-        due = self.schedule.take(self.now_ms(), DELIVERIES_PER_LOOK_MAX)
+        due = self.schedule.take(self.now_ms(), DELIVERIES_PER_CHECK_MAX)
         for delivery in due:
             queue.add(delivery)
         if queue.is_blocked:
             queue.release_slow(self._group.clock.monotonic(), self._is_busy)
-        for _ in range(DELIVERIES_PER_LOOK_MAX):
+        for _ in range(DELIVERIES_PER_CHECK_MAX):
             delivery = queue.pop()
             if delivery is None:
-                return len(due) == DELIVERIES_PER_LOOK_MAX
+                return len(due) == DELIVERIES_PER_CHECK_MAX
             if self.schedule.has(delivery):
                 self._begin(delivery)
         return True
@@ -203,7 +203,7 @@ class Deliveries:
         group, at_ms = self._group, self.schedule.next_at_ms()
         left_s = math.inf if at_ms is None else (at_ms - self.now_ms()) / 1000
         if not self._this_host.valid() and (left_s <= 0 or self._queue.is_blocked):
-            self._timer = group.scheduler.call_later(NO_LEASE_LOOK_S, self._look)
+            self._timer = group.scheduler.call_later(NO_LEASE_CHECK_S, self._look)
         elif self._queue.is_blocked:
             self._timer = group.scheduler.call_later(min(SLOT_S, max(0.001, left_s)), self._look)
         elif at_ms is not None:
@@ -255,9 +255,9 @@ class Deliveries:
     def _on_undelivered(self, delivery: Delivery, error: QuorateError) -> None:
         if delivery.guard is not None:
             delivery.guard.pause()
-        self._world.lasting.ended(self._subject(delivery), error)
+        self._context.lasting.ended(self._subject(delivery), error)
         self._put_off(delivery)
-        self._look_soon()
+        self._check_soon()
 
     def _post(self, delivery: Delivery, activation: Activation) -> None:
         attempt = _Attempt()
@@ -300,7 +300,7 @@ class Deliveries:
                 failure_counts.delete(self._group, self._count_key(delivery)), "failure count"
             )
         self._refresh(delivery)
-        turn, lasting = attempt.turn, self._world.lasting
+        turn, lasting = attempt.turn, self._context.lasting
         if error is None:
             lasting.succeeded(self._subject(delivery))
             self._counts["done"] += turn is not None
@@ -310,7 +310,7 @@ class Deliveries:
         elif self.schedule.has(delivery):
             lasting.ended(self._subject(delivery), error)
             self._put_off(delivery)
-        self._look_soon()
+        self._check_soon()
 
     def _refresh(self, delivery: Delivery) -> None:
         """Update a delivery from the Raft group's current state."""
@@ -333,10 +333,10 @@ class Deliveries:
         """User code failed: retry the work, or make it a dead letter."""
         retry = self._retry_of(delivery, error) if self.schedule.has(delivery) else None
         if retry is None:
-            self._world.lasting.ended(self._subject(delivery), error)
+            self._context.lasting.ended(self._subject(delivery), error)
             self._put_off(delivery)
             return
-        self._world.lasting.succeeded(self._subject(delivery))
+        self._context.lasting.succeeded(self._subject(delivery))
         failures, wait_s = after_failure(error, delivery.failures, retry, self._group.rng.random())
         self._counts["failed"] += failures - delivery.failures
         # The time is rounded down, so one more millisecond keeps a wait from ending early.
@@ -362,7 +362,7 @@ class Deliveries:
         if self._stopped:
             work.close()
             return
-        task = self._world.loop.create_task(work, name=name)
+        task = self._context.loop.create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

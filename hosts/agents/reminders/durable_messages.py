@@ -64,8 +64,8 @@ class DurableMessages(Deliveries):
 
     what = "message"
 
-    def __init__(self, world: AgentContext, this_host: DeliveryHost) -> None:
-        super().__init__(world, this_host)
+    def __init__(self, context: AgentContext, this_host: DeliveryHost) -> None:
+        super().__init__(context, this_host)
         self._handled: list[str] = []
         """Rows to be deleted."""
         self._over: dict[str, str] = {}
@@ -97,7 +97,7 @@ class DurableMessages(Deliveries):
             record = self._group.machine.agent(name)
             if record is not None and placed_here(record):
                 self._add_next(name, line)
-                self._look_soon()
+                self._check_soon()
 
     def on_snapshot_installed(self) -> None:
         self.schedule.clear()
@@ -233,7 +233,7 @@ class DurableMessages(Deliveries):
         ]
         deletes += [commands.delete(key, DEAD) for key in dead]
         if deletes:
-            with self._world.lasting.attempt(CLEANUP):
+            with self._context.lasting.attempt(CLEANUP):
                 size_bytes = 64 * len(deletes) + sum(map(len, (*keys, *dead)))
                 await self._group.propose(commands.txn([], deletes), size_bytes, CALL_S)
 
@@ -275,12 +275,12 @@ class DurableMessages(Deliveries):
                 commands.put(dead_key(told, row.key), codec.dumps([0, b""]), ns=DEAD),
             ],
         )
-        with self._world.lasting.attempt(CLEANUP):
+        with self._context.lasting.attempt(CLEANUP):
             await self._group.propose(command, len(written) + 2 * len(row.key), CALL_S)
 
     async def _tidy_dead(self) -> None:
         """Trim the list of dead letters to its limit, oldest first."""
-        most = self._world.settings.dead_letters_max
+        most = self._context.settings.dead_letters_max
         rows = self._group.machine.kv_range(ns=DEAD, limit=most + HANDLED_ROWS)
         for row in rows[: max(0, len(rows) - most)]:
             record = self._group.machine.kv_get(key := row.key.partition("*")[2], TOLD)
@@ -292,7 +292,7 @@ class DurableMessages(Deliveries):
                 [commands.compare(key, "version", "=", record.version, ns=TOLD)],
                 [commands.delete(key, TOLD), commands.delete(row.key, DEAD)],
             )
-            with self._world.lasting.attempt(CLEANUP):
+            with self._context.lasting.attempt(CLEANUP):
                 await self._group.propose(command, 2 * len(row.key), CALL_S)
 
     # --- dead letters -----------------------------------------------------------------------------
@@ -301,7 +301,7 @@ class DurableMessages(Deliveries):
         """Return the dead letters that the Raft group stores, oldest first."""
         found: list[DeadLetter] = []
         machine = self._group.machine
-        for row in machine.kv_range(ns=DEAD, limit=self._world.settings.dead_letters_max):
+        for row in machine.kv_range(ns=DEAD, limit=self._context.settings.dead_letters_max):
             key = row.key.partition("*")[2]
             record = machine.kv_get(key, TOLD)
             told = None if record is None else read_told(record.value)

@@ -204,7 +204,7 @@ class Reminders(Deliveries):
             *(self.now_ms(), holder.host_id, holder.name, holder.epoch, "on_reminder", body, None),
             *(tries, delay_ms, max_ms, delivery.why_dead, brought, on),
         )
-        keep_dead_hook(self._world, turn, delivery, told, repeats=bool(row.period_ms))
+        keep_dead_hook(self._context, turn, delivery, told, repeats=bool(row.period_ms))
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         row = self._group.machine.reminder(delivery.name, str(delivery.key))

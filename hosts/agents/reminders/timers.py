@@ -61,9 +61,9 @@ class Timer:
 class Timers:
     """The timers of all agents on one host."""
 
-    def __init__(self, world: AgentContext) -> None:
-        self._world = world
-        self._now = world.group.clock.monotonic
+    def __init__(self, context: AgentContext) -> None:
+        self._context = context
+        self._now = context.group.clock.monotonic
         self._of: dict[Activation, dict[Timer, None]] = {}
         self._stopped = False
         self._counts = dict.fromkeys(("set", "turns", "failed"), 0)
@@ -112,7 +112,7 @@ class Timers:
 
     def _plan(self, timer: Timer) -> None:
         delay_s = max(0.0, timer.at - self._now())
-        timer.planned = self._world.group.scheduler.call_later(delay_s, lambda: self._fire(timer))
+        timer.planned = self._context.group.scheduler.call_later(delay_s, lambda: self._fire(timer))
 
     def on_woke(self) -> None:
         """Reschedule all timers after this process was suspended, because they may be late."""
@@ -147,7 +147,9 @@ class Timers:
     def _on_done(self, timer: Timer, error: BaseException | None) -> None:
         if error is not None and not isinstance(error, Fenced):
             self._counts["failed"] += 1
-            self._world.on_problem(f"agent {timer.activation.name!r}: a timer raised {said(error)}")
+            self._context.on_problem(
+                f"agent {timer.activation.name!r}: a timer raised {said(error)}"
+            )
         if timer.over:
             return
         if timer.every_s is None or not timer.activation.alive:

@@ -86,8 +86,8 @@ class Children:
 
     def __init__(self, activation: Activation, journal: Journal) -> None:
         self.activation, self.journal = activation, journal
-        self._world = activation.host.world
-        self._group = self._world.group
+        self._context = activation.host.context
+        self._group = self._context.group
         self._machine = self._group.machine
         self.own_loop = self._group.own_loop
         self._runs = activation.host.services.runs
@@ -136,13 +136,13 @@ class Children:
             if self.pending.get(name) is task:
                 del self.pending[name]
 
-        task = self.pending[name] = self._world.loop.create_task(work(), context=Context())
+        task = self.pending[name] = self._context.loop.create_task(work(), context=Context())
         task.add_done_callback(forget, context=Context())
         return task
 
     async def _repeat(self, attempt: Callable[[], Awaitable[bool]]) -> None:
         what = f"the calls of the runs of agent {self.activation.name!r}"
-        with self._world.lasting.retries(what) as failed:
+        with self._context.lasting.retries(what) as failed:
             while self.activation.alive:
                 try:
                     if not self.activation.holds:
@@ -364,7 +364,7 @@ class Children:
             if isinstance(error := await ended.get(), Unavailable):
                 raise error
             if error is not None:
-                self._world.on_problem(f"run {self.journal.id!r} cannot send a message: {error}")
+                self._context.on_problem(f"run {self.journal.id!r} cannot send a message: {error}")
             return True
 
         if self.link(name) is None:

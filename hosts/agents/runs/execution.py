@@ -53,7 +53,7 @@ NEW_RUN_MS: Final = 30_000
 """A younger run without rows whose method cannot be called is a caller's mistake, not a deploy."""
 STOP_WITHIN_S: Final = 5.0
 REASON_CHARS_MAX: Final = 1000
-REPLAY_LOOK_S: Final = 0.05
+REPLAY_CHECK_S: Final = 0.05
 CHEAP_REPLAY_ROWS: Final = 50
 """A run that has replayed more rows stays in memory for longer."""
 
@@ -85,8 +85,8 @@ class RunExecution:
         """The next execution begins at once: after `continue_as_new`, or for a late message."""
         self.ended_as = ""
         """The status with which this execution has ended the run, if it has."""
-        self._world = activation.host.world
-        self._now = self._world.group.clock.monotonic
+        self._context = activation.host.context
+        self._now = self._context.group.clock.monotonic
         self._on_over, self._known_patches = on_over, known_patches
         self._left = False
         self._replayed_rows = len(journal.steps)
@@ -103,7 +103,7 @@ class RunExecution:
         self._unfinished = ""
         outside = current_turn.set(None)
         try:
-            self._task = self._world.loop.create_task(self._live(), name=f"run {self.id}")
+            self._task = self._context.loop.create_task(self._live(), name=f"run {self.id}")
         finally:
             current_turn.reset(outside)
 
@@ -118,7 +118,7 @@ class RunExecution:
             self._stop()
             raise
         except Exception as error:
-            self._world.on_problem(f"run {self.id!r} cannot continue on this host: {said(error)}")
+            self._context.on_problem(f"run {self.id!r} cannot continue on this host: {said(error)}")
         self._stop()
         if not self._left:
             self._on_over(self)
@@ -201,8 +201,8 @@ class RunExecution:
             self._guard.finish()
             self._guard = None
         else:
-            loop = self._world.loop
-            self._replay_timer = loop.call_later(REPLAY_LOOK_S, self._watch_replay, body)
+            loop = self._context.loop
+            self._replay_timer = loop.call_later(REPLAY_CHECK_S, self._watch_replay, body)
 
     async def _execute(self) -> tuple[Body, Outcome]:
         """Execute the body, and return when none of its rows is still being committed."""
@@ -245,7 +245,7 @@ class RunExecution:
 
     def _open_events(self, context: Context) -> EventChannel:
         if self._events is None:
-            self._events = EventChannel(self._world.group.machine, self.journal, context)
+            self._events = EventChannel(self._context.group.machine, self.journal, context)
         return self._events
 
     def _is_new(self, run: RunRow) -> bool:
@@ -281,7 +281,7 @@ class RunExecution:
         journal, failure = self.journal, run.error
         assert failure is not None
         undos = {} if body is None else body.undos
-        if steps_to_undo(journal, undos) or open_children(self._world.group.machine, self.id):
+        if steps_to_undo(journal, undos) or open_children(self._context.group.machine, self.id):
             if journal.run.error is None:
                 await journal.keep(RUNS, self.id, run.encode())
             await self._work.children.cancel_all()
@@ -306,12 +306,12 @@ class RunExecution:
         if method is not None:
             method.timing.add(max(0, row.changed_ms - row.at_ms) / 1000, status == "done")
         if status == "done" and (names := self._unreceived_names()):
-            self._world.on_problem(
+            self._context.on_problem(
                 f"run {self.id!r} is done, but has not received its messages {names[:5]}"
             )
 
     async def _continue(self) -> None:
-        await start_next_generation(self._world.group.machine, self.journal)
+        await start_next_generation(self._context.group.machine, self.journal)
         self.has_continued = True
 
     async def _suspend(self, reason: str) -> None:
@@ -322,7 +322,7 @@ class RunExecution:
         changed_ms = run.changed_ms if run.suspended else journal.now_ms()
         marked = run._replace(suspended=reason, was_suspended=True, changed_ms=changed_ms)
         if await journal.replace_run(marked) and reason != run.suspended:
-            self._world.on_problem(suspension_text(self.id, marked))
+            self._context.on_problem(suspension_text(self.id, marked))
 
     # --- from outside -----------------------------------------------------------------------------
 
@@ -335,7 +335,7 @@ class RunExecution:
         if body.sequencer.outcome.done():
             return
         if self._deadline is None and self.journal.run.cancelled:
-            self._deadline = self._world.loop.call_later(CLEAN_UP_S, self._cut_off, body)
+            self._deadline = self._context.loop.call_later(CLEAN_UP_S, self._cut_off, body)
             body.sequencer.cancel()
 
     def _cut_off(self, body: Body) -> None:

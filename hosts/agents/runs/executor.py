@@ -68,8 +68,8 @@ class LiveExecutor:
 
     def __init__(self, activation: Activation, journal: Journal, work: StepWork) -> None:
         self._activation, self._journal, self._work = activation, journal, work
-        self._loop = activation.host.world.loop
-        self._waits = Waits(activation.host.world, journal, lambda: self.sequencer.wake())
+        self._loop = activation.host.context.loop
+        self._waits = Waits(activation.host.context, journal, lambda: self.sequencer.wake())
         self._slots: deque[_Slot] = deque()
         self._jobs: dict[Job, asyncio.Task[None] | None] = {}
         self._numbered: dict[Request, _Slot] = {}
@@ -112,7 +112,7 @@ class LiveExecutor:
         await self._journal.keep_step(name, self._journal.plain_row(value))
         if name == WARNING:
             warning = f"run {self._journal.id!r}: {codec.decode_value(value)}"
-            self._activation.host.world.on_problem(warning)
+            self._activation.host.context.on_problem(warning)
 
     def start(self, request: Request) -> None:
         if request.kind == "cancel":

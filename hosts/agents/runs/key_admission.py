@@ -31,8 +31,8 @@ CALL_S: Final = 5.0
 class Admissions(LeaderTask):
     """The leader task that starts the runs which wait for a slot."""
 
-    def __init__(self, world: AgentContext) -> None:
-        super().__init__(world, "admit runs")
+    def __init__(self, context: AgentContext) -> None:
+        super().__init__(context, "admit runs")
         self._changed = OrderedDict[str, OrderedDict[str, None]]()
         """The keys to look at, in turn, each with its runs that may have ended."""
         self._term = 0

@@ -72,12 +72,12 @@ class LocalRuns(Deliveries):
 
     def __init__(
         self,
-        world: AgentContext,
+        context: AgentContext,
         this_host: DeliveryHost,
         bindings: Bindings,
         method_of: Callable[[str, str], Method | None],
     ) -> None:
-        super().__init__(world, this_host)
+        super().__init__(context, this_host)
         self._method_of = method_of
         self._bindings = bindings
         self._live: dict[str, RunExecution] = {}
@@ -335,7 +335,7 @@ class LocalRuns(Deliveries):
         record, due_ms = self._group.machine.agent(name), self._due(name, id_)
         if record is not None and due_ms is not None and self._this_host.placed_here(record):
             self.schedule.add(name, id_, due_ms)
-            self._look_soon()
+            self._check_soon()
 
     async def _close(self, name: str, id_: str) -> None:
         """Remove an ended run from the open runs. If that fails, the leader does it later."""
@@ -351,9 +351,9 @@ class LocalRuns(Deliveries):
 
     def _plan_rest(self) -> None:
         if self._resting is None and self._live and not self._stopped:
-            self._resting = self._group.scheduler.call_later(IN_MEMORY_S / 2, self._look_for_rest)
+            self._resting = self._group.scheduler.call_later(IN_MEMORY_S / 2, self._check_for_idle)
 
-    def _look_for_rest(self) -> None:
+    def _check_for_idle(self) -> None:
         self._spawn(self._unload_idle(list(self._live.values())), "unload idle runs")
 
     async def _unload_idle(self, runs: list[RunExecution]) -> None:

@@ -147,8 +147,8 @@ class RunCleanup(LeaderTask):
 class RunCollector(RunCleanup):
     """The leader task that deletes expired runs."""
 
-    def __init__(self, world: AgentContext) -> None:
-        super().__init__(world, "collect runs")
+    def __init__(self, context: AgentContext) -> None:
+        super().__init__(context, "collect runs")
         self._runs_from = ""
         self._index_at = 0.0
 
@@ -250,8 +250,8 @@ REVIEW_ROWS: Final = 200
 class OrphanedRuns(RunCleanup):
     """The leader task that cleans up open runs."""
 
-    def __init__(self, world: AgentContext) -> None:
-        super().__init__(world, "orphaned runs")
+    def __init__(self, context: AgentContext) -> None:
+        super().__init__(context, "orphaned runs")
         self._term = -1
         """The term in which all agents with open runs were looked at."""
         self._suspects: dict[str, None] = {}

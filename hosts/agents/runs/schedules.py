@@ -125,8 +125,8 @@ class Schedules(LeaderTask):
 
     namespaces = (DUE,)
 
-    def __init__(self, world: AgentContext) -> None:
-        super().__init__(world, "schedules")
+    def __init__(self, context: AgentContext) -> None:
+        super().__init__(context, "schedules")
         self._reviewed_offset_ms: int | None = None
         self._review_from: str | None = None
         """The name at which the review of all schedules continues; None if it is complete."""

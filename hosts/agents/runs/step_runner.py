@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 AGAIN_S: Final = 0.1
-LOOK_S: Final = 5.0
+CHECK_S: Final = 5.0
 KEPT_ATTEMPTS_MAX: Final = 10
 """How many failed attempts of a step its timeline shows."""
 ATTEMPT_ERROR_CHARS_MAX: Final = 200
@@ -112,9 +112,9 @@ class StepWork:
     def __init__(self, activation: Activation, journal: Journal) -> None:
         self._activation = activation
         self._journal = journal
-        self._world = activation.host.world
-        self._now = self._world.group.clock.monotonic
-        self.pieces = RunOutput(self._world.group.machine, journal)
+        self._context = activation.host.context
+        self._now = self._context.group.clock.monotonic
+        self.pieces = RunOutput(self._context.group.machine, journal)
         self.children = Children(activation, journal)
         self._watched = activation.host.crashes.watched
         self.suspect = False
@@ -195,7 +195,7 @@ class StepWork:
                     raise asyncio.CancelledError from error
                 if retry is not None and not job.has_returned:
                     after = after_failure(
-                        error, job.failures, retry, self._world.group.rng.random()
+                        error, job.failures, retry, self._context.group.rng.random()
                     )
                     if after.wait_s is not None:
                         resume_at = self._now() + after.wait_s
@@ -334,7 +334,7 @@ class StepWork:
         while job.wanted or in_doubt:
             self._check_here()
             began = False
-            ended: asyncio.Future[BaseException | None] = self._world.loop.create_future()
+            ended: asyncio.Future[BaseException | None] = self._context.loop.create_future()
             message = activation.post(work, label=f"step {name}", done=partial(_tell, ended))
             if not in_doubt:
                 job.stop = partial(_tell, ended, None)  # its turn will do nothing
@@ -353,7 +353,7 @@ class StepWork:
 
     async def _upload(self, value: bytes) -> bytes:
         """Upload the result of a turn. If the cluster is unavailable, the turn is repeated."""
-        group = self._world.group
+        group = self._context.group
         try:
             return await group.large.upload(value)
         except Unavailable as error:
@@ -368,7 +368,7 @@ class StepWork:
             self._check_here()
             if activation.collects:  # the lease is valid, so `wait_valid` would not wait
                 await asyncio.sleep(AGAIN_S)
-            await activation.host.wait_valid(self._now() + LOOK_S, lambda: activation.alive)
+            await activation.host.wait_valid(self._now() + CHECK_S, lambda: activation.alive)
 
     def _check_here(self) -> None:
         if not self._activation.alive:

@@ -35,8 +35,8 @@ ENDED_MIN_WAITS: Final = 16
 class Mailbox:
     """The messages that were sent to a run and that no recorded `receive` has taken."""
 
-    def __init__(self, world: AgentContext, journal: Journal) -> None:
-        self._machine, self._id = world.group.machine, journal.id
+    def __init__(self, context: AgentContext, journal: Journal) -> None:
+        self._machine, self._id = context.group.machine, journal.id
         self._seen = {step.mail for step in journal.steps.values() if step.mail}
         self._by_name: dict[str, deque[tuple[str, bytes]]] = {}
         self._is_loaded = False
@@ -140,16 +140,16 @@ class Waits:
     """All waits of one execution. `poll` visits only those to which something has happened.
 
     Args:
-        world: The host.
+        context: The host.
         journal: The run.
         wake: Called when `poll` has something to do.
     """
 
-    def __init__(self, world: AgentContext, journal: Journal, wake: Callable[[], None]) -> None:
-        self._journal, self._loop, self._wake = journal, world.loop, wake
-        self._now = world.group.clock.monotonic
-        self.mailbox = Mailbox(world, journal)
-        self._cluster_timers = world.group.timers
+    def __init__(self, context: AgentContext, journal: Journal, wake: Callable[[], None]) -> None:
+        self._journal, self._loop, self._wake = journal, context.loop, wake
+        self._now = context.group.clock.monotonic
+        self.mailbox = Mailbox(context, journal)
+        self._cluster_timers = context.group.timers
         self.open: dict[Wait, None] = {}
         self.needs_poll = False
         self._number = 0

@@ -22,10 +22,10 @@ HOLD_MAX_S: Final = 2.0
 class Pause:
     """The gate for the strong commits of one host."""
 
-    __slots__ = ("_by", "_ended", "_inside", "_quiet", "_timer", "_world")
+    __slots__ = ("_by", "_context", "_ended", "_inside", "_quiet", "_timer")
 
-    def __init__(self, world: AgentContext) -> None:
-        self._world = world
+    def __init__(self, context: AgentContext) -> None:
+        self._context = context
         self._inside = 0
         """The number of strong commits in flight."""
         self._by = 0
@@ -36,7 +36,7 @@ class Pause:
 
     async def enter(self, until: float) -> None:
         """Wait before a strong commit. Raises `Timeout` if the pause lasts beyond `until`."""
-        clock = self._world.group.clock
+        clock = self._context.group.clock
         while (ended := self._ended) is not None:
             await asyncio.wait([ended], timeout=max(0.0, until - clock.monotonic()))
             if not ended.done():
@@ -56,9 +56,9 @@ class Pause:
         """
         if self._by:
             return False
-        loop = self._world.loop
+        loop = self._context.loop
         self._by, self._ended = by, loop.create_future()
-        self._timer = self._world.group.scheduler.call_later(
+        self._timer = self._context.group.scheduler.call_later(
             min(seconds, HOLD_MAX_S), lambda: self.release(by)
         )
         if self._inside:

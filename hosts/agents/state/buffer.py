@@ -87,7 +87,7 @@ class Draft:
             tried = crdts.new(self.kind)
             tried.operate(op, args, 1, tried.dots_needed(op, args), 1)
             if op == "add" and state is not None:
-                _look_at_room(state.crdt, len(self.ops))
+                _check_room(state.crdt, len(self.ops))
         self.ops.append((op, args))
 
     def draw(self, state: CrdtState | None) -> Crdt:
@@ -133,7 +133,7 @@ def copied(crdt: Crdt) -> Crdt:
     return crdts.decode(crdt.wire())
 
 
-def _look_at_room(crdt: Crdt, more: int) -> None:
+def _check_room(crdt: Crdt, more: int) -> None:
     if isinstance(crdt, OrSet | TwoPhaseSet) and len(crdt.elements) + more >= SET_ELEMENTS_MAX:
         raise LimitExceeded(f"a {crdt.kind} has at most {SET_ELEMENTS_MAX} elements")
 

@@ -42,18 +42,18 @@ CALL_S: Final = 5.0
 class Cleanup:
     """One host's queue of scopes to delete."""
 
-    def __init__(self, shared: SharedState, world: AgentContext) -> None:
+    def __init__(self, shared: SharedState, context: AgentContext) -> None:
         self._shared = shared
-        self._world = world
+        self._context = context
         self._waiting: dict[str, None] = {}
         self._runner: asyncio.Task[None] | None = None
-        self._tasks = TaskSet(world.group.own_loop, "agent state cleanup")
+        self._tasks = TaskSet(context.group.own_loop, "agent state cleanup")
         self._stopped = False
         self.idle = asyncio.Event()
         """Set while nothing is to be cleaned."""
         self.idle.set()
         self._counts = dict.fromkeys(("scopes", "keys", "retries", "dropped"), 0)
-        world.group.requests.handle(CLEAN, self._on_clean)
+        context.group.requests.handle(CLEAN, self._on_clean)
 
     def add(self, scope: str) -> None:
         """Queue a dead agent's scope. If the queue is full, the sweep finds the scope later."""
@@ -65,10 +65,10 @@ class Cleanup:
         self._waiting[scope] = None
         self.idle.clear()
         if self._runner is None:
-            self._runner = self._world.loop.create_task(self._run(), name="agent state cleanup")
+            self._runner = self._context.loop.create_task(self._run(), name="agent state cleanup")
 
     async def _run(self) -> None:
-        failures, lasting = 0, self._world.group.lasting
+        failures, lasting = 0, self._context.group.lasting
         while self._waiting:
             scope = next(iter(self._waiting))
             what = f"the deletion of the state of the stopped agent {scope!r}"
@@ -96,7 +96,7 @@ class Cleanup:
         """
         if scope in self._shared.open_here or life_of(scope) is None:
             return
-        until = self._world.group.clock.monotonic() + CALL_S
+        until = self._context.group.clock.monotonic() + CALL_S
         core = (await self._shared.ready(until)).core
         if core.plane.strong.has_any(core.name):
             await self._clean_strong(core, scope)
@@ -104,16 +104,16 @@ class Cleanup:
             await self._clean_local(core, scope)
             return
         for owner in core.plane.nearest(core.homes(scope + "/")):
-            await self._world.group.requests.ask(owner, CLEAN, [scope], CALL_S)
+            await self._context.group.requests.ask(owner, CLEAN, [scope], CALL_S)
             return
         raise _nobody(scope)
 
     async def _clean_strong(self, core: Keyspace, scope: str) -> None:
-        machine, prefix = self._world.group.machine, scope + "/"
+        machine, prefix = self._context.group.machine, scope + "/"
         more = bool(machine.kv_range(prefix=prefix, ns=NAMESPACE, limit=1))
         while more:
             command = commands.delete_prefix(prefix, NAMESPACE)
-            _, _, answer = await self._world.group.propose(command, 64, CALL_S)
+            _, _, answer = await self._context.group.propose(command, 64, CALL_S)
             self._counts["keys"] += int(answer[1])
             more = bool(answer[2])
 
@@ -142,7 +142,7 @@ class Cleanup:
     async def _answer(self, args: list[Any], reply: Reply) -> None:
         try:
             scope = str(args[0])
-            until = self._world.group.clock.monotonic() + CALL_S
+            until = self._context.group.clock.monotonic() + CALL_S
             core = (await self._shared.ready(until)).core
             if life_of(scope) is None or not core.is_home(scope + "/"):
                 raise _nobody(scope)
@@ -196,24 +196,24 @@ class StateSweeper:
     """One host's sweeper. `on_beat(now)` starts due sweeps, and `found(scope)` reports garbage."""
 
     def __init__(
-        self, shared: SharedState, world: AgentContext, found: Callable[[str], None]
+        self, shared: SharedState, context: AgentContext, found: Callable[[str], None]
     ) -> None:
         self._shared = shared
         self._found = found
-        self._world = world
-        self._next = world.group.clock.monotonic() + SWEEP_S * (0.5 + world.group.rng.random())
+        self._context = context
+        self._next = context.group.clock.monotonic() + SWEEP_S * (0.5 + context.group.rng.random())
         self._task: asyncio.Task[int] | None = None
         self._counts = dict.fromkeys(("sweeps", "found"), 0)
 
     def on_beat(self, now: float) -> None:
         if now >= self._next and self._task is None:
-            self._next = now + SWEEP_S * (0.5 + self._world.group.rng.random())
-            self._task = self._world.loop.create_task(self._run(), name="agent state sweep")
+            self._next = now + SWEEP_S * (0.5 + self._context.group.rng.random())
+            self._task = self._context.loop.create_task(self._run(), name="agent state sweep")
 
     async def _run(self) -> int:
         try:
             what = "the search for state that stopped agents left behind"
-            with self._world.group.lasting.attempt(what, every_s=1.5 * SWEEP_S):
+            with self._context.group.lasting.attempt(what, every_s=1.5 * SWEEP_S):
                 return await self.sweep()
             return 0
         finally:
@@ -222,14 +222,14 @@ class StateSweeper:
     async def sweep(self) -> int:
         """Scan everything once, and return the number of scopes to delete."""
         self._counts["sweeps"] += 1
-        group = self._world.group
+        group = self._context.group
         before = group.machine.revision
         alive = await self._alive()
         dead: set[str] = set()
         if group.leads:
-            await self._look_at_strong(before, alive, dead)
+            await self._check_strong(before, alive, dead)
             await forget_old(group, group.time.now_ms())
-        await self._look_at_local(before, alive, dead)
+        await self._check_local(before, alive, dead)
         for scope in dead:
             self._found(scope)
         self._counts["found"] += len(dead)
@@ -240,17 +240,17 @@ class StateSweeper:
         lives: set[int] = set()
         after = ""
         while True:
-            page = self._world.group.machine.agents(after=after, limit=PAGE_AGENTS)
+            page = self._context.group.machine.agents(after=after, limit=PAGE_AGENTS)
             lives.update(record.life for record in page)
             if len(page) < PAGE_AGENTS:
                 return lives
             after = page[-1].name
             await asyncio.sleep(PAUSE_S)
 
-    async def _look_at_strong(self, before: int, alive: set[int], dead: set[str]) -> None:
+    async def _check_strong(self, before: int, alive: set[int], dead: set[str]) -> None:
         """Scan the strong plane, reading one key of each scope."""
         start, looked = "", 0
-        while page := self._world.group.machine.kv_range(start=start, ns=NAMESPACE, limit=1):
+        while page := self._context.group.machine.kv_range(start=start, ns=NAMESPACE, limit=1):
             scope = page[0].key.partition("/")[0]
             if is_left(scope, before, alive):
                 dead.add(scope)
@@ -259,12 +259,12 @@ class StateSweeper:
             if looked % SCOPES_A_STEP == 0:
                 await asyncio.sleep(PAUSE_S)
 
-    async def _look_at_local(self, before: int, alive: set[int], dead: set[str]) -> None:
+    async def _check_local(self, before: int, alive: set[int], dead: set[str]) -> None:
         core = self._shared.core
         replica, plane = core.plane.replica, core.plane
         for partition in range(PARTITIONS):
             homes = plane.homes(partition, core.definition.replicas)
-            here = [h for h in homes if h == plane.host_id or plane.world.is_up(h)]
+            here = [h for h in homes if h == plane.host_id or plane.context.is_up(h)]
             if here[:1] != [plane.host_id]:
                 continue
             for key in replica.keys(STORE, partition):

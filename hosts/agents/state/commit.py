@@ -140,7 +140,7 @@ class Committer:
             await self._catch_up(buffer, until)
         if has_local:
             if buffer.wait_for > 1:
-                self._look_at_homes(buffer.wait_for)
+                self._check_homes(buffer.wait_for)
             if not buffer.durable and buffer.wait_for == 1:
                 await plane.may_be_volatile(until)
         if buffer.large:
@@ -193,7 +193,7 @@ class Committer:
                     "up with the session by the deadline; nothing was written"
                 )
 
-    def _look_at_homes(self, wait_for: int) -> None:
+    def _check_homes(self, wait_for: int) -> None:
         homes = self._core.homes(self._progress.keys.turns)
         if wait_for > len(homes):
             raise NotCommitted(
@@ -218,7 +218,7 @@ class Committer:
     ) -> Committed:
         progress, plane = self._progress, self._plane
         holder, name = progress.holder, progress.core.name
-        if holder.degraded or plane.world.cut_off():
+        if holder.degraded or plane.context.cut_off():
             raise NoQuorum(
                 f"agent {holder.name!r}: host {plane.host_id!r} cannot reach a majority, so "
                 "strong writes are not possible; the turn was rolled back"
@@ -371,7 +371,7 @@ class Committer:
             for _, one in committed.written:
                 stamp = max(stamp, one)
             if update is None:
-                receipt.replicas = plane.world.strong_holders(index)
+                receipt.replicas = plane.context.strong_holders(index)
         if update is not None:
             receipt.turn = self._progress.mark.number
             stamp = max(stamp, update.stamp)

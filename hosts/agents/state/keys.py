@@ -75,9 +75,9 @@ class Keys:
         full = self.prefix + key
         if key.isascii() and len(full) <= KEY_BYTES_MAX and key[0] != HIDDEN and "\0" not in key:
             return full
-        return self._looked_at(key, full)
+        return self._checked_at(key, full)
 
-    def _looked_at(self, key: str, full: str) -> str:
+    def _checked_at(self, key: str, full: str) -> str:
         what = f"agent {self.agent!r}, key {key[:40]!r}"
         if key[0] == HIDDEN or "\0" in key:
             raise UsageError(

@@ -50,16 +50,16 @@ class Gathered(NamedTuple):
 class Recovery:
     """Recovers the states of one host's agents."""
 
-    def __init__(self, shared: SharedState, world: AgentContext) -> None:
+    def __init__(self, shared: SharedState, context: AgentContext) -> None:
         self._shared = shared
-        self._world = world
-        self._having = RecoveryRpc(world, lambda: shared.request_handler.plane)
+        self._context = context
+        self._having = RecoveryRpc(context, lambda: shared.request_handler.plane)
         self._reports: OrderedDict[tuple[str, int, int], RecoveryReport] = OrderedDict()
         """By (scope, the new epoch, the epoch of the reported turns)."""
         self._synced_at: dict[str, float] = {}
-        self._tasks = TaskSet(world.group.own_loop, "agent state recovery")
+        self._tasks = TaskSet(context.group.own_loop, "agent state recovery")
         self._counts = dict.fromkeys(("recovered", "incomplete", "late", "joined_keys"), 0)
-        world.group.requests.handle(GATHER, self._on_gather)
+        context.group.requests.handle(GATHER, self._on_gather)
         shared.when_opened(self._listen)
 
     # --- before the first turn --------------------------------------------------------------------
@@ -99,9 +99,9 @@ class Recovery:
 
     async def gather(self, scope: str, until: float) -> Gathered:
         """Merge the reachable members' updates of a scope that this host lacks."""
-        world, plane = self._world, self._shared.request_handler.plane
+        context, plane = self._context, self._shared.request_handler.plane
         until = min(until, plane.clock.monotonic() + BARRIER_S)
-        peers = [p for p in world.members() if p != world.host_id and world.is_up(p)]
+        peers = [p for p in context.members() if p != context.host_id and context.is_up(p)]
         answers = await asyncio.gather(
             *(self._having.ask(peer, scope, until) for peer in peers), return_exceptions=True
         )
@@ -172,7 +172,7 @@ class Recovery:
     async def _ask_to_gather(self, owner: str, scope: str, until: float) -> MarkerScan:
         plane = self._shared.request_handler.plane
         left_s = min(plane.left(until), 2 * BARRIER_S)
-        answer = await self._world.group.requests.ask(owner, GATHER, [scope], left_s)
+        answer = await self._context.group.requests.ask(owner, GATHER, [scope], left_s)
         try:
             row, actor, seq = answer
             return MarkerScan(TurnMark(*row), int(actor), int(seq))
@@ -185,10 +185,10 @@ class Recovery:
     async def _answer_gather(self, args: list[Any], reply: Reply) -> None:
         try:
             (scope,) = args
-            until = self._world.group.clock.monotonic() + BARRIER_S
+            until = self._context.group.clock.monotonic() + BARRIER_S
             core = (await self._shared.ready(until)).core
             if not core.is_home(f"{scope}/"):
-                raise NotCommitted(f"host {self._world.host_id!r} does not own this state")
+                raise NotCommitted(f"host {self._context.host_id!r} does not own this state")
             await self.gather(str(scope), until)
             found = find_last(core.plane, str(scope))
             reply([list(found.mark), found.actor, found.seq])
@@ -244,14 +244,14 @@ class Recovery:
             missing = tuple(sorted({*missing, *known.missing}))
         self._reports[about] = RecoveryReport(
             progress.keys.agent,
-            self._world.host_id,
+            self._context.host_id,
             progress.plane.replica.actors.get(actor, ""),
             mark.epoch,
             progress.holder.epoch,
             progress.found.number,
             late,
             missing,
-            self._world.group.clock.wall(),
+            self._context.group.clock.wall(),
         )
         while len(self._reports) > REPORTS_MAX:
             self._reports.popitem(last=False)

@@ -99,5 +99,5 @@ def _may_close(progress: Progress) -> bool:
     """Return whether waiting is futile, and every member can read further records."""
     plane = progress.plane
     owners = progress.core.homes(progress.keys.turns)
-    is_reachable = any(host != plane.host_id and plane.world.is_up(host) for host in owners)
+    is_reachable = any(host != plane.host_id and plane.context.is_up(host) for host in owners)
     return not is_reachable and plane.group.time.has_begun

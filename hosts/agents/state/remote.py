@@ -58,13 +58,13 @@ class _PendingRequest:
 class RecoveryRpc:
     """Both sides of the protocol. `plane()` returns this host's stores, opening them if needed."""
 
-    def __init__(self, world: AgentContext, plane: Callable[[], StoreContext]) -> None:
-        self._world = world
+    def __init__(self, context: AgentContext, plane: Callable[[], StoreContext]) -> None:
+        self._context = context
         self._plane = plane
         self._waiting: dict[str, list[_PendingRequest]] = {}
         self._runners: dict[str, asyncio.Task[None]] = {}
         self._counts = dict.fromkeys(("questions", "answers"), 0)
-        world.group.requests.handle(RECOVER, self._on_recover)
+        context.group.requests.handle(RECOVER, self._on_recover)
 
     # --- asking -----------------------------------------------------------------------------------
 
@@ -73,10 +73,10 @@ class RecoveryRpc:
 
         Raises `Unavailable` or a subclass if the peer does not answer by `until`.
         """
-        asked = _PendingRequest(scope, until, self._world.loop.create_future())
+        asked = _PendingRequest(scope, until, self._context.loop.create_future())
         self._waiting.setdefault(peer, []).append(asked)
         if peer not in self._runners:
-            runner = self._world.loop.create_task(self._run(peer), name=f"{RECOVER} at {peer}")
+            runner = self._context.loop.create_task(self._run(peer), name=f"{RECOVER} at {peer}")
             self._runners[peer] = runner
         return await asked.done
 
@@ -104,14 +104,14 @@ class RecoveryRpc:
         self, peer: str, together: list[_PendingRequest]
     ) -> list[_PendingRequest]:
         """Send one batched request, and return the scopes that have more pages."""
-        world, plane = self._world, self._plane()
-        left_s = max(asked.until for asked in together) - world.group.clock.monotonic()
+        context, plane = self._context, self._plane()
+        left_s = max(asked.until for asked in together) - context.group.clock.monotonic()
         if left_s <= 0:
             raise Timeout(f"host {peer!r} could not be asked before the deadline")
         self._counts["questions"] += 1
         scopes = [[asked.scope, asked.after] for asked in together]
         vector = flat(dict(plane.replica.applied))
-        answer = await world.group.requests.ask(peer, RECOVER, [scopes, vector], left_s)
+        answer = await context.group.requests.ask(peer, RECOVER, [scopes, vector], left_s)
         again: list[_PendingRequest] = []
         try:
             for asked, (rows, after) in zip(together, answer, strict=True):

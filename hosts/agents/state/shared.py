@@ -25,8 +25,8 @@ REPLICAS_HOSTS: Final = 3
 class SharedState:
     """Opens the agents' store on first use, and tracks the states that are open on this host."""
 
-    def __init__(self, world: AgentContext) -> None:
-        self._world = world
+    def __init__(self, context: AgentContext) -> None:
+        self._context = context
         self._parts: StoreComponents | None = None
         self._request_handler: HostStores | None = None
         self._cache: Cache | None = None
@@ -40,7 +40,7 @@ class SharedState:
 
     def _opened(self) -> tuple[HostStores, StoreComponents]:
         if self._parts is None or self._request_handler is None:
-            self._request_handler = self._world.request_handler()
+            self._request_handler = self._context.request_handler()
             self._request_handler.store(STORE, replicas=REPLICAS_HOSTS, resolver="lww")
             self._parts = self._request_handler.parts(STORE)
             for listener in self._listeners:
@@ -72,9 +72,9 @@ class SharedState:
         caches.
         """
         if self._cache is None:
-            if self._world.cache is None:
+            if self._context.cache is None:
                 raise UsageError("this host has no caches")
-            self._cache = self._world.cache(STORE)
+            self._cache = self._context.cache(STORE)
         return self._cache
 
     async def cover(self, token: bytes, deadline: float) -> None:

@@ -27,13 +27,13 @@ OPEN_S: Final = 5.0
 class AgentStates:
     """The state components that all agents of one host share."""
 
-    def __init__(self, world: AgentContext, bindings: Bindings) -> None:
+    def __init__(self, context: AgentContext, bindings: Bindings) -> None:
         self._bindings = bindings
-        self.shared = SharedState(world)
-        self.pause = Pause(world)
-        self.recovery = Recovery(self.shared, world)
-        self.cleanup = Cleanup(self.shared, world)
-        self.sweeping = StateSweeper(self.shared, world, self.cleanup.add)
+        self.shared = SharedState(context)
+        self.pause = Pause(context)
+        self.recovery = Recovery(self.shared, context)
+        self.cleanup = Cleanup(self.shared, context)
+        self.sweeping = StateSweeper(self.shared, context, self.cleanup.add)
         self._left: OrderedDict[str, int] = OrderedDict()
         """Scope -> epoch, for activations that recently ended on this host."""
         self._doubtful: OrderedDict[str, int] = OrderedDict()

@@ -39,7 +39,7 @@ INJECTIONS = (
 )
 STRATEGIES = ("checkpoint_restore", "state_transfer", "cold_start")
 LEASE_S = 0.8
-BEFORE_S, LOOK_S = 0.3, 0.05
+BEFORE_S, CHECK_S = 0.3, 0.05
 MOVE_S = 0.25
 DEAF_S = 0.5
 """Shorter than the lease: the source goes on, and does not hear what became of its binding."""
@@ -56,17 +56,17 @@ class Move(AgentsSubject):
         super().begin()
         self._rng = random.Random(f"move {self.options.seed}")
         self._cast: dict[str, Machine] = {}
-        self.world.queue.after(LOOK_S, self._place)
+        self.world.queue.after(CHECK_S, self._place)
 
     def _place(self) -> None:
         """Have the agent on a host that does not lead."""
         machines, leader = self.world.machines, self.world.leader()
         present = self.witness.present.get(NAME)
         if leader is None or present is None or not present.begun:
-            self.world.queue.after(LOOK_S, self._place)
+            self.world.queue.after(CHECK_S, self._place)
         elif present.host == leader.id:
             self._move(leader, min({*machines} - {leader.id}), 1.0)
-            self.world.queue.after(4 * LOOK_S, self._place)
+            self.world.queue.after(4 * CHECK_S, self._place)
         else:
             source = machines[present.host]
             (target,) = (m for m in machines.values() if m not in (leader, source))
@@ -79,7 +79,7 @@ class Move(AgentsSubject):
         short = self.options.more["hurt"] == "deafen source"
         timeout_s = MOVE_S if short else 1.0
         self._move(source, self._cast["target"].id, timeout_s)
-        self.world.queue.after(timeout_s + LOOK_S, self._retry_move)
+        self.world.queue.after(timeout_s + CHECK_S, self._retry_move)
 
     def _retry_move(self) -> None:
         """A move can time out before it reaches the step, while it waits for a long turn."""

@@ -128,7 +128,7 @@ def test_no_host_that_would_stop_at_an_id_is_sent_one(monkeypatch: pytest.Monkey
 
 
 def test_an_id_is_known_for_an_hour_and_no_longer_than_two(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(request_id_expiry, "LOOK_S", 0.5)
+    monkeypatch.setattr(request_id_expiry, "CHECK_S", 0.5)
     monkeypatch.setattr(request_id_expiry, "KEPT_S", 5.0)
     cluster = VirtualCluster(1, dict(FAST), seed=3)
 

@@ -262,7 +262,7 @@ def test_cancelling_all_tasks_of_a_run_is_not_a_failure_of_its_step(step_first):
 
     async def scenario(stage):
         await stage.start(lambda _: quorate.step("one", attempt))
-        tasks.append(stage.host.runtime.agents.parts.runs_here._live["r"]._task)
+        tasks.append(stage.host.runtime.agents.parts.local_runs._live["r"]._task)
         for task in tasks if step_first else tasks[::-1]:  # as the end of `asyncio.run` does
             task.cancel()
         await pause(2)

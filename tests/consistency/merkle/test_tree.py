@@ -36,16 +36,16 @@ def tree_of(toggles: list[tuple[int, int]]) -> BucketTree:
 def test_the_order_of_changes_and_the_moments_of_looking_do_not_matter(
     toggles: list[tuple[int, int]], rng: random.Random, data: st.DataObject
 ) -> None:
-    looked_at = BucketTree()
+    checked_at = BucketTree()
     for bucket, digest in toggles:
-        looked_at.toggle(bucket, digest)
+        checked_at.toggle(bucket, digest)
         if data.draw(st.booleans()):
-            looked_at.root()
+            checked_at.root()
     shuffled = list(toggles)
     rng.shuffle(shuffled)
     other = tree_of(shuffled)
     for level in range(len(WIDTH)):
-        assert looked_at.level(level) == other.level(level)
+        assert checked_at.level(level) == other.level(level)
 
 
 @settings(max_examples=300 if SOAK else 40, deadline=None, derandomize=not SOAK)

@@ -37,7 +37,7 @@ class SmallReplica:
         self.keys: dict[str, dict[int, dict[str, tuple[list[Any], int]]]] = {}
         self.trees: dict[str, BucketTree] = {}
         self.absorbing = self.absorbing_most = 0
-        self.looked_at: Counter[str] = Counter()
+        self.checked_at: Counter[str] = Counter()
         self.full = False
         self.known: dict[str, int] = {}
 
@@ -53,7 +53,7 @@ class SmallReplica:
         return self.trees[store]
 
     def bucket(self, store: str, bucket: int) -> BucketRows:
-        self.looked_at[store] += 1
+        self.checked_at[store] += 1
         rows = self.keys[store].get(bucket, {})
         return BucketRows((key, digest) for key, (_, digest) in rows.items())
 

@@ -79,7 +79,9 @@ async def test_a_client_frees_deleted_groups_and_guards():
         def is_ours(thing):
             if type(thing) is RemoteShare:
                 return thing._link is client._parts.link
-            return type(thing) in (LocalQuota, Circuit) and thing._way is client._parts.way
+            return (
+                type(thing) in (LocalQuota, Circuit) and thing._transport is client._parts.transport
+            )
 
         while any(map(is_ours, gc.get_objects())):
             gc.collect()

@@ -139,7 +139,7 @@ async def test_what_is_for_hosts_is_refused_in_a_sentence() -> None:
                 with pytest.raises(quorate.UsageError, match="quorate's own"):
                     await work
         with pytest.raises(quorate.UsageError, match="for hosts"):
-            await client._parts.way.propose(commands.close_session(), 1, None)
+            await client._parts.transport.propose(commands.close_session(), 1, None)
         with pytest.raises(quorate.UnknownClass):
             await client.agents.get("tests.hosts.client.world:Other", "x").note()
         for act in (

@@ -125,7 +125,7 @@ def test_a_frozen_idle_host_delays_one_called_job_and_costs_no_attempt():
 
 
 def test_the_figures_of_many_queues_are_read_and_rendered_in_pages(monkeypatch):
-    monkeypatch.setattr(jobs, "LOOK_QUEUES", 2)
+    monkeypatch.setattr(jobs, "CHECK_QUEUES", 2)
     monkeypatch.setattr(jobs, "STATISTICS_QUEUES_MAX", 5)
     monkeypatch.setattr(metrics, "RENDERED_QUEUES", 2)
 

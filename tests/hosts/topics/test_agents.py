@@ -91,7 +91,7 @@ async def test_a_handler_that_always_fails_does_not_stop_what_is_behind_it(clust
 @scenario(Screen)
 async def test_what_waits_for_a_slow_agent_has_a_limit(cluster, a, b, c):
     screen = await b.agents.start(Screen, "s")
-    with patch.multiple(routing, BEHIND_MESSAGES_MAX=2, LOOK_EVERY=1):
+    with patch.multiple(routing, BEHIND_MESSAGES_MAX=2, CHECK_EVERY=1):
         for some in (["slow", 1, 2, 3], [4], [5]):
             await publish(c.topic("t", messages_max=1), some)
             await pause(2.5)

@@ -196,7 +196,7 @@ def test_a_restarted_host_counts_a_ttl_from_the_present():
 
 
 def test_an_idle_cluster_writes_one_entry_a_minute_and_no_revision(monkeypatch):
-    monkeypatch.setattr(request_id_expiry, "LOOK_S", 1.0)
+    monkeypatch.setattr(request_id_expiry, "CHECK_S", 1.0)
 
     async def test(cluster):
         a = cluster.hosts["a"]
@@ -238,7 +238,7 @@ def test_a_new_member_gets_time_and_deadlines_from_a_snapshot(monkeypatch):
 
 
 def test_request_ids_age_across_restarts(monkeypatch):
-    monkeypatch.setattr(request_id_expiry, "LOOK_S", 1.0)
+    monkeypatch.setattr(request_id_expiry, "CHECK_S", 1.0)
     monkeypatch.setattr(request_id_expiry, "KEPT_S", 20.0)
 
     async def test(cluster):

@@ -13,7 +13,7 @@ from quorate.hosts.agents.health import restarts, state_copies
 from quorate.hosts.agents.health.memory import OBJECTS_MAX, weigh
 from quorate.hosts.agents.health.rules import (
     CLEAN_AGAIN_S,
-    STUCK_LOOKS,
+    STUCK_CHECKS,
     THROTTLE_LONGEST_S,
     HealthHistory,
     HealthSample,
@@ -128,7 +128,7 @@ def test_a_turn_that_does_not_end_though_interrupted() -> None:
 def test_a_mailbox_that_does_not_move() -> None:
     watch = Watch()
     stuck: dict[str, Any] = {"queued": 3, "turns": 7}
-    assert watch.look(STUCK_LOOKS, **stuck) == []
+    assert watch.look(STUCK_CHECKS, **stuck) == []
     assert watch.look(1, **stuck) == [("restart", 0.0)]
     assert Watch().look(100, **{**stuck, "may_run": False}) == []
     assert Watch().look(100, **{**stuck, "running_s": 5.0}) == []

@@ -70,7 +70,7 @@ def beat(engine: MiniEngine) -> None:
                 turn.until = 0.0
                 activation.interrupt(turn, "too long")
         engine.parts.supervisor.on_beat(now)
-        engine.world.loop.call_later(BEAT_S, on_beat)
+        engine.context.loop.call_later(BEAT_S, on_beat)
 
     on_beat()
 

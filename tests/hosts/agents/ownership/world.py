@@ -65,7 +65,7 @@ class OwnershipWorld(World):
 
 def _equip(engine: MiniEngine, ownership: type[Ownership]) -> None:
     me: Any = engine
-    made = engine.parts.ownership = ownership(me.world, engine.bindings, engine.this_host)
+    made = engine.parts.ownership = ownership(me.context, engine.bindings, engine.this_host)
     engine.listeners.append(made.on_applied)
 
     def on_entry(changes: list[Any], downs: list[Any]) -> None:

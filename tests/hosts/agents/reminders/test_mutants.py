@@ -107,7 +107,7 @@ class SettlesAfterwards(Reminders):
         mark = turn.marks.pop()
         activation: Any = turn.activation
         commit = activation.host.bindings.commit
-        loop = activation.host.world.loop
+        loop = activation.host.context.loop
 
         def settle() -> None:
             work = commit(delivery.name, activation.epoch, [], [mark], timeout=0.5)

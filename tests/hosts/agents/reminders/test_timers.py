@@ -26,8 +26,8 @@ class Clock(Agent):
         host = activation.host
         self.ticks.append(host.now())
         if self.slow_s:
-            passed = host.world.loop.create_future()
-            host.world.loop.call_later(self.slow_s, passed.set_result, None)
+            passed = host.context.loop.create_future()
+            host.context.loop.call_later(self.slow_s, passed.set_result, None)
             await passed
         if self.broken:
             raise ValueError("a tick went wrong")
@@ -160,13 +160,15 @@ class RunsAtOnce(Timers):
     """Injected bug: the work bypasses the mailbox instead of running as a turn."""
 
     def _fire(self, timer: Any) -> None:
-        self._world.loop.create_task(timer.work()).add_done_callback(lambda task: task.exception())
+        self._context.loop.create_task(timer.work()).add_done_callback(
+            lambda task: task.exception()
+        )
 
 
 def test_a_timer_beside_the_mailbox_is_found() -> None:
     async def scenario(world: World) -> None:
         me: Any = world.a
-        world.a.parts.timers = RunsAtOnce(me.world)
+        world.a.parts.timers = RunsAtOnce(me.context)
         clock = await clock_of(world)
         clock.timer(clock.tick, after=1)
         world.a.tenancy.believes = False

@@ -126,7 +126,7 @@ class MiniEngine:
         loop: Any = world.mini.loop
         self.pace = TurnGate(loop, self.now)
         self.mailboxes = LineStatistics()
-        self.world = SimpleNamespace(
+        self.context = SimpleNamespace(
             group=host.group,
             loop=loop,
             host_id=host.name,
@@ -146,22 +146,22 @@ class MiniEngine:
         """What prevents agents from activating."""
         self.before_commit: Callable[[str], Awaitable[None]] | None = None
         me: Any = self
-        self.crashes = Crashes(me.world, self.bindings, me.tenancy)
+        self.crashes = Crashes(me.context, self.bindings, me.tenancy)
         self.this_host = DeliveryHost(
             lambda: self.tenancy.lease, self.tenancy.valid, self.placed_here, self.bring_up
         )
         restarts = Restarts(
-            me.world,
+            me.context,
             self.bindings,
             self.this_host,
             let_go=lambda activation: self.let_go(activation.name),
             vouch=lambda *_: None,
         )
         self.parts = SimpleNamespace(
-            reminders=reminders(me.world, self.this_host),
-            timers=Timers(me.world),
+            reminders=reminders(me.context, self.this_host),
+            timers=Timers(me.context),
             restarts=restarts,
-            supervisor=HealthMonitor(me.world, self.here, restarts, Backups(me.world)),
+            supervisor=HealthMonitor(me.context, self.here, restarts, Backups(me.context)),
         )
         self.may_act = self.tenancy.valid
         self.repair_of = restarts.repair_of
