@@ -144,6 +144,8 @@ class Body:
                 answer = await method.durable(agent, *args, **kwargs)
             if method.signature is not None:
                 method.signature.check_answer(answer)
+                if (reader := method.signature.answer) and reader.recorded:
+                    answer = reader.recorded(answer)
             outcome = Outcome(answer=encoded(answer, f"the result of run {self.id!r}"))
         except BaseException as error:
             if self.sequencer.scheduler.current is None or isinstance(error, KeyboardInterrupt):
