@@ -20,7 +20,6 @@ from typing import Any, Final, Protocol, TypeVar
 from pydantic_ai import RunContext
 from pydantic_ai import durable_exec as engine
 from pydantic_ai.agent import AbstractAgent, WrapperAgent
-from pydantic_ai.durable_exec._toolset import unwrap_tool_call_result, wrap_tool_call_result
 from pydantic_ai.exceptions import ModelEmptyResponseError, ModelHTTPError, UserError
 from pydantic_ai.messages import (
     AgentStreamEvent,
@@ -31,6 +30,7 @@ from pydantic_ai.messages import (
     ToolCallPart,
 )
 from pydantic_ai.models import Model, ModelRequestContext
+from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.toolsets import FunctionToolset
 
 from quorate.core.errors import StepsChanged, UsageError
@@ -38,8 +38,13 @@ from quorate.core.group.guards.limit import Limit
 from quorate.core.retry import Retry, retry_of
 from quorate.hosts.agents.runs.steps import current_run, emit, last_step, sleep, step
 from quorate.hosts.ai.budget import guess, within
-from quorate.hosts.ai.endings import is_too_large, whole
-from quorate.hosts.ai.toolsets import Gate, Layers, Toolset
+from quorate.hosts.ai.endings import is_too_large, models_in, whole
+from quorate.hosts.ai.internals import (
+    KeyedDurability,
+    unwrap_tool_call_result,
+    wrap_tool_call_result,
+)
+from quorate.hosts.ai.toolsets import Gate, Layers, Toolset, is_from_library
 from quorate.hosts.model.durable import fitting_id
 
 D = TypeVar("D")
@@ -118,6 +123,15 @@ def is_recorded(what: str) -> bool:
     return run is not None and run.is_recorded(_place.get().peek(what))
 
 
+def _next_step(what: str) -> str:
+    """Name the step that is about to be made, and tell telemetry whether it is only replayed."""
+    engine.record_durable_unit(executed=not is_recorded(what))
+    name = _place.get().next(what)
+    # The step name must not depend on which of the library's tasks makes the request.
+    last_step.set(f"{name}?")
+    return name
+
+
 def is_cancelled() -> bool:
     """Return whether the current run has been cancelled."""
     run = current_run.get()
@@ -141,10 +155,7 @@ async def _tool_step(call: Callable[[], Awaitable[Any]]) -> Any:
         except (ValueError, TypeError) as error:
             raise _unserializable(error) from error
 
-    place = _place.get()
-    name = place.next("call")
-    last_step.set(f"{name}?")
-    return tool_result(await step(name, place.observed(body)))
+    return tool_result(await step(_next_step("call"), _place.get().observed(body)))
 
 
 def _unserializable(error: Exception) -> UsageError:
@@ -181,7 +192,6 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
             return await body()
         what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
         place, asks = _place.get(), isinstance(operation_id, engine.ModelRequestId)
-        own = place.next("model" if asks else what)
         if isinstance(operation_id, engine.ModelRequestId) and operation_id.streaming:
             body = partial(whole, place.model, body)
         # Charge inside the step, so that a replay takes no tokens.
@@ -205,10 +215,8 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
                 await asyncio.sleep(asked_s or 0)
                 raise _Again from error
 
-        # The step name must not depend on which of the library's tasks makes the request.
-        last_step.set(f"{own}?")
         again = Retry(config.tries, delay=config.delay, delay_max=config.delay_max, on=_Again)
-        return await step(own, attempt, retry=again)
+        return await step(_next_step("model" if asks else what), attempt, retry=again)
 
 
 async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEvent]) -> None:
@@ -226,7 +234,17 @@ async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEv
                 pass
 
 
-class Durability(engine.BaseDurabilityCapability[Any]):
+def _may_lose_headers(request: ModelRequestContext) -> bool:
+    """Return whether a custom wrapper could copy `KeyedSettings` above a model with headers."""
+    return "extra_headers" not in (request.model_settings or {}) and any(
+        "extra_headers" in (inner.settings or {})
+        for outer in models_in(request.model)
+        if isinstance(outer, WrapperModel) and not is_from_library(outer)
+        for inner in models_in(outer)
+    )
+
+
+class Durability(KeyedDurability):
     """The capability that turns the operations of one agent run into steps."""
 
     engine_spec = engine.DurabilityEngineSpec(
@@ -291,25 +309,13 @@ class Durability(engine.BaseDurabilityCapability[Any]):
         with _at(_Place(name, observer=outer.observer, call=call)):
             return await super().wrap_tool_execute(ctx, call=call, **more)
 
-    async def before_model_request(
-        self, ctx: RunContext[Any], request_context: ModelRequestContext
-    ) -> ModelRequestContext:
-        settings: Any = {**(request_context.model_settings or {})}
-        key = {"Idempotency-Key": f"{self._key}-{ctx.run_step}"}
-        settings["extra_headers"] = {**key, **settings.get("extra_headers", {})}
-        request_context.model_settings = settings
-        return await super().before_model_request(ctx, request_context)
-
     async def prepare_model_request(
         self, ctx: RunContext[Any], request_context: ModelRequestContext
     ) -> ModelRequestContext:
-        settings: Any = request_context.model_settings or {}
-        key, headers = f"{self._key}-{ctx.run_step}", settings.get("extra_headers", {})
-        if request_context.attempt > 1 and headers.get("Idempotency-Key") == key:
-            # A hook has asked for this attempt, so it is a different request.
-            headers = {**headers, "Idempotency-Key": f"{key}-{request_context.attempt}"}
-            settings = {**settings, "extra_headers": headers}
-            request_context.model_settings = settings
+        key = f"{self._key}-{ctx.run_step}"
+        if request_context.attempt > 1:  # a hook has asked for it, so it is a different request
+            key += f"-{request_context.attempt}"
+        self.idempotency_key = "" if _may_lose_headers(request_context) else key
         place = _place.get()
         place.model = request_context.model
         if place.budget is not None:
@@ -351,6 +357,7 @@ class DurableAgent(WrapperAgent[D, R]):
             return
         with (
             run.section(self._label) as name,
+            engine.replay_scope(),
             _at(_Place(name, budget=self._budget, observer=self._observer)),
         ):
             unique = f"{run.id}*{name}" + (f"*{run.generation}" if run.generation else "")

@@ -45,14 +45,15 @@ def is_refused(error: BaseException) -> bool:
     return REFUSED.search(str(error)) is not None or any(map(is_refused, members))
 
 
-def _served_by(model: Model | None) -> Iterator[Model]:
-    if isinstance(model, WrapperModel):
-        yield from _served_by(model.wrapped)
-    elif isinstance(model, FallbackModel):
-        for one in model.models:
-            yield from _served_by(one)
-    elif model is not None:
+def models_in(model: Model | None) -> Iterator[Model]:
+    """Yield a model, and every model that it wraps or falls back to."""
+    if model is not None:
         yield model
+    if isinstance(model, WrapperModel):
+        yield from models_in(model.wrapped)
+    elif isinstance(model, FallbackModel):
+        for member in model.models:
+            yield from models_in(member)
 
 
 def _promises_reason(model: Model) -> bool:
@@ -71,7 +72,8 @@ def is_cut_off(response: dict[str, Any], model: Model | None) -> bool:
         return True
     if "finish_reason" in details or response.get("finish_reason") == "content_filter":
         return False
-    models = [one for one in _served_by(model) if one.system == response.get("provider_name")]
+    leaves = (m for m in models_in(model) if not isinstance(m, WrapperModel | FallbackModel))
+    models = [leaf for leaf in leaves if leaf.system == response.get("provider_name")]
     if response.get("finish_reason") and "xai" in (one.system for one in models):
         return False  # its reason is not among the details
     return bool(models) and all(map(_promises_reason, models))

@@ -109,20 +109,20 @@ class Shortener(AbstractCapability[Any]):
     async def _ask(self, text: str, chars_max: int | None) -> str:
         settings, usage = self._settings, RunUsage()
         wanted = settings.context_chars_max // 20
-        # The window or the budget is known to be small, and the output counts towards it.
-        output: Any = chars_max and {"max_tokens": min(chars_max // 2, self._output_tokens_max())}
+        model_settings: Any = dict(settings.model_settings or {})
+        model_settings.pop("tool_choice", None)  # the writer has no tools
+        if chars_max:  # the window or the budget is small, and the output counts towards it
+            tokens_max = model_settings.get("max_tokens") or 4000
+            model_settings["max_tokens"] = min(chars_max // 2, tokens_max)
         writer = pydantic_ai.Agent(
             self._model,
             name="summary",
             instructions=SUMMARISE.format(min(wanted, chars_max or wanted)),
-            model_settings=output,
+            model_settings=model_settings,
         )
         told = await durability.durable(writer, budget=settings.budget).run(text, usage=usage)
         self.usage.incr(usage)
         return told.output[:chars_max]
-
-    def _output_tokens_max(self) -> int:
-        return (self._settings.model_settings or {}).get("max_tokens") or 4000
 
     async def on_model_request_error(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception

@@ -14,8 +14,9 @@ from typing import Any, Protocol
 
 from pydantic_ai import RunContext
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
-from pydantic_ai.durable_exec._toolset import DurableToolsetBase
 from pydantic_ai.toolsets import AbstractToolset, CombinedToolset, ToolsetTool, WrapperToolset
+
+from quorate.hosts.ai.internals import DurableToolsetBase
 
 Toolset = AbstractToolset[Any]
 Tools = dict[str, ToolsetTool[Any]]

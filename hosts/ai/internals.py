@@ -1,0 +1,58 @@
+"""Everything that the chat needs from Pydantic AI beyond its public API.
+
+Before you allow another release, also check the module names in `runs/replay/callers.py`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from quorate.hosts.adapters.versions import require_version  # tidy-ok: it imports no adapter
+
+require_version("pydantic-ai-slim", "2.82")
+
+import pydantic_ai.durable_exec._toolset as _toolset  # noqa: E402
+from pydantic_ai.durable_exec import BaseDurabilityCapability  # noqa: E402
+
+DurableToolsetBase = _toolset.DurableToolsetBase
+wrap_tool_call_result = _toolset.wrap_tool_call_result
+unwrap_tool_call_result = _toolset.unwrap_tool_call_result
+
+
+class KeyedDurability(BaseDurabilityCapability[Any]):
+    """Adds the idempotency key inside a request's step, because hooks' settings are copied."""
+
+    idempotency_key = ""
+    """The key of the next model request, if it has one."""
+
+    def _model_request_operation(self, params: Any) -> Any:
+        return super()._model_request_operation(self._with_key(params))
+
+    def _model_request_stream_operation(self, params: Any) -> Any:
+        return super()._model_request_stream_operation(self._with_key(params))
+
+    def _with_key(self, params: Any) -> Any:
+        settings = KeyedSettings(params.model_settings or {}, self.idempotency_key)
+        return replace(params, model_settings=settings) if self.idempotency_key else params
+
+
+class KeyedSettings(dict[str, Any]):
+    """The settings of a request, with an idempotency key that displaces no other header.
+
+    The model that serves a request computes `own_settings | request_settings`, which would replace
+    its own headers. In a `FallbackModel`, that model is not known beforehand.
+    """
+
+    def __init__(self, settings: dict[str, Any], key: str) -> None:
+        headers: dict[str, str] = settings.get("extra_headers") or {}
+        if "idempotency-key" not in map(str.lower, headers):
+            headers = {"Idempotency-Key": key, **headers}
+        super().__init__(settings, extra_headers=headers)
+        self._has_headers, self._key = "extra_headers" in settings, key
+
+    def __ror__(self, defaults: Any) -> Any:
+        settings = dict(self)
+        if not self._has_headers and self.get("extra_headers") == {"Idempotency-Key": self._key}:
+            del settings["extra_headers"]
+        return KeyedSettings({**defaults, **settings}, self._key)
