@@ -17,7 +17,8 @@ from pydantic_core import from_json
 from quorate.core.errors import QuorateError, UsageError
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.run import Run
-from quorate.hosts.ai.values import Reply, Usage
+from quorate.hosts.ai.replies import reply_of
+from quorate.hosts.ai.values import Reply
 from quorate.hosts.model.durable import TakenBack
 
 if TYPE_CHECKING:
@@ -208,7 +209,7 @@ class ChatEvents(AsyncIterator[ChatEvent]):
             raise (why if isinstance(why, QuorateError) else error) from None
         if isinstance(why, QuorateError):
             raise why
-        return End(Reply(reply[0], Usage(*reply[1])))
+        return End(reply if isinstance(reply, Reply) else reply_of(*reply))
 
 
 def events_of(run: Run[Any], *, after: int = 0) -> ChatEvents:

@@ -26,11 +26,20 @@ class Usage(NamedTuple):
     output_tokens: int
 
 
-class Reply(NamedTuple):
-    """A complete answer: the `output`, in the chat's output type, and the token `usage`."""
-
+class _ReplyFields(NamedTuple):
     output: Any
     usage: Usage
+
+
+class Reply(_ReplyFields):
+    """An answer: a named tuple of the `output`, in the chat's output type, and the token `usage`.
+
+    Attributes:
+        finish_reason: "length", "content_filter" or "error" if the model was cut off, and otherwise
+            "stop". It is not part of the tuple, so it is None in a copy that you store or send on.
+    """
+
+    finish_reason: str | None = None
 
 
 class Question(NamedTuple):

@@ -13,7 +13,12 @@ from tests.live.test_examples import MAX_WAIT_S
 pytestmark = pytest.mark.xdist_group("chat")
 
 
+FAILURES = []
+
+
 async def pay(cents: int) -> str:
+    if FAILURES:
+        raise FAILURES.pop()
     return "paid"
 
 
@@ -40,12 +45,17 @@ def test_two_clients_serve_one_conversation(tmp_path, kind):
             await host.agents.ready(MAX_WAIT_S)
             async with quorate.connect(host.admin_address, timeout=MAX_WAIT_S) as client:
                 one = browser(client)
+                assert await one.history() == [] and host.agents.look("one") is None
                 question = one.message("Pay.")
                 asked = await one.post(one.body(question) | {"trigger": "regenerate-message"})
             async with quorate.connect(host.admin_address, timeout=MAX_WAIT_S) as client:
                 two = browser(client)
                 (id_,) = two.approvals(await two.resume(**{"Last-Event-ID": asked[0][0]}))
+                FAILURES[:] = [RuntimeError("the bank is down")] if kind is Vercel else []
                 rest = await two.post(two.body(question, decide=[(id_, {"approved": True})]))
+                if kind is Vercel:
+                    assert two.error(rest)
+                    rest = await two.post(two.body(question) | {"trigger": "regenerate-message"})
                 assert two.text(rest) == '{"pay":"paid"}'
                 assert "paid" in str(await two.history()) and await two.resume() is None
 

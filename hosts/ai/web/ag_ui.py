@@ -18,6 +18,7 @@ from quorate.hosts.ai.web.protocol import (
     Json,
     Posted,
     Protocol,
+    check_count,
     content_of,
     newest_question,
     numbered,
@@ -35,6 +36,7 @@ DECISION_SCHEMA: Final[Json] = {
 
 
 class AgUi(Protocol):
+    chat_id_field = "threadId"
     id_fields = ("message_id", "parent_message_id", "entity_id")
 
     def __init__(self, chat_id: str, answer_id: str, posted: Posted | None, version: int) -> None:
@@ -47,10 +49,12 @@ class AgUi(Protocol):
     @staticmethod
     def parse(body: Any) -> Posted:
         messages, index = newest_question(body)
-        given = AGUIAdapter.build_run_input(json.dumps(body).encode())
+        ignored: Json = {"tools": [], "context": [], "state": None, "forwardedProps": None}
+        text = json.dumps(body | ignored, separators=(",\n", ":"))
+        check_count(text.count("\n"), "JSON values")  # strings have their line breaks escaped
+        given = AGUIAdapter.build_run_input(text.encode())
         question = [one for one in given.messages if one.role == "user"][-1]
         return Posted(
-            given.thread_id,
             question.id,
             content_of(AGUIAdapter.load_messages([question])),
             is_last=index == len(messages) - 1,
@@ -77,6 +81,10 @@ class AgUi(Protocol):
 
     def output(self, value: Any) -> Any:
         return core.CustomEvent(name="output", value=value)
+
+    def set_finish_reason(self, event: Any, reason: str) -> None:
+        if isinstance(event, core.RunFinishedEvent):
+            event.result = {"finishReason": reason}
 
     def decided(self, approval_id: str, call_id: str, ok: bool | None) -> list[Any]:
         return []

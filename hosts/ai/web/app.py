@@ -13,6 +13,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, Literal, cast
 
+from pydantic import ValidationError
+from pydantic.alias_generators import to_snake
 from pydantic_ai.messages import (
     ModelMessage,
     ModelMessagesTypeAdapter,
@@ -27,6 +29,7 @@ from starlette.routing import Route, Router
 from starlette.types import Receive, Scope, Send
 
 from quorate.core.errors import (
+    AgentNotFound,
     LimitExceeded,
     NotFound,
     QuorateError,
@@ -37,11 +40,14 @@ from quorate.core.errors import (
 from quorate.hosts.admin.problems import status_of
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.chat import Chat
-from quorate.hosts.ai.web.protocol import Content, Decision, Json, Posted, Protocol
+from quorate.hosts.ai.events import ToolCall, events_of
+from quorate.hosts.ai.values import Question
+from quorate.hosts.ai.web.protocol import Content, Decision, Json, Posted, Protocol, field_of
 from quorate.hosts.ai.web.response import END, AnswerResponse, Mark, digest, hash_of, public_text
 from quorate.hosts.ai.web.writer import Writer
 
 BODY_BYTES_MAX: Final = 16 << 20
+BODY_VALUES_MAX: Final = 500_000
 CHAT_ID_CHARS_MAX: Final = 100
 ATTEMPTS_MAX: Final = 5
 """The number of attempts for a call to the cluster, which is enough to outlast a failover."""
@@ -101,29 +107,33 @@ class ChatApp:
     # --- routes -----------------------------------------------------------------------------------
 
     async def _post(self, request: Request) -> Response:
-        posted = await self._read(request)
-        chat = await self._chat(request, posted.chat_id)
+        body, field = await self._read(request), self._protocol.chat_id_field
+        chat_id = field_of(body, to_snake(field) if to_snake(field) in body else field, str)
+        chat = await self._chat(request, chat_id)
+        posted = self._parse(body)  # only for a user whom `chat_of` has admitted
         if last := request.headers.get("last-event-id"):
-            return await self._continue(chat, posted.chat_id, last, posted)
-        marks = [await self._decide(chat, one) for one in posted.decisions]
+            return await self._continue(chat, chat_id, last, posted)
+        marks = await self._decide(chat, posted.decisions) if posted.decisions else []
         if marks and not posted.is_last:
             mark = max(marks, key=lambda one: one.start)
             run, start = await self._own_run(chat, mark.run), mark.start
         else:
             run, start = await self._ask(request, chat, posted), 0
-        return self._stream(chat, posted.chat_id, run, posted, start)
+        return self._stream(chat, chat_id, run, posted, start)
 
     async def _resume(self, request: Request) -> Response:
         chat_id = request.path_params["id"]
         chat = await self._chat(request, chat_id)
         if last := request.headers.get("last-event-id"):
             return await self._continue(chat, chat_id, last, None)
-        if pending := await chat.pending():
+        if pending := await _pending(chat):
             return self._stream(chat, chat_id, _runs_of(chat).get(pending[0].run), None)
         return Response(status_code=204)
 
     async def _stop(self, request: Request) -> Response:
-        await (await self._chat(request, request.path_params["id"])).interrupt()
+        chat = await self._chat(request, request.path_params["id"])
+        if await _pending(chat):
+            await chat.interrupt()
         return Response(status_code=204)
 
     async def _messages(self, request: Request) -> Response:
@@ -132,7 +142,7 @@ class ChatApp:
 
     # --- requests ---------------------------------------------------------------------------------
 
-    async def _read(self, request: Request) -> Posted:
+    async def _read(self, request: Request) -> Json:
         # Another site can make a browser post a form with the user's cookies, but not JSON.
         if request.headers.get("content-type", "").partition(";")[0].strip() != "application/json":
             raise HTTPException(415, "the Content-Type must be application/json")
@@ -141,8 +151,22 @@ class ChatApp:
             body += chunk
             if len(body) > self._body_bytes_max:
                 raise LimitExceeded(f"the request body exceeds {self._body_bytes_max} bytes")
+        # Decoding costs time and memory for each value, and one of these marks precedes each.
+        if sum(map(body.count, b",[{")) > BODY_VALUES_MAX:
+            raise LimitExceeded(f"the request body exceeds {BODY_VALUES_MAX} commas and brackets")
         try:
-            return self._protocol.parse(json.loads(body))
+            return {**json.loads(body)}
+        except (ValueError, TypeError, RecursionError) as error:
+            raise UsageError(f"the request body must be a JSON object: {error}") from error
+
+    def _parse(self, body: Json) -> Posted:
+        try:
+            return self._protocol.parse(body)
+        except ValidationError as error:  # its text would quote the input for every error
+            first = error.errors(include_input=False)[0]
+            raise UsageError(f"invalid field {first['loc']!s:.200}: {first['msg']:.300}") from error
+        except LimitExceeded:
+            raise
         except (ValueError, RecursionError) as error:
             raise UsageError(f"invalid request body: {error!s:.500}") from error
 
@@ -153,6 +177,9 @@ class ChatApp:
                 "characters, excluding '/'"
             )
         chat: Chat = await _called(self._chat_of, request, chat_id)
+        # In "chat:{user}:{id}", the user "a" with the ID "b:7" would get chat 7 of the user "a:b".
+        if ":" in chat_id and f":{chat_id}" in chat.name:
+            raise UsageError(f"invalid conversation ID {chat_id!r:.60}: it must not contain ':'")
         return chat.options(retry=ATTEMPTS_MAX)
 
     async def _own_run(self, chat: Chat, id_: str) -> Run[Any]:
@@ -168,7 +195,7 @@ class ChatApp:
             if posted.regenerate:
                 raise Refused("a reloaded question cannot be asked again: send a new message")
             id_ = posted.message_id.removeprefix(PENDING)
-            line = [one.run for one in await chat.pending()]
+            line = [one.run for one in await _pending(chat) or ()]
             # The first answer may wait for an approval, which the browser must get to see.
             return await self._own_run(chat, line[0] if id_ in line else id_)
         if posted.message_id.startswith(KEPT):
@@ -177,26 +204,29 @@ class ChatApp:
         said = [one if isinstance(one, str) else one.base64 for one in content]
         name = f"web-{digest(chat.name, posted.message_id, said)}"
         attempt = 0
-        if posted.regenerate:
-            attempt = sum(
-                one.status in ("failed", "cancelled") for one in await runs.list(f"{name}*")
-            )
+        if posted.regenerate and (earlier := await runs.list(f"{name}-*")):
+            attempt, run = max((int(run.id.rpartition("-")[2]), run) for run in earlier)
+            if run.status not in ("failed", "cancelled") or await _retry_after_tools(chat, run):
+                return run
+            attempt += 1
         text = content[0] if len(content) == 1 and isinstance(content[0], str) else content
         more = {} if self._deps_of is None else {"deps": await _called(self._deps_of, request)}
         answer = chat.say(text, **more)
         return await runs.start(answer, request_id=f"{name}-{attempt}", retry=ATTEMPTS_MAX)
 
-    async def _decide(self, chat: Chat, decision: Decision) -> Mark:
-        """Pass a decision on, unless its call has been decided already."""
-        mark = Mark.parse(decision.approval_id)
-        for ask in await chat.approvals():
-            if (ask.run, hash_of(ask)) == (mark.run, mark.detail):
+    async def _decide(self, chat: Chat, decisions: list[Decision]) -> list[Mark]:
+        """Pass on the first decision on each call that still waits."""
+        marks = [Mark.parse(decision.approval_id) for decision in decisions]
+        asks = await chat.approvals() if await _pending(chat) is not None else []
+        waiting = {(ask.run, hash_of(ask)): ask for ask in asks}
+        for mark, decision in zip(marks, decisions, strict=True):
+            if ask := waiting.pop((mark.run, mark.detail), None):
                 once = chat.options(request_id=f"web-{digest(*decision)}")
                 with suppress(NotFound):
                     await once.approve(
                         ask.call_id, decision.ok, reason=decision.reason, args=decision.args
                     )
-        return mark
+        return marks
 
     # --- responses --------------------------------------------------------------------------------
 
@@ -264,16 +294,44 @@ class ChatApp:
     async def _history(self, chat: Chat) -> list[Json]:
         """Return the conversation, followed by the open questions."""
         for _ in range(ATTEMPTS_MAX):
-            first = (await chat.pending())[:1]
+            if (before := await _pending(chat)) is None:
+                return []
             exchanges = [entry.get("exchange", "[]") async for entry in chat.export()]
             line = await chat.pending()
-            if first == line[:1]:  # no answer has ended in between
+            if before[:1] == line[:1]:  # no answer has ended in between
                 break
         else:
             raise Unavailable("the conversation kept changing; retry the request")
         kept = [one for text in exchanges for one in ModelMessagesTypeAdapter.validate_json(text)]
         messages = self._protocol.dump([_with_failures(one) for one in kept], KEPT)
         return messages + [self._question([one.text], PENDING + one.run) for one in line]
+
+
+async def _pending(chat: Chat) -> list[Question] | None:
+    """Return the open questions, or None if the call would have to start the chat."""
+    proxy: Any = chat.options()
+    if proxy._cls is None:
+        return await chat.pending()
+    proxy._cls = proxy._cls._replace(starts=None)
+    with suppress(AgentNotFound):
+        return await proxy.pending()
+
+
+async def _retry_after_tools(chat: Chat, run: Run[Any]) -> bool:
+    """Continue an ended answer if it has called a tool, and return whether it has."""
+    steps = [progress.step async for progress in run.watch()]
+    calls = [event async for event in events_of(run) if isinstance(event, ToolCall)]
+    if not calls and not any("/call/" in step for step in steps):  # a private tool has no events
+        return False
+    # A retried answer keeps its context and does not queue again, so it must be the newest.
+    async for later in _runs_of(chat).list(agent=chat.name, since=run.describe()["started"]):
+        if later.id != run.id and later.describe()["method"] == "say":
+            raise Refused("a later question has been asked: send a new message")
+    # If the last response itself failed the answer, replaying it would only fail again.
+    is_rejected = run.status == "failed" and steps[-1].split("/")[1:-1] == ["model"]
+    with suppress(Refused):  # a concurrent request has retried it
+        await run.retry(steps[-1] if is_rejected else "", retry=ATTEMPTS_MAX)
+    return True
 
 
 def _with_failures(message: ModelMessage) -> ModelMessage:

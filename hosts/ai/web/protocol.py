@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple, cast
 
 from pydantic_ai.messages import (
     BinaryContent,
@@ -15,11 +15,12 @@ from pydantic_ai.messages import (
 )
 from pydantic_ai.ui import UIEventStream
 
-from quorate.core.errors import UsageError
+from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.ai.values import Approval
 
 Json = dict[str, Any]
 Content = list[str | BinaryContent]
+ITEMS_MAX: Final = 20_000
 
 
 class Decision(NamedTuple):
@@ -35,7 +36,6 @@ class Decision(NamedTuple):
 class Posted:
     """The parts of a request body that the server uses."""
 
-    chat_id: str
     message_id: str
     """The ID of the newest user message."""
     content: Content
@@ -48,19 +48,27 @@ class Posted:
     run_input: Any = None
 
 
-def newest_question(body: Any) -> tuple[list[Any], int]:
+def newest_question(body: Json) -> tuple[list[Any], int]:
     """Return the messages of a body, and the index of the newest user message."""
-    match body:
-        case {"messages": [*messages]}:
-            for index in reversed(range(len(messages))):
-                match messages[index]:
-                    case {"role": "user"}:
-                        return messages, index
-                    case _:
-                        pass
-        case _:
-            pass
-    raise UsageError("the body must be a JSON object whose 'messages' contain a user message")
+    messages: list[Any] = field_of(body, "messages", list)
+    for index in reversed(range(len(messages))):
+        if field_of(messages[index], "role", str) == "user":
+            return messages, index
+    raise UsageError("the body's 'messages' must contain a user message")
+
+
+def field_of(value: Any, name: str, kind: type) -> Any:
+    """Return a field of a JSON object. Raises `UsageError` unless it has this type."""
+    item = cast(Json, value).get(name) if isinstance(value, dict) else None
+    if not isinstance(item, kind):
+        raise UsageError(f"expected a {kind.__name__} in the field {name!r}")
+    return item
+
+
+def check_count(items: int, what: str) -> None:
+    """Raise `LimitExceeded` if validating this many items would stall the event loop."""
+    if items > ITEMS_MAX:
+        raise LimitExceeded(f"the request has {items} {what}: send at most {ITEMS_MAX}")
 
 
 def content_of(messages: Sequence[ModelMessage]) -> Content:
@@ -86,6 +94,8 @@ def content_of(messages: Sequence[ModelMessage]) -> Content:
 class Protocol(ABC):
     """A browser protocol. An instance writes one response, with Pydantic AI's event stream."""
 
+    chat_id_field: ClassVar[str]
+    """The field of a request body that holds the conversation ID."""
     id_fields: ClassVar[tuple[str, ...]]
     """The fields of events in which Pydantic AI puts random IDs."""
     stream: UIEventStream[Any, Any, Any, Any]
@@ -115,6 +125,10 @@ class Protocol(ABC):
     @abstractmethod
     def output(self, value: Any) -> Any:
         """Return the event for the structured output so far."""
+
+    @abstractmethod
+    def set_finish_reason(self, event: Any, reason: str) -> None:
+        """Record why the model stopped, if `event` is the protocol's final event."""
 
     @abstractmethod
     def decided(self, approval_id: str, call_id: str, ok: bool | None) -> list[Any]:

@@ -21,6 +21,7 @@ from quorate.hosts.ai.web.writer import Writer
 
 KEEPALIVE_S: Final = 15.0
 APPROVAL_POLL_S: Final = 0.2
+MARK_CHARS_MAX: Final = 1000
 END: Final = "end"
 log = logging.getLogger("quorate.ai")
 
@@ -45,7 +46,7 @@ class Mark(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        match text.split(":"):
+        match text.split(":") if len(text) <= MARK_CHARS_MAX else None:
             case [start, detail, run] if start.isdecimal() and len(start + detail) < 50 and run:
                 return cls(unquote(run), int(start), detail)
             case _:

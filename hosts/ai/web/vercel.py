@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Literal, cast
 
 from pydantic_ai.messages import ModelMessage
 from pydantic_ai.ui.vercel_ai import VercelAIAdapter, VercelAIEventStream
 from pydantic_ai.ui.vercel_ai import response_types as chunks
+from pydantic_ai.ui.vercel_ai.request_types import FileUIPart, TextUIPart, UIMessage
 
 from quorate.core.errors import UsageError
 from quorate.hosts.ai.values import Approval
@@ -17,7 +17,9 @@ from quorate.hosts.ai.web.protocol import (
     Json,
     Posted,
     Protocol,
+    check_count,
     content_of,
+    field_of,
     newest_question,
     numbered,
 )
@@ -38,6 +40,7 @@ class ApprovalResponseChunk(chunks.BaseChunk):
 
 
 class Vercel(Protocol):
+    chat_id_field = "id"
     id_fields = ("id",)
 
     def __init__(self, chat_id: str, answer_id: str, posted: Posted | None, version: int) -> None:
@@ -49,15 +52,19 @@ class Vercel(Protocol):
     @staticmethod
     def parse(body: Any) -> Posted:
         messages, index = newest_question(body)
-        newest = {"trigger": "submit-message", **body, "messages": [messages[index]]}
-        given = VercelAIAdapter.build_run_input(json.dumps(newest).encode())
+        parts = field_of(messages[index], "parts", list)
+        check_count(len(parts), "parts in its question")
+        id_ = field_of(messages[index], "id", str)
+        question = UIMessage(id=id_, role="user", parts=list(_question_parts(parts)))
+        trigger = body.get("trigger", "submit-message")
+        if trigger not in ("submit-message", "regenerate-message"):
+            raise UsageError("the 'trigger' must be 'submit-message' or 'regenerate-message'")
         return Posted(
-            given.id,
-            given.messages[0].id,
-            content_of(VercelAIAdapter.load_messages(given.messages)),
+            id_,
+            content_of(VercelAIAdapter.load_messages([question])),
             is_last=index == len(messages) - 1,
             decisions=[one for message in messages[index + 1 :] for one in _decisions(message)],
-            regenerate=given.trigger == "regenerate-message",
+            regenerate=trigger == "regenerate-message",
         )
 
     @staticmethod
@@ -75,6 +82,10 @@ class Vercel(Protocol):
 
     def output(self, value: Any) -> Any:
         return chunks.DataChunk(type="data-output", id="output", data=value)
+
+    def set_finish_reason(self, event: Any, reason: str) -> None:
+        if isinstance(event, chunks.FinishChunk):
+            event.finish_reason = cast(Any, reason.replace("_", "-"))
 
     def decided(self, approval_id: str, call_id: str, ok: bool | None) -> list[Any]:
         # The SDK sends no decision while a call of the step seems to be running.
@@ -94,13 +105,22 @@ class Vercel(Protocol):
         yield chunks.DoneChunk()
 
 
-def _decisions(message: Any) -> Iterator[Decision]:
-    match message:
-        case {"parts": [*parts]}:
-            pass
-        case _:
-            raise UsageError("each message must be a JSON object with a list of 'parts'")
+def _question_parts(parts: list[Any]) -> Iterator[TextUIPart | FileUIPart]:
+    """Read parts by their type. Pydantic would try every type, and copy a part for each error."""
     for part in parts:
+        if (kind := field_of(part, "type", str)) == "text":
+            yield TextUIPart(text=field_of(part, "text", str))
+        elif kind == "file":
+            url = field_of(part, "url", str)
+            if "%" in url:  # decoding an escape takes 200 bytes of memory
+                raise UsageError("an attachment must be sent inline, as base64 without escapes")
+            yield FileUIPart(url=url, media_type=part.get("mediaType", part.get("media_type")))
+        elif not kind.startswith("data-"):
+            raise UsageError(f"a question takes text and files, not a part of type {kind!r:.60}")
+
+
+def _decisions(message: Any) -> Iterator[Decision]:
+    for part in field_of(message, "parts", list):
         match part:
             case {
                 "state": "approval-responded",

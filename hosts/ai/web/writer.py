@@ -84,7 +84,9 @@ class Writer:
         await self._end_block()
         if not isinstance(reply.output, str):
             self._add(self._protocol.output(to_jsonable_python(reply.output, fallback=str)))
-        await self._send(self._stream.after_stream())
+        async for event in self._stream.after_stream():
+            self._protocol.set_finish_reason(event, reply.finish_reason or "stop")
+            self._add(event)
         return self._take()
 
     async def fail(self, text: str | None) -> list[str]:

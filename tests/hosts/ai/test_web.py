@@ -1,6 +1,8 @@
 """A chat behind `ChatApp`, in both protocols and in virtual time."""
 
 import asyncio
+import json
+import tracemalloc
 from contextlib import asynccontextmanager
 
 import pytest
@@ -333,7 +335,8 @@ def test_bad_requests_get_a_clear_status(kind):
                 headers = {"content-type": "application/json"}
                 response = await a.http.post("/", json=body, headers=headers)
                 assert response.status_code == status, (body, response.text)
-            for data in (b"{", b"\xff", b"[" * 100_000):
+            surrogate = json.dumps(a.body(a.message("\ud83d")))
+            for data in (surrogate, b"{", b"\xff", b"[" * 100_000):
                 assert (await a.http.post("/", content=data, headers=headers)).status_code == 400
             assert (await a.http.post("/", content=b"{}")).status_code == 415
             for status, last in ((400, "x"), (400, "0:x:y"), (404, "0:1:y")):
@@ -343,5 +346,64 @@ def test_bad_requests_get_a_clear_status(kind):
         for options in ({"protocol": "x"}, {"sdk_version": 5}, {"body_bytes_max": 0}):
             with pytest.raises(quorate.UsageError, match=next(iter(options))):
                 ChatApp(print, **{"protocol": kind.protocol, **options})
+
+    run_scenario(scenario())
+
+
+def test_only_a_question_creates_a_chat(kind):
+    async def scenario():
+        async with served(kind) as (cluster, _, browser):
+            page, agents = browser("a", "new"), cluster.hosts["a"].agents
+            assert await page.history() == [] and await page.resume() is None
+            assert (await page.http.delete("/new/stream")).status_code == 204
+            for body in (
+                page.body(page.message("hi"), decide=[("1:a:b", YES)]),
+                page.body(page.message("hi", "pending:b")),
+            ):
+                assert (await page.http.post("/", json=body)).status_code == 404
+            assert agents.look("new") is None and not agents.dead_letters()
+            await page.post(page.body(page.message("hi")))
+            assert len(await browser("c", "new").history()) == 2
+
+    run_scenario(scenario())
+
+
+def test_an_id_cannot_extend_the_users_name(kind):
+    async def scenario():
+        async with served(kind) as (cluster, _, browser):
+
+            def chat_of(request, id_):
+                return cluster.hosts["a"].agents.get(Parrot, f"chat:acme:{id_}")
+
+            page = kind(ChatApp(chat_of, protocol=kind.protocol))
+            assert (await page.http.get("/ann:7/messages")).status_code == 400
+            assert await browser("a", "whole:name").history() == []
+
+    run_scenario(scenario())
+
+
+@pytest.mark.filterwarnings("ignore:AG-UI content")
+def test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded(kind):
+    async def scenario():
+        async with served(kind) as (_, _, browser):
+            escapes = "data:a/b;base64," + "%41" * 200_000
+            for status, chat_id, parts in [
+                (403, "secret", [{"type": 0}] * 20_000),
+                (413, "secret", [{}] * 300_000),
+                (413, "one", [0] * 60_000),
+                (400, "one", [{"type": "file", "mediaType": "a/b", "url": escapes}]),
+                (400, "one", [{"type": "text"}] * 4000),
+                (400, "one", [{"type": "text", "x" * 500_000: "x" * 500_000}]),
+            ]:
+                page = browser("a", chat_id)
+                field = "parts" if kind is Vercel else "content"
+                body = page.body(page.message("") | {field: parts})
+                request = page.http.build_request("POST", "/", json=body)
+                tracemalloc.start()
+                try:
+                    assert (await page.http.send(request)).status_code == status
+                    assert tracemalloc.get_traced_memory()[1] < 20 << 20
+                finally:
+                    tracemalloc.stop()
 
     run_scenario(scenario())
