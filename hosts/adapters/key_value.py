@@ -2,6 +2,8 @@
 
 An entry is the row `COLLECTION/KEY`. Its value is py-key-value's JSON document, which includes the
 full names, because long ones are shortened in the row's key.
+
+A store overrides private methods of py-key-value, so `quorate.key_value` checks its version.
 """
 
 from __future__ import annotations
@@ -9,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Mapping, Sequence
-from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -135,7 +136,9 @@ class QuorateStore(
     async def _put_managed_entry(
         self, *, collection: str, key: str, managed_entry: ManagedEntry
     ) -> None:
-        await self._put(collection, [key], [managed_entry])
+        await self._put_managed_entries(
+            collection=collection, keys=[key], managed_entries=[managed_entry]
+        )
 
     async def _put_managed_entries(
         self,
@@ -143,19 +146,12 @@ class QuorateStore(
         collection: str,
         keys: Sequence[str],
         managed_entries: Sequence[ManagedEntry],
-        ttl: float | None,
-        created_at: datetime,
-        expires_at: datetime | None,
-    ) -> None:
-        await self._put(collection, keys, managed_entries)
-
-    async def _put(
-        self, collection: str, keys: Sequence[str], entries: Sequence[ManagedEntry]
+        **_: Any,
     ) -> None:
         dump = self._serialization_adapter.dump_json
         rows = [
             (_row(collection, key), dump(entry, key=key, collection=collection), entry)
-            for key, entry in zip(keys, entries, strict=True)
+            for key, entry in zip(keys, managed_entries, strict=True)
         ]
         for some in transactions(rows, lambda row: len(row[1])):
             puts = (quorate.put(key, text, ttl=_row_ttl(entry)) for key, text, entry in some)
