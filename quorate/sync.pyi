@@ -3,6 +3,7 @@
 # pyright: reportIncompatibleMethodOverride=false, reportInvalidTypeVarUse=false
 
 import builtins
+from asyncio import AbstractEventLoop
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Sequence as Sequence_
 from pathlib import Path
@@ -104,6 +105,8 @@ class Client:
     def agents(self) -> Agents: ...
     @property
     def runs(self) -> Runs: ...
+    @property
+    def loop(self) -> AbstractEventLoop: ...
     def lock(
         self,
         name: str,

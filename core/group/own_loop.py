@@ -29,6 +29,11 @@ class OwnLoop:
         self._loop = loop
         self._owner = owner
 
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """The loop itself."""
+        return self._loop
+
     # --- awaitable calls --------------------------------------------------------------------------
 
     def check(self) -> None:

@@ -29,7 +29,7 @@ from agents.memory import (
 )
 
 import quorate
-from quorate.hosts.adapters.rows import TIMEOUT_S, TTL_S_MAX, TTL_S_MIN, Rows, segment, transactions
+from quorate.hosts.adapters.rows import TIMEOUT_S, TTL_S_MAX, Rows, check_ttl, segment, transactions
 
 T = TypeVar("T")
 
@@ -107,8 +107,7 @@ class QuorateSession:
     ) -> None:
         if not isinstance(session_id, str):  # pyright: ignore[reportUnnecessaryIsInstance]
             raise quorate.UsageError(f"session_id must be a string, not {session_id!r:.60}")
-        if ttl is not None and not (type(ttl) in (int, float) and TTL_S_MIN <= ttl <= TTL_S_MAX):
-            raise quorate.UsageError(f"ttl must be from 0.5 s to 100 years, not {ttl!r:.60}")
+        check_ttl(ttl)
         self.session_id = session_id
         self.session_settings: SessionSettings | None = coerce_session_settings(
             session_settings or SessionSettings()

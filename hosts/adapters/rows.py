@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import hashlib
-import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from random import random
 from typing import Any, TypeVar
 from urllib.parse import quote
 
 import quorate
+from quorate import UsageError
 
 T = TypeVar("T")
 
@@ -31,6 +32,13 @@ def segment(name: str) -> str:
         return text
     digest = hashlib.sha256(text.encode()).hexdigest()
     return f"{text[: SEGMENT_BYTES_MAX - len(digest) - 1]}#{digest}"
+
+
+def check_ttl(ttl: object, unit_s: int = 1, unit: str = "seconds") -> None:
+    """Raise `UsageError` unless `ttl` is None or a duration that `kv` accepts."""
+    is_number = isinstance(ttl, int | float) and not isinstance(ttl, bool)
+    if ttl is not None and not (is_number and TTL_S_MIN <= ttl * unit_s <= TTL_S_MAX):  # pyright: ignore
+        raise UsageError(f"ttl must be from 0.5 s to 100 years, as a number of {unit}, not {ttl!r}")
 
 
 def transactions(
@@ -59,29 +67,30 @@ class Rows:
         self, cluster: quorate.Host | quorate.Client, namespace: str, timeout: float
     ) -> None:
         if not namespace:
-            raise quorate.UsageError("the namespace must not be empty: it is the adapter's own")
+            raise UsageError("the namespace must not be empty: it is the adapter's own")
         kv: object = getattr(cluster, "kv", None)
         if not isinstance(kv, quorate.KV):
-            raise quorate.UsageError(
+            raise UsageError(
                 f"expected a quorate.Host or the result of quorate.connect, not {cluster!r:.60}; "
                 "the objects of quorate.sync cannot be used here"
             )
         self._kv = kv.namespace(namespace)
         self._timeout = timeout
 
-    async def _read(self, read: Callable[[float], Awaitable[T]]) -> T:
-        return await RETRY.request(
-            read, request_id="", timeout_s=self._timeout, chance=random.random
-        )
+    async def _read(self, method: Callable[..., Awaitable[T]], key: object, **options: Any) -> T:
+        def attempt(left_s: float) -> Awaitable[T]:
+            return method(key, timeout=left_s, **options)
+
+        return await RETRY.request(attempt, request_id="", timeout_s=self._timeout, chance=random)
 
     async def record(self, key: str) -> quorate.Record | None:
         """Read one record."""
-        return await self._read(lambda left: self._kv.get_record(key, timeout=left))
+        return await self._read(self._kv.get_record, key)
 
     async def values(self, keys: list[str]) -> dict[str, Any]:
         """Read any number of keys, in as few requests as the limits allow."""
         try:
-            return await self._read(lambda left: self._kv.get_many(keys, timeout=left))
+            return await self._read(self._kv.get_many, keys)
         except quorate.LimitExceeded:
             if len(keys) == 1:
                 raise
@@ -92,11 +101,7 @@ class Rows:
         self, prefix: str, after: str, limit: int, *, reverse: bool = False
     ) -> quorate.Page[quorate.Record]:
         """Read one page of `KV.range`."""
-        return await self._read(
-            lambda left: self._kv.range(
-                prefix, after=after, limit=limit, reverse=reverse, timeout=left
-            )
-        )
+        return await self._read(self._kv.range, prefix, after=after, limit=limit, reverse=reverse)
 
     async def scan(self, prefix: str, step: int = 1000) -> AsyncIterator[quorate.Record]:
         """Yield every record with a prefix, reading `step` at a time."""

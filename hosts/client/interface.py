@@ -16,6 +16,8 @@ from quorate.core.group.locks import Lock, check_slots, slots_of_lock
 from quorate.core.misuse import needs_async_with
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
     from quorate.consistency.store.session import Session
     from quorate.consistency.store.store import Store
     from quorate.core.group.kv import KV
@@ -82,6 +84,15 @@ class Client(ABC):
     @abstractmethod
     def runs(self) -> Runs:
         """Starts, finds, watches, cancels and schedules runs (durable workflows)."""
+
+    @property
+    def loop(self) -> AbstractEventLoop:
+        """The event loop that it was started on, for `asyncio.run_coroutine_threadsafe`.
+
+        Raises:
+            UsageError: The host or client was not started.
+        """
+        return self._claims.group.own_loop.loop
 
     @property
     @abstractmethod

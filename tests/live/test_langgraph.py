@@ -46,6 +46,24 @@ def test_blocking_calls_from_other_threads_use_an_async_client(three_hosts):
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("kind", ["host", "client"])
+def test_a_plain_node_uses_a_store_that_was_made_without_a_loop(three_hosts, tmp_path, kind):
+    if kind == "host":
+        cluster = quorate.Host("a", data=tmp_path, timeout_s=60)
+    else:
+        cluster = quorate.connect(three_hosts.address, **three_hosts.options)
+    graph = chain(remembers).compile(store=QuorateStore(cluster))
+    with pytest.raises(quorate.UsageError, match="use the async methods"):
+        graph.invoke({"log": []})
+
+    async def main():
+        async with cluster:
+            await graph.ainvoke({"log": [kind]})
+            assert (await graph.store.aget(("notes",), "last")).value == {"log": [kind]}
+
+    asyncio.run(main())
+
+
 def test_a_step_through_a_blocking_client_is_one_entry(three_hosts, monkeypatch):
     monkeypatch.setattr(pending_writes, "WAIT_S", 10)  # the count must not depend on the load
     with quorate.sync.connect(three_hosts.address, **three_hosts.options) as cluster:
@@ -65,6 +83,10 @@ def test_values_over_1_mib_on_a_blocking_host(tmp_path):
         history = list(graph.get_state_history(thread("copy")))
         assert history[0].values["log"][0] == history[2].tasks[0].result["log"][0] == large
         assert graph.store.search(("notes",))[0].value == {"log": [large]}
+        writes = [("__resume__", large), ("__interrupt__", large), ("log", large)]
+        graph.checkpointer.put_writes(history[0].config, writes, "task")
+        stored = graph.checkpointer.get_tuple(history[0].config).pending_writes
+        assert [write[1:] for write in stored] == writes
 
 
 def test_an_interrupted_graph_resumes_after_the_leader_is_killed(three_hosts):

@@ -12,14 +12,16 @@ Invariants:
 from __future__ import annotations
 
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any, Final, TypedDict
 
+from langgraph.checkpoint.base import Checkpoint
+
 from quorate import NotCommitted, Record, Unreadable, UsageError, delete, exists, put
 from quorate.hosts.adapters.langgraph.keys import Keys, batches, digest, segment
-from quorate.hosts.adapters.langgraph.pending_writes import SHARED_BYTES_MAX, PendingWrites
+from quorate.hosts.adapters.langgraph.pending_writes import PendingWrites
 
 FORMAT: Final = 1
 ID_BYTES_MAX: Final = 128
@@ -38,6 +40,9 @@ ATTEMPTS_MAX: Final = 8
 """How often an operation starts again because a concurrent one deleted what it was using."""
 RECORD: Final = "~"
 """Ends a checkpoint's key. It sorts after the keys of the checkpoint's pending writes."""
+GAP: Final = "gap"
+"""Ends the key that marks where a series of trimmed checkpoints starts. Its value is an empty list,
+so that it also reads as a record of no writes."""
 
 Serialized = tuple[str, bytes]
 Value = tuple[Any, str, bytes, bytes]
@@ -81,6 +86,10 @@ class Group:
     @property
     def visible(self) -> Stored | None:
         return None if self.stored is None or self.stored["hidden"] else self.stored
+
+    @property
+    def starts_gap(self) -> bool:
+        return any(row.key == self.prefix + GAP for row in self.rows)
 
     def writes(self) -> list[Write]:
         """Return the pending writes in the order in which LangGraph applies them.
@@ -126,6 +135,11 @@ def chunk_names(values: Iterable[Value]) -> list[bytes]:
     return [names[at : at + CHUNK_NAME_BYTES] for at in range(0, len(names), CHUNK_NAME_BYTES)]
 
 
+def chunks_of(groups: Iterable[Group]) -> set[bytes]:
+    records = (group.stored for group in groups if group.stored)
+    return {name for stored in records for name in chunk_names(stored["values"].values())}
+
+
 def chunk_key(prefix: str, name: bytes) -> str:
     return f"{prefix}v/{name.hex()}"
 
@@ -143,6 +157,10 @@ def grouped(records: Iterable[Record]) -> list[Group]:
         else:
             raise Unreadable(f"checkpoint {record.key!r} has a newer format: upgrade quorate")
     return list(groups.values())
+
+
+async def read_groups(keys: Keys, prefix: str) -> list[Group]:
+    return grouped([record async for record in keys.scan(prefix)])
 
 
 def _split(data: bytes) -> Iterator[bytes]:
@@ -167,6 +185,8 @@ class Checkpoints:
     def __init__(self, keys: Keys, ttl: float | None) -> None:
         self.keys = keys
         self.ttl = ttl
+        # The progress of the gradual sweep, which LangGraph's copies of a saver have to share.
+        self.written, self.swept_to = count(), ""
         self._parents: dict[str, Stored] = {}
         self._lock = threading.Lock()
         self._pending = PendingWrites(keys)
@@ -178,8 +198,9 @@ class Checkpoints:
             if len(self._parents) > PARENTS_CACHED_MAX:
                 del self._parents[next(iter(self._parents))]
 
-    async def parent(self, prefix: str) -> Stored | None:
+    async def parent(self, thread: str, ns: str, checkpoint_id: str) -> Stored | None:
         """Return a checkpoint's record. It may come from the cache, and have been deleted."""
+        prefix = group_prefix(thread, ns, checkpoint_id)
         with self._lock:
             cached = self._parents.pop(prefix, None)
         return cached or await self.keys.call("get", prefix + RECORD)
@@ -193,32 +214,29 @@ class Checkpoints:
 
     async def put(
         self,
-        checkpoint_id: str,
+        checkpoint: Checkpoint,
         stored: Stored,
         parent: Stored | None,
-        versions: Mapping[str, Any],
         changed: Iterable[str],
-        serialize: Callable[[str], Serialized],
+        serialize: Callable[[Any], Serialized],
     ) -> None:
-        """Write a checkpoint atomically, with the values of the channels in `versions`."""
+        """Write a checkpoint atomically, and add its channel values to `stored`."""
         thread, ns, parent_id = stored["thread"], stored["ns"], stored["parent"]
-        home, prefix = thread_prefix(thread), group_prefix(thread, ns, checkpoint_id)
+        home, prefix = thread_prefix(thread), group_prefix(thread, ns, checkpoint["id"])
         owner = digest(prefix.encode())[: CHUNK_NAME_BYTES - DIGEST_BYTES]
         for _ in range(ATTEMPTS_MAX):
-            inherited: dict[str, Value] = {}
             conditions: list[Any] = []
-            if parent is not None and parent_id is not None and parent_id < checkpoint_id:
-                inherited = parent["values"]
+            inherited = parent["values"] if parent and str(parent_id) < checkpoint["id"] else {}
             known = {name[:DIGEST_BYTES]: name for name in chunk_names(inherited.values())}
             if known and parent_id is not None:
                 conditions.append(exists(group_prefix(thread, ns, parent_id) + RECORD))
             chunks: dict[str, bytes] = {}
-            for channel, version in versions.items():
-                old = inherited.get(channel)
+            for channel, value in checkpoint["channel_values"].items():
+                old, version = inherited.get(channel), checkpoint["channel_versions"].get(channel)
                 if old and version is not None and old[0] == version and channel not in changed:
                     stored["values"][channel] = old
                     continue
-                kind, data = serialize(channel)
+                kind, data = serialize(value)
                 first, *rest = _split(data)
                 names: list[bytes] = []
                 for chunk in rest:
@@ -241,24 +259,25 @@ class Checkpoints:
         raise NotCommitted(f"thread {thread!r:.60} was deleted again and again during a checkpoint")
 
     async def put_writes(self, home: str, prefix: str, writes: list[Write], may_wait: bool) -> None:
-        """Store a task's writes as one record, whose key makes a repetition harmless.
+        """Store a task's writes atomically, under keys that make a repetition harmless.
 
         With `may_wait`, they share the transaction of a checkpoint that follows at once.
         """
-        name = digest(repr([(*write[:5], digest(write[5])) for write in writes]).encode())
-        operation, stored = put(prefix + name.hex(), writes), self._parents.get(prefix)
+        # A write at a negative index has its own key, where the task's next one replaces it.
+        rows = {repr(write[1:3]): [write] for write in writes if write[2] < 0}
         # No checkpoint follows an interrupt or an error, and one with a delta channel waits for
         # that channel's writes.
-        replays = stored["replays"] if stored else ()
-        may_wait = may_wait and not any(write[2] < 0 or write[3] in replays for write in writes)
-        is_small = len(operation.encoded) <= SHARED_BYTES_MAX
-        if not (may_wait and is_small and await self._pending.offer(home, operation)):
-            await self.keys.call("put", operation.key, writes)
+        replays = stored["replays"] if (stored := self._parents.get(prefix)) else ()
+        may_wait = may_wait and not rows and not any(write[3] in replays for write in writes)
+        if results := [write for write in writes if write[2] >= 0]:
+            rows[repr([(*write[:5], digest(write[5])) for write in results])] = results
+        puts = [put(prefix + digest(name.encode()).hex(), row) for name, row in rows.items()]
+        if not (may_wait and await self._pending.offer(home, puts[0])):
+            await self.keys.write([*puts, *self.renewal(home)])
 
     async def group(self, prefix: str) -> Group:
         """Read a checkpoint and its writes. The checkpoint is read last and deleted first."""
-        found = grouped([record async for record in self.keys.scan(prefix)])
-        return found[0] if found else Group(prefix)
+        return next(iter(await read_groups(self.keys, prefix)), Group(prefix))
 
     async def newest_first(self, prefix: str, below: str = "") -> AsyncIterator[Group]:
         """Yield the groups of a namespace, starting below a key."""
@@ -272,6 +291,18 @@ class Checkpoints:
                 return
             below, limit = groups[-1].prefix, PAGE_RECORDS
             yield await self.group(below)  # the page may have ended within this group
+
+    async def is_trimmed(self, thread: str, ns: str, checkpoint_id: str) -> bool:
+        """Return whether a namespace has lost its newest checkpoint up to this ID."""
+        prefix, after = ns_prefix(thread, ns), group_prefix(thread, ns, checkpoint_id) + RECORD * 2
+        async for group in self.newest_first(prefix, after):
+            if group.stored or group.starts_gap:
+                return not group.visible
+        # Earlier releases mark no gaps, but leave an oldest checkpoint that has had ancestors.
+        async for row in self.keys.scan(prefix):
+            if row.key.endswith((RECORD, GAP)):
+                return row.key.endswith(RECORD) and row.value["depth"] > 0
+        return False
 
     async def threads(self) -> AsyncIterator[str]:
         """Yield the prefix of every thread."""
@@ -310,15 +341,15 @@ class Checkpoints:
         """Copy a thread: its chunks first, then its checkpoints from the oldest to the newest."""
         old, new = thread_prefix(source), thread_prefix(target)
         for _ in range(ATTEMPTS_MAX):
-            groups = grouped([record async for record in self.keys.scan(old + "c/")])
-            records = [group.stored for group in groups if group.stored]
-            names = {name for one in records for name in chunk_names(one["values"].values())}
+            groups = await read_groups(self.keys, old + "c/")
+            names = chunks_of(groups)
             chunks = await self.chunks(old, names)
             if len(chunks) == len(names):
                 break
         else:
             raise NotCommitted(f"thread {source!r:.60} kept changing while it was copied")
         rows: dict[str, Any] = dict(chunks)
+        rows |= {group.prefix + GAP: [] for group in groups if group.starts_gap}
         for group in groups:
             if group.stored:
                 if writes := group.writes():

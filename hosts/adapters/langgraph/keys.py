@@ -11,13 +11,13 @@ from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator, Sequen
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 from urllib.parse import quote
 
 import quorate
 import quorate.sync
 from quorate import If, Page, Record, Retry, Then, Unavailable, UsageError
-from quorate.hosts.adapters.rows import TTL_S_MAX, TTL_S_MIN, transactions
+from quorate.hosts.adapters.rows import transactions
 
 T = TypeVar("T")
 RETRY: Final = Retry(6, delay=0.1)
@@ -43,15 +43,6 @@ def segment(name: str) -> str:
     return quoted if len(quoted) <= NAME_CHARS_MAX else "#" + digest(data).hex()
 
 
-def check_ttl(ttl: object, unit_s: int, unit: str) -> None:
-    """Raise `UsageError` unless `ttl` is None or a duration that `kv` accepts."""
-    if ttl is None:
-        return
-    number = isinstance(ttl, int | float) and not isinstance(ttl, bool)
-    if not number or not TTL_S_MIN <= ttl * unit_s <= TTL_S_MAX:  # pyright: ignore
-        raise UsageError(f"ttl must be a number of {unit}, from 0.5 s to 100 years, not {ttl!r}")
-
-
 def batches(operations: Iterable[Any]) -> Iterator[list[Any]]:
     """Split puts and deletions into lists that each fit in a transaction, with room to spare."""
     return transactions(
@@ -63,33 +54,29 @@ class Keys:
     """One namespace of `kv`, on an async or a blocking host or client."""
 
     def __init__(self, cluster: quorate.Client | quorate.sync.Client, namespace: str) -> None:
-        given: object = cluster
-        if not isinstance(given, quorate.Client | quorate.sync.Client):  # pyright: ignore[reportUnnecessaryIsInstance]
+        if not isinstance(cast(object, cluster), quorate.Client | quorate.sync.Client):
             raise UsageError(
                 "cluster must be a Host or the result of connect(), from quorate or quorate.sync, "
-                f"not {given!r:.60}"
+                f"not {cluster!r:.60}"
             )
         self._cluster = cluster
         self._namespace = namespace
         self._blocking = isinstance(cluster, quorate.sync.Client)
         self._kv: Any = None  # opened on first use, so a graph can be compiled at import time
-        self._loop = _running_loop()
 
     # --- entry points -----------------------------------------------------------------------------
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine of this package for an async caller."""
-        if self._blocking:
-            return await asyncio.to_thread(_finish, work)
-        result = await work
-        self._loop = asyncio.get_running_loop()
-        return result
+        return await (asyncio.to_thread(_finish, work) if self._blocking else work)
 
     def block(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine of this package for a blocking caller."""
-        if self._blocking:
+        if isinstance(self._cluster, quorate.sync.Client):
             return _finish(work)
-        loop = self._loop
+        loop = None
+        with suppress(UsageError):  # it was not started
+            loop = self._cluster.loop
         if loop is None or not loop.is_running() or loop is _running_loop():
             work.close()
             raise UsageError(

@@ -38,6 +38,8 @@ class PendingWrites:
 
     async def offer(self, home: str, operation: Any) -> bool:
         """Wait briefly for the thread's next checkpoint. Return whether it stored the write."""
+        if len(operation.encoded) > SHARED_BYTES_MAX:
+            return False
         offer = _Offer(operation, self._keys.event())
         self._offers[offer] = home
         try:

@@ -1,40 +1,61 @@
-"""Deletes old checkpoints, the chunks that only they used, and expired threads."""
+"""Deletes old checkpoints, the chunks that only they used, and expired threads.
+
+Invariants:
+- A listed checkpoint keeps the ancestors of its delta channels, and the checkpoints from which time
+  travel restores its subgraphs.
+- A gap is marked before its checkpoints are deleted. LangGraph takes a missing checkpoint for an
+  empty state, so a reader must tell a deleted one from one that never existed.
+"""
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable
+from itertools import groupby
 from typing import Final
 
 from quorate import exists, put
 from quorate.hosts.adapters.langgraph.checkpoints import (
+    GAP,
     RECORD,
     Group,
     chunk_key,
-    chunk_names,
+    chunks_of,
     expiry_keys,
-    grouped,
+    read_groups,
 )
 from quorate.hosts.adapters.langgraph.keys import Keys, batches, digest
 
 SWEEP_THREADS_MAX: Final = 100
-Choose = Callable[[list[Group]], Iterable[Group]]
-"""Selects the checkpoints to keep from the visible ones of a namespace, given newest first."""
+FIRST_ID: Final = "!"
+"""Sorts before every checkpoint ID."""
+Choose = Callable[[list[Group], set[str]], Iterable[Group]]
+"""Selects the checkpoints to keep from the visible ones of a namespace, given oldest first. It also
+receives the result of `_replay_points`."""
 
 
 def newest(keep: int, calls: int = 0) -> Choose:
-    """Keep the newest checkpoints, and the final one of each of a subgraph's last `calls` calls.
+    """Keep the newest checkpoints, and a subgraph's last one before each replay point.
 
-    Time travel in the root graph restores a stateful subgraph from such a final checkpoint.
+    The root graph may store its checkpoint long after a call, so the subgraph's last `calls` calls
+    count as replay points too.
     """
 
-    def choose(groups: list[Group]) -> list[Group]:
-        finals: dict[str, Group] = {}
-        for group in groups:
-            if group.stored and (root := group.stored["root"]) and len(finals) < calls:
-                finals.setdefault(root, group)
-        return [*groups[:keep], *finals.values()]
+    def choose(groups: list[Group], points: set[str]) -> list[Group]:
+        callers = [root for group in groups if group.stored and (root := group.stored["root"])]
+        points = points.union(sorted(set(callers), reverse=True)[:calls]) if callers else set()
+        ends = {bisect_left(groups, point, key=lambda group: group.id) for point in points}
+        return [*groups[-keep:], *(groups[end - 1] for end in ends if end)]
 
     return choose
+
+
+def _replay_points(roots: Iterable[Group]) -> set[str]:
+    """Return the IDs before which LangGraph looks for subgraphs when it goes back to these roots.
+
+    For a fork or a manual update, it uses the parent's ID.
+    """
+    return {at for root in roots if root.visible for at in (root.id, root.visible["parent"]) if at}
 
 
 def _ancestors_needed(kept: Iterable[Group], groups: list[Group]) -> set[str]:
@@ -50,70 +71,85 @@ def _ancestors_needed(kept: Iterable[Group], groups: list[Group]) -> set[str]:
     return {at for at, _ in visited}
 
 
-def _plan(groups: list[Group], choose: Choose) -> tuple[list[Group], list[Group]]:
-    """Return the groups to delete and the checkpoints to hide."""
-    namespaces: dict[str, list[Group]] = {}
-    for group in reversed(groups):
-        if group.id:
-            namespaces.setdefault(group.prefix.split("/")[3], []).append(group)
+def _plan(
+    groups: list[Group], choose: Choose, points: set[str]
+) -> tuple[list[Group], list[Group], dict[str, Group]]:
+    """Return the groups to delete, those to hide, and the first of each gap by its mark's key."""
     doomed: list[Group] = []
     hide: list[Group] = []
+    gaps: dict[str, Group] = {}
     dropped_roots: set[str] = set()
     oldest_root = ""
-    for ns, members in sorted(namespaces.items()):  # the root namespace, "", comes first
+    # The root namespace, "", has to come first.
+    for ns, rest in groupby(sorted(groups, key=_namespace), _namespace):
+        members = [group for group in rest if group.id]
         visible = [group for group in members if group.visible]
-        kept = {group.id: group for group in choose(visible)}
-        latest = visible[0].stored if visible else None
+        chosen = {group.id: group for group in choose(visible, points)}
+        latest = visible[-1].stored if visible else None
         # A namespace with a task ID belongs to one call of a subgraph, and ends with its caller.
         root = latest["root"] if latest and ":" in latest["ns"] else None
         if root and (root in dropped_roots or root < oldest_root):
             doomed += members
             continue
-        needed, oldest = _ancestors_needed(kept.values(), members), min(kept, default="")
+        needed, oldest = _ancestors_needed(chosen.values(), members), min(chosen, default="")
         if not ns:
-            oldest_root = oldest
-            dropped_roots = {group.id for group in members if group.stored} - kept.keys()
+            oldest_root, points = oldest, _replay_points(chosen.values())
+            dropped_roots = {group.id for group in members if group.stored} - chosen.keys()
+        previous = None
         for group in members:
-            if group.id in kept or (group.stored is None and group.id > oldest):
-                continue  # recent writes may still be waiting for their checkpoint
-            if group.id not in needed:
-                doomed.append(group)
-            elif group.visible:
-                hide.append(group)
-    return doomed, hide
+            if not (group.stored or group.starts_gap):
+                if group.id < oldest:  # later writes may still be waiting for their checkpoint
+                    doomed.append(group)
+                continue
+            if group.id not in chosen:
+                (hide if group.id in needed else doomed).append(group)
+                if previous is None or previous in chosen:
+                    gaps[_gap_key(group, is_oldest=previous is None)] = group
+            previous = group.id
+    return doomed[::-1], hide, gaps
 
 
-def _chunks_of(groups: Iterable[Group]) -> set[bytes]:
-    records = (group.stored for group in groups if group.stored)
-    return {name for stored in records for name in chunk_names(stored["values"].values())}
+def _namespace(group: Group) -> str:
+    return group.prefix.split("/")[3]
 
 
-async def trim(keys: Keys, home: str, prefix: str, choose: Choose) -> None:
-    """Delete the checkpoints under `prefix`, in the thread `home`, that `choose` does not keep."""
-    groups = grouped([record async for record in keys.scan(prefix)])
-    doomed, hide = _plan(groups, choose)
-    hidden = [
-        put(one.prefix + RECORD, {**one.stored, "hidden": True}) for one in hide if one.stored
-    ]
-    for batch in batches(hidden):
-        if not await keys.write(batch, *(exists(one.key) for one in batch)):
+def _gap_key(group: Group, *, is_oldest: bool) -> str:
+    if is_oldest and group.stored and group.stored["depth"] and not group.starts_gap:
+        # An earlier release began this gap, at an unknown ID.
+        return f"{group.prefix.removesuffix(group.id + ' ')}{FIRST_ID} {GAP}"
+    return group.prefix + GAP
+
+
+async def trim(keys: Keys, home: str, prefix: str, choose: Choose, *, undo: bool = False) -> None:
+    """Delete the checkpoints under `prefix`, in the thread `home`, that `choose` does not keep.
+
+    With `undo` they leave no gap, so that the thread reads as if they had never been written.
+    """
+    groups, is_subgraph = await read_groups(keys, prefix), prefix != home + "c/"
+    points = _replay_points(await read_groups(keys, home + "c//") if is_subgraph else ())
+    doomed, hide, gaps = _plan(groups, choose, points)
+    marks = [(put(key, []), group) for key, group in gaps.items() if not (undo or group.starts_gap)]
+    for group in hide:
+        if group.visible:
+            marks.append((put(group.prefix + RECORD, {**group.visible, "hidden": True}), group))
+    guards = {mark.key: exists(group.prefix + RECORD) for mark, group in marks}
+    for batch in batches(mark for mark, _ in marks):
+        if not await keys.write(batch, *(guards[mark.key] for mark in batch)):
             return  # another saver is deleting here
 
     # A note lists the chunks to check, so that a later trim can finish the work after a crash.
     notes = {row.key: row.value for group in groups if not group.id for row in group.rows}
     gone = {group.prefix for group in doomed}
-    if freed := _chunks_of(doomed) - _chunks_of(one for one in groups if one.prefix not in gone):
+    if freed := chunks_of(doomed) - chunks_of(one for one in groups if one.prefix not in gone):
         names = sorted(freed)
-        note = (
-            f"{prefix if prefix.count('/') == 4 else prefix + '/'} {digest(b''.join(names)).hex()}"
-        )
+        note = f"{prefix if is_subgraph else prefix + '/'} {digest(b''.join(names)).hex()}"
         await keys.call("put", note, names)
         notes[note] = names
-    rows = [row.key for group in doomed for row in group.rows]
+    rows = [row.key for group in doomed for row in group.rows if row.key not in gaps]
     await keys.delete([*(group.prefix + RECORD for group in doomed if group.stored), *rows])
     if notes:
         # Read again, because a deleted checkpoint may have got a child since the first read.
-        used = _chunks_of(grouped([record async for record in keys.scan(prefix)]))
+        used = chunks_of(await read_groups(keys, prefix))
         unused = {name for names in notes.values() for name in names} - used
         await keys.delete([*(chunk_key(home, name) for name in sorted(unused)), *notes])
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import builtins
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import count
 from typing import Any, Final, cast
 from zlib import crc32
 
@@ -33,14 +34,17 @@ from quorate.hosts.adapters.langgraph.checkpoints import (
     Stored,
     expiry_keys,
     group_prefix,
-    grouped,
     ns_prefix,
+    read_groups,
     thread_prefix,
 )
-from quorate.hosts.adapters.langgraph.keys import Keys, check_ttl
+from quorate.hosts.adapters.langgraph.keys import Keys
+from quorate.hosts.adapters.rows import check_ttl
 
 KEEP_CHECKPOINTS: Final = 100
 SWEEP_EVERY_CHECKPOINTS: Final = 50
+STRING_VERSION: Final = re.compile(r"\d{32}")
+"""Starts a channel version of LangGraph's own savers. Only this counter decides the order."""
 
 
 class QuorateSaver(BaseCheckpointSaver[int]):
@@ -54,7 +58,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         namespace: The `kv` namespace that holds the threads.
         keep: How many of the newest checkpoints to keep for each thread and subgraph. Older ones
             are deleted in batches. None keeps all of them.
-        ttl: Seconds after its last checkpoint at which a thread expires. By default, never.
+        ttl: Seconds after its last write at which a thread expires. By default, never.
         serde: The serializer. Defaults to LangGraph's.
 
     Raises:
@@ -78,11 +82,10 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         super().__init__(serde=serde)
         if keep is not None and (type(keep) is not int or keep < 1):
             raise UsageError(f"keep must be an integer of at least 1, or None, not {keep!r}")
-        check_ttl(ttl, 1, "seconds")
+        check_ttl(ttl)
         self._keys = Keys(cluster, namespace)
         self._checkpoints = Checkpoints(self._keys, ttl)
         self._keep = keep
-        self._sweeping = _Sweeping()
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -90,7 +93,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         """Return the checkpoint that `config` names, or the thread's latest, or None.
 
         Raises:
-            NotFound: The named checkpoint is gone, and is older than the `keep` newest ones.
+            NotFound: `keep` or `prune` has deleted the named checkpoint.
         """
         return self._keys.block(self._get(config))
 
@@ -105,30 +108,24 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         for _ in range(ATTEMPTS_MAX):
             group = await self._find(thread, ns, checkpoint_id)
             if group is None or group.visible is None:
-                if checkpoint_id:
-                    await self._check_not_trimmed(thread, ns, checkpoint_id)
+                if checkpoint_id and await self._was_deleted(config, checkpoint_id):
+                    raise _deleted(thread, checkpoint_id)
                 return None
             if found := await self._load(group):
                 self._checkpoints.remember(group.prefix, group.visible)
                 return found
         raise NotCommitted(f"thread {thread!r:.60} kept changing while it was read: raise keep=")
 
-    async def _check_not_trimmed(self, thread: str, ns: str, checkpoint_id: str) -> None:
-        """Raise `NotFound` if `keep` explains why a checkpoint is missing.
-
-        Given None, LangGraph would continue the thread from an empty state.
-        """
-        if self._keep is None:
-            return
-        newer = 0
-        async for group in self._checkpoints.newest_first(ns_prefix(thread, ns)):
-            if group.id <= checkpoint_id:
-                return
-            if group.visible and (newer := newer + 1) == self._keep:
-                raise NotFound(
-                    f"thread {thread!r:.60} no longer has checkpoint {checkpoint_id}: only its "
-                    f"newest {self._keep} are kept; raise keep= to go back further"
-                )
+    async def _was_deleted(self, config: RunnableConfig, checkpoint_id: str) -> bool:
+        """Return whether retention explains why a checkpoint is missing."""
+        thread, ns, _ = _address(config)
+        latest = await self._find(thread, ns, None)
+        if latest is None or latest.stored is None:  # a subgraph call is deleted with its caller
+            callers = config.get("configurable", {}).get("checkpoint_map", {})
+            return await self._checkpoints.is_trimmed(thread, "", callers.get("", checkpoint_id))
+        if self._keep and latest.stored["depth"] >= self._keep and checkpoint_id < latest.id:
+            return True  # also in a gap that an earlier release has left unmarked
+        return await self._checkpoints.is_trimmed(thread, ns, checkpoint_id)
 
     async def _find(self, thread: str, ns: str, checkpoint_id: str | None) -> Group | None:
         if checkpoint_id:
@@ -151,6 +148,15 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         loads = self._loads
         checkpoint = loads(stored["checkpoint"])
         checkpoint["channel_values"] = {channel: loads(one) for channel, one in values.items()}
+        # LangGraph cannot compare a copied thread's string versions with this saver's integers.
+        is_counted = type(self.get_next_version(None, None)) is int  # a subclass may use strings
+        for versions in (
+            checkpoint["channel_versions"],
+            *checkpoint.get("versions_seen", {}).values(),
+        ):
+            for channel, version in versions.items():
+                if isinstance(version, str) and is_counted and STRING_VERSION.match(version):
+                    versions[channel] = int(version[:32])
         thread, ns, parent = stored["thread"], stored["ns"], stored["parent"]
         return CheckpointTuple(
             _config(thread, ns, group.id),
@@ -171,7 +177,12 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         before: RunnableConfig | None = None,
         limit: int | None = None,
     ) -> Iterator[CheckpointTuple]:
-        """Yield the checkpoints that match, newest first. Without `config`, read every thread."""
+        """Yield the checkpoints that match, newest first. Without `config`, read every thread.
+
+        Raises:
+            NotFound: The call asks for a subgraph's one checkpoint before a checkpoint of its root
+                graph, and that one has been deleted.
+        """
         found = self._list(config, filter or {}, before, limit)
         while one := self._keys.block(_next(found)):
             yield one
@@ -192,52 +203,48 @@ class QuorateSaver(BaseCheckpointSaver[int]):
     async def _list(
         self,
         config: RunnableConfig | None,
-        wanted: dict[str, Any],
+        metadata: dict[str, Any],
         before: RunnableConfig | None,
         limit: int | None,
     ) -> AsyncGenerator[CheckpointTuple]:
-        given = (config or {}).get("configurable", {})
-        only = given.get("checkpoint_id")
+        address = (config or {}).get("configurable", {})
+        thread, ns, only = map(address.get, ("thread_id", "checkpoint_ns", "checkpoint_id"))
         below = (before or {}).get("configurable", {}).get("checkpoint_id")
 
         def matches(group: Group) -> bool:
             if not group.visible or (only and group.id != only) or (below and group.id >= below):
                 return False
-            if given.get("checkpoint_ns") not in (None, group.visible["ns"]):
+            if ns not in (None, group.visible["ns"]):
                 return False
-            return not wanted or _contains(self._loads(group.visible["metadata"]), wanted)
+            return not metadata or _contains(self._loads(group.visible["metadata"]), metadata)
 
-        async def candidates() -> AsyncIterator[Group]:
-            if given.get("thread_id") is None:
-                homes = [home async for home in self._checkpoints.threads()]
-            else:
-                homes = [thread_prefix(str(given["thread_id"]))]
-            homes = [home for home in homes if not await self._has_expired(home)]
-            if (
-                config
-                and homes
-                and None not in (given.get("thread_id"), given.get("checkpoint_ns"))
-            ):
-                prefix = ns_prefix(*_address(config)[:2])
-                start = group_prefix(*_address(config)[:2], below) if below else ""
-                async for group in self._checkpoints.newest_first(prefix, start):
-                    yield group
-                return
-            found: builtins.list[tuple[str, str]] = []
+        async def search(homes: Sequence[str]) -> AsyncIterator[Group]:
+            hits: list[tuple[str, str]] = []
             for home in homes:
-                groups = grouped([row async for row in self._keys.scan(home + "c/")])
-                found += [(group.id, group.prefix) for group in groups if matches(group)]
-            for _, prefix in sorted(found, reverse=True):
+                if not await self._has_expired(home):
+                    groups = await read_groups(self._keys, home + "c/")
+                    hits += [(group.id, group.prefix) for group in groups if matches(group)]
+            for _, prefix in sorted(hits, reverse=True):
                 yield await self._checkpoints.group(prefix)
 
-        if limit is not None and limit <= 0:
-            return
-        listed = 0
-        async for group in candidates():
-            if matches(group) and (one := await self._load(group)):
-                yield one
-                if (listed := listed + 1) == limit:
-                    return
+        if thread is None:
+            groups = search([home async for home in self._checkpoints.threads()])
+        elif ns is None or await self._has_expired(thread_prefix(str(thread))):
+            groups = search([thread_prefix(str(thread))])
+        else:
+            start = group_prefix(str(thread), ns, below) if below else ""
+            groups = self._checkpoints.newest_first(ns_prefix(str(thread), ns), start)
+        loaded = (await self._load(group) async for group in groups if matches(group))
+        results = (result async for result in loaded if result)
+        is_trimmed = self._checkpoints.is_trimmed
+        for _ in count() if limit is None else range(limit):
+            result = await anext(results, None)
+            # With such a call, time travel restores a subgraph.
+            if ns and below and limit == 1 and await is_trimmed(str(thread), ns, below):
+                raise _deleted(str(thread), below)
+            if result is None:
+                return
+            yield result
 
     def get_delta_channel_history(
         self, *, config: RunnableConfig, channels: Sequence[str]
@@ -262,12 +269,9 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         found: dict[str, DeltaChannelHistory] = {channel: {"writes": []} for channel in channels}
         target = await self._find(thread, ns, checkpoint_id)
         stored, remaining = target and target.stored, set(channels)
-        deleted = NotFound(
-            f"the history of checkpoint {checkpoint_id} has been deleted, by a call or by keep="
-        )
         if target is None or stored is None:
             if checkpoint_id and remaining:
-                raise deleted
+                raise _deleted(thread, checkpoint_id)
             return found
         older = self._checkpoints.newest_first(ns_prefix(thread, ns), target.prefix)
         while remaining and (parent := stored["parent"]):
@@ -277,7 +281,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
                 group = await self._checkpoints.group(group_prefix(thread, ns, parent))
             if group.stored is None:
                 if remaining.intersection(stored["replays"]):
-                    raise deleted
+                    raise _deleted(thread, checkpoint_id)
                 break
             stored = group.stored
             for write in reversed(group.writes()):
@@ -285,7 +289,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
                     found[write[3]]["writes"].append((write[1], write[3], self._loads(write[4:])))
             seeds = await self._checkpoints.values(group, stored, remaining & set(stored["values"]))
             if seeds is None:
-                raise deleted
+                raise _deleted(thread, checkpoint_id)
             for channel, seed in seeds.items():
                 found[channel]["seed"] = self._loads(seed)
                 remaining.remove(channel)
@@ -302,7 +306,11 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
-        """Store a checkpoint atomically, and return the config that names it."""
+        """Store a checkpoint atomically, and return the config that names it.
+
+        Raises:
+            NotFound: The checkpoint needs its parent for a delta channel, and that was deleted.
+        """
         return self._keys.block(self._put(config, checkpoint, metadata, new_versions))
 
     async def aput(
@@ -323,9 +331,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
         thread, ns, parent_id = _address(config)
-        parent = None
-        if parent_id:
-            parent = await self._checkpoints.parent(group_prefix(thread, ns, parent_id))
+        parent = await self._checkpoints.parent(thread, ns, parent_id) if parent_id else None
         dumps = self.serde.dumps_typed
         values, versions = checkpoint["channel_values"], checkpoint["channel_versions"]
         delta = set(metadata.get("counters_since_delta_snapshot") or ())
@@ -344,14 +350,10 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             metadata=dumps(get_checkpoint_metadata(config, metadata)),
             values={},
         )
-        await self._checkpoints.put(
-            checkpoint["id"],
-            stored,
-            parent,
-            {channel: versions.get(channel) for channel in values},
-            new_versions,
-            lambda channel: dumps(values[channel]),
-        )
+        is_orphan = parent is None and stored["replays"]  # it could never be read
+        if is_orphan and parent_id and await self._checkpoints.is_trimmed(thread, ns, parent_id):
+            raise _deleted(thread, parent_id)
+        await self._checkpoints.put(checkpoint, stored, parent, new_versions, dumps)
         with suppress(Unavailable):  # the checkpoint is stored, and a later one does this work
             await self._maintain(checkpoint["id"], stored)
         return _config(thread, ns, checkpoint["id"])
@@ -360,14 +362,14 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         if (keep := self._keep) is not None:
             excess, batch = stored["depth"] + 1 - keep, max(1, keep // 2)
             # Forks make a thread larger but not deeper, so some other checkpoints trim it too.
-            if (excess > 0 and excess % batch == 0) or crc32(checkpoint_id.encode()) % (
-                2 * keep
-            ) == 0:
+            is_sampled = crc32(checkpoint_id.encode()) % (2 * keep) == 0
+            if is_sampled or (excess > 0 and excess % batch == 0):
                 home, ns = thread_prefix(stored["thread"]), stored["ns"]
                 prefix = ns_prefix(stored["thread"], ns) if ns else home + "c/"
-                await retention.trim(self._keys, home, prefix, retention.newest(keep, keep + batch))
-        if self._checkpoints.ttl is not None and self._sweeping.is_due():
-            _, self._sweeping.after = await retention.sweep(self._keys, self._sweeping.after)
+                await retention.trim(self._keys, home, prefix, retention.newest(keep, keep))
+        shared = self._checkpoints
+        if shared.ttl is not None and next(shared.written) % SWEEP_EVERY_CHECKPOINTS == 0:
+            _, shared.swept_to = await retention.sweep(self._keys, shared.swept_to)
 
     def put_writes(
         self,
@@ -393,14 +395,9 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str
     ) -> None:
         thread, ns, checkpoint_id = _address(config)
+        dumps = self.serde.dumps_typed
         rows = [
-            (
-                path,
-                task,
-                WRITES_IDX_MAP.get(channel, index),
-                channel,
-                *self.serde.dumps_typed(value),
-            )
+            (path, task, WRITES_IDX_MAP.get(channel, index), channel, *dumps(value))
             for index, (channel, value) in enumerate(writes)
         ]
         if rows:
@@ -459,15 +456,15 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         await self._keys.run(self._delete_runs(run_ids))
 
     async def _delete_runs(self, run_ids: Sequence[str]) -> None:
-        def is_kept(group: Group) -> bool:
-            run = group.stored and self._loads(group.stored["metadata"]).get("run_id")
-            return run is None or str(run) not in runs
+        def others(groups: Sequence[Group], _: object) -> Iterator[Group]:
+            for group in groups:
+                run = group.stored and self._loads(group.stored["metadata"]).get("run_id")
+                if run is None or str(run) not in runs:
+                    yield group
 
         if runs := set(_ids(run_ids)):
             async for home in self._checkpoints.threads():
-                await retention.trim(
-                    self._keys, home, home + "c/", lambda all: filter(is_kept, all)
-                )
+                await retention.trim(self._keys, home, home + "c/", others, undo=True)
 
     def sweep(self) -> int:
         """Delete every thread whose TTL has passed. A saver also does this gradually as it writes.
@@ -492,16 +489,12 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         return self._checkpoints.ttl is not None and await retention.has_expired(self._keys, home)
 
 
-class _Sweeping:
-    """The progress of the gradual sweep, which the copies that LangGraph makes of a saver share."""
-
-    def __init__(self) -> None:
-        self.after = ""
-        self._checkpoints = -1
-
-    def is_due(self) -> bool:
-        self._checkpoints += 1
-        return self._checkpoints % SWEEP_EVERY_CHECKPOINTS == 0
+def _deleted(thread: str, checkpoint_id: str | None) -> NotFound:
+    """Without this error, LangGraph would continue from an empty or an older state."""
+    return NotFound(
+        f"the state of thread {thread!r:.60} at checkpoint {checkpoint_id} has been deleted, by a "
+        "call or by keep=: raise keep= to go back further"
+    )
 
 
 def _address(config: RunnableConfig) -> tuple[str, str, str | None]:
@@ -514,9 +507,8 @@ def _address(config: RunnableConfig) -> tuple[str, str, str | None]:
 
 
 def _config(thread: str, ns: str, checkpoint_id: str) -> RunnableConfig:
-    return {
-        "configurable": {"thread_id": thread, "checkpoint_ns": ns, "checkpoint_id": checkpoint_id}
-    }
+    address = {"thread_id": thread, "checkpoint_ns": ns, "checkpoint_id": checkpoint_id}
+    return {"configurable": address}
 
 
 def _ids(given: Sequence[str]) -> list[str]:

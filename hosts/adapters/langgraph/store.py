@@ -26,7 +26,8 @@ from langgraph.store.base import (
 import quorate
 import quorate.sync
 from quorate import CompareFailed, If, NotCommitted, Record, Then, UsageError, created, put
-from quorate.hosts.adapters.langgraph.keys import Keys, check_ttl, segment
+from quorate.hosts.adapters.langgraph.keys import Keys, segment
+from quorate.hosts.adapters.rows import check_ttl
 
 PUT_ATTEMPTS_MAX: Final = 100
 NAMESPACE_PAGE_RECORDS: Final = 64
@@ -86,28 +87,24 @@ class QuorateStore(BaseStore):
     async def _batch(self, ops: list[Op]) -> list[Result]:
         for op in ops:
             _check(op)
-        results: list[Result] = []
-        for op in ops:
-            if isinstance(op, GetOp):
-                results.append(await self._get(op))
-            elif isinstance(op, PutOp):
-                results.append(await self._put(op))
-            elif isinstance(op, SearchOp):
-                results.append(await self._search(op))
-            else:
-                results.append(await self._namespaces(op))
-        return results
+        return [await self._apply(op) for op in ops]
+
+    async def _apply(self, op: Op) -> Result:
+        if isinstance(op, GetOp):
+            return await self._get(op)
+        if isinstance(op, PutOp):
+            return await self._put(op)
+        return await (self._search(op) if isinstance(op, SearchOp) else self._namespaces(op))
 
     async def _get(self, op: GetOp) -> Item | None:
         record = await self._keys.call("get_record", _key(op.namespace, op.key))
         if record is None:
             return None
-        if op.refresh_ttl:
-            await self._refresh(record)
+        await self._refresh(op, record)
         return Item(**_fields(record))
 
-    async def _refresh(self, record: Record) -> None:
-        if (ttl := record.value["ttl"]) is not None:
+    async def _refresh(self, op: GetOp | SearchOp, record: Record) -> None:
+        if op.refresh_ttl and (ttl := record.value["ttl"]) is not None:
             with suppress(CompareFailed):  # a newer write has set the TTL
                 await self._keys.call(
                     "cas", record.key, record.value, revision=record.revision, ttl=ttl
@@ -148,9 +145,8 @@ class QuorateStore(BaseStore):
                 if len(found) > 2 * end:
                     found = newest()
         found = newest()[op.offset :]
-        if op.refresh_ttl:
-            for record in found:
-                await self._refresh(record)
+        for record in found:
+            await self._refresh(op, record)
         return [SearchItem(**_fields(record)) for record in found]
 
     async def _namespaces(self, op: ListNamespacesOp) -> list[tuple[str, ...]]:

@@ -14,7 +14,7 @@ from langgraph.checkpoint.conformance.test_utils import generate_checkpoint
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import MessagesState
 from langgraph.store.memory import InMemoryStore
-from langgraph.types import Command
+from langgraph.types import Command, interrupt
 
 import quorate
 from quorate.hosts.adapters.langgraph import checkpoints, retention
@@ -78,7 +78,7 @@ def test_a_conversation_of_400_kb_is_sent_and_stored_about_once(run, monkeypatch
     rng, sent = random.Random(0), []
 
     async def measure(call, method, args):
-        if method == "txn":
+        if method == "txn" and any(part.key.endswith("~") for part in args[1].parts):
             sent.extend(len(getattr(one, "encoded", b"")) for one in args[1].parts)
         return await call()
 
@@ -114,7 +114,7 @@ def test_each_call_takes_one_round_trip(run, monkeypatch):
             config = await save(saver, config, {"n": version}, version)
             await saver.aput_writes(config, [("n", 1), ("m", 2)], "task")
         await saver.aget_tuple(thread())
-        assert calls == ["txn", "put"] * 5 + ["range"]
+        assert calls == ["txn", "txn"] * 5 + ["range"]
 
     intercept(monkeypatch, count)
     run(scenario)
@@ -174,6 +174,37 @@ def test_the_first_write_of_a_task_and_its_last_interrupt_count(run):
         for name in ("t", "copy"):
             writes = (await saver.aget_tuple(thread(name))).pending_writes
             assert [write[1:] for write in writes] == [("__interrupt__", "a"), ("x", 1), ("y", 3)]
+
+    run(scenario)
+
+
+def test_a_replaced_write_takes_no_space(run):
+    async def form(state):
+        return {"log": [interrupt(number) for number in range(12)]}
+
+    async def scenario(host):
+        graph, sizes = chain(form).compile(QuorateSaver(host)), set()
+        await graph.ainvoke({"log": []}, thread())
+        for number in range(11):
+            await graph.ainvoke(Command(resume=number), thread())
+            sizes.add(len(await rows(host)))
+        assert len(sizes) == 1
+        assert await graph.ainvoke(Command(resume=11), thread()) == {"log": list(range(12))}
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("write", [("__interrupt__", 1), ("x", 1), ("x", "large" * 9000)])
+def test_any_write_renews_the_ttl(run, write):
+    async def scenario(host):
+        saver = QuorateSaver(host, ttl=10)
+        config = await save(saver, thread(), {"n": 1})
+        for _ in range(3):
+            await asyncio.sleep(6)  # tidy-ok: virtual time
+            await saver.aput_writes(config, [write], "task")
+        assert await values_of(saver, thread()) == {"n": 1}
+        await asyncio.sleep(12)  # tidy-ok: virtual time
+        assert await saver.aget_tuple(thread()) is None
 
     run(scenario)
 

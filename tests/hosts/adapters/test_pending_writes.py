@@ -53,11 +53,32 @@ def test_writes_do_not_wait_for_a_checkpoint_that_cannot_start(run, monkeypatch)
     assert calls_per_step(run, monkeypatch, max_concurrency=1) > 2
 
 
+def test_writes_are_sent_before_the_next_step_waits_for_anything(run, monkeypatch):
+    sent = []
+
+    async def record(call, method, args):
+        if method == "txn":
+            sent.extend(getattr(part, "encoded", b"") for part in args[1].parts)
+        return await call()
+
+    async def charge(state):
+        await asyncio.sleep(1)  # tidy-ok: virtual time
+        return {"log": ["charged"]}
+
+    async def check(state):
+        assert any(b"charged" in data for data in sent)
+
+    intercept(monkeypatch, record)
+    run(
+        lambda host: chain(charge, check).compile(QuorateSaver(host)).ainvoke({"log": []}, thread())
+    )
+
+
 @pytest.mark.parametrize("fault", ["refused", "cancelled"])
 @pytest.mark.parametrize("has_bug", [False, True])
 def test_writes_are_stored_although_their_checkpoint_is_not(run, monkeypatch, fault, has_bug):
     async def fail(call, method, args):
-        if method == "txn":
+        if method == "txn" and any(part.key.endswith("~") for part in args[1].parts):
             await asyncio.sleep(1)  # tidy-ok: virtual time
             raise quorate.LimitExceeded("refused")
         return await call()
