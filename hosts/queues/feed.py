@@ -19,6 +19,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.machine import job_commands
 from quorate.core.machine.job_commands import Take
 from quorate.core.machine.job_rows import DECLINED_MAX_S
+from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.isolation import Isolation, Place
 from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source, Turn, size_of
 
@@ -55,14 +56,22 @@ class Feed:
         terms: The take to send, apart from its count, taker and mode. If its `process` is 0, the
             jobs run elsewhere, so neither a suspect nor a shutdown holds them back.
         on_idle: Called when nobody waits and all reports are confirmed.
+        capacity: A limit that this feed shares with others. Jobs beyond it are handed back.
     """
 
     def __init__(
-        self, workers: Process, queue: str, terms: Take, on_idle: Callable[[], object]
+        self,
+        workers: Process,
+        queue: str,
+        terms: Take,
+        on_idle: Callable[[], object],
+        capacity: Capacity | None,
     ) -> None:
+        self._capacity = capacity
         self._workers, self._queue, self._terms, self._on_idle = workers, queue, terms, on_idle
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[asyncio.Future[Shown | None], None] = {}
+        self._waiting: dict[asyncio.Future[Shown | None], object] = {}
+        """With a capacity, each value is the task that waits."""
         self._unsent: deque[tuple[Report, Place]] = deque()
         self._confirmed: asyncio.Future[None] | None = None
         """Done when the reports in `_unsent` are confirmed."""
@@ -82,7 +91,9 @@ class Feed:
         mine: asyncio.Future[Shown | None] = self._loop.create_future()
         if not self._waiting:
             self.wake()
-        self._waiting[mine] = None
+        self._waiting[mine] = slot = self._capacity and asyncio.current_task()
+        if self._capacity:
+            self._capacity.release(slot)
         try:
             return await mine
         except asyncio.CancelledError:
@@ -126,7 +137,12 @@ class Feed:
                     await self._leave_list()
                 elif isinstance(turn := await self._wait_turn(), list):
                     self._accept(turn)
-                elif turn is not None and not self._unsent:
+                elif turn is None or self._unsent:
+                    continue
+                elif self._capacity and not self._is_listed and not self._count():
+                    # A listed feed first asks for no jobs, so that others need not wait for it.
+                    self._capacity.blocked[self.wake] = None
+                else:
                     await self._workers.spawn(self._exchange([], turn))
         except Exception as error:
             self._fail(error)
@@ -149,6 +165,9 @@ class Feed:
             return
         self._has_ended = True
         self._on_idle()
+        if self._capacity:
+            self._capacity.blocked.pop(self.wake, None)
+            self._capacity.wake_next()
         for waiter in self._waiting:
             waiter.cancel()
         for _, place in self._unsent:
@@ -157,7 +176,7 @@ class Feed:
             self._confirmed.set_result(None)
 
     def _wanted(self) -> int:
-        """Return how many jobs to ask for. Send the workers away if they may not start any."""
+        """Return how many workers want a job. Send them away if they may not start any."""
         if self._terms.process and not self._workers.is_open():
             for waiter in self._waiting:
                 if not waiter.done():
@@ -165,12 +184,19 @@ class Feed:
             self._waiting.clear()
         return min(len(self._waiting), job_commands.JOBS_MAX)
 
+    def _count(self) -> int:
+        """Return how many jobs to ask for."""
+        count = self._wanted()
+        return min(count, self._capacity.room_for(self.wake)) if self._capacity else count
+
     async def _wait_turn(self) -> Turn | None:
         """Wait for this feed's turn. After `wake`, return its argument."""
         source, terms = self._workers.source, self._terms
         woken = self._woken = self._loop.create_future()
         if not self._waiting:
             return await woken
+        if self._capacity and self.wake in self._capacity.blocked:
+            return job_commands.FIRST if self._capacity.room_for(self.wake) else await woken
         asked_at = self._loop.time()
         turn = asyncio.ensure_future(source.turn(self._queue, terms.stage, terms.waiter))
         turn.add_done_callback(lambda _: woken.done() or woken.set_result(None))
@@ -237,13 +263,16 @@ class Feed:
 
     async def _exchange(self, sent: list[tuple[Report, Place]], mode: int) -> None:
         # A worker's next job starts only after its last report, so that a crash cannot blame both.
-        workers, count = self._workers, 0 if sent and self._unsent else self._wanted()
+        workers, count = self._workers, 0 if sent and self._unsent else self._count()
         take = self._terms._replace(count=count, taker=workers.new_id(), mode=mode)
         if self._confirming is not None:
             self._confirming.cancel()
             self._confirming = None
         # The jobs are this process's from their take on, so a suspect must wait for them.
         coming = workers.isolation.enter(is_suspect=False) if take.process else None
+        if (capacity := self._capacity) and count:
+            capacity.requested += count
+            capacity.blocked.pop(self.wake, None)
         try:
             jobs = await workers.exchange(self._queue, [report for report, _ in sent], take)
         except BaseException:
@@ -253,12 +282,18 @@ class Feed:
         finally:
             for _, place in sent:
                 place.leave()
+            if capacity:
+                capacity.requested -= count
+                capacity.wake_next()
         self._is_listed = len(jobs) < count
         self._hand_out(jobs, coming)
 
     def _hand_out(self, jobs: list[Shown], coming: Place | None) -> None:
         """Wake the workers of ordinary jobs first, so that a suspect sees them but not `coming`."""
         pairs = list(zip((one for one in self._waiting if not one.done()), jobs, strict=False))
+        if self._capacity:  # a put offers jobs without knowing what other queues have delivered
+            del pairs[self._capacity.free :]
+            self._capacity.holders.update(self._waiting[waiter] for waiter, _ in pairs)
         for waiter, job in pairs:
             del self._waiting[waiter]
             if not job.get("deaths"):

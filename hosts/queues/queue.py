@@ -410,8 +410,10 @@ class Queue(Generic[T]):
                 "work() takes a function; for a pipeline, pass one of its stages or nothing"
             )
         slots = [one for one in mine for _ in range(max(concurrency, one[1].concurrency))]
+        await self._work(slots, Limits(ttl, timeout, grace))
+
+    async def _work(self, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
         await self._declare()
-        limits = Limits(ttl, timeout, grace)
         with self._jobs.workers.declaring(self.name, self._rules):
             await self._jobs.workers.run(
                 lambda: Worker(self._home, slots, limits), self.name, [at for at, _ in slots]
@@ -538,6 +540,11 @@ async def _load_taken(home: Home, shown: Shown) -> Shown:
         home.jobs.workers.on_settled(home.name, shown["id"], shown["token"], "release")
         home.jobs.workers.hand_back(home.name, [shown])
         raise
+
+
+async def work_for_adapter(queue: Queue[T], stage: Stage, concurrency: int, limits: Limits) -> None:
+    """Like `Queue.work`, but accepts a `JobStage` and a shared capacity."""
+    await queue._work([(0, stage)] * concurrency, limits)  # pyright: ignore[reportPrivateUsage]
 
 
 async def take_for_http(

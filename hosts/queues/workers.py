@@ -18,6 +18,7 @@ from quorate.core.machine.job_commands import Take
 from quorate.core.machine.job_rows import Verb, unset_options
 from quorate.core.shielding import shield
 from quorate.hosts.queues import checks, sigterm
+from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.feed import Feed
 from quorate.hosts.queues.isolation import Isolation, Place
 from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source
@@ -64,7 +65,7 @@ class Workers:
         self._way, self.source = way, source
         self.roster = Roster(way.clock.monotonic)
         self.isolation = Isolation(suspects or Suspects())
-        self._feeds: dict[tuple[str, Take], Feed] = {}
+        self._feeds: dict[tuple[str, Take, Capacity | None], Feed] = {}
         self._declared: dict[str, list[dict[str, Any]]] = {}
         """By queue, the options of the handles that are taking jobs."""
         self._running: dict[Running, None] = {}
@@ -125,13 +126,15 @@ class Workers:
         waiter = own ^ (ttl_ms << 2 | confirm) or 1
         return Take(stage, 1, ttl_ms, 0, process, waiter, confirm)
 
-    def feed(self, queue: str, terms: Take) -> Feed:
+    def feed(self, queue: str, terms: Take, capacity: Capacity | None = None) -> Feed:
         """Return the feed for these terms. Use it at once, because an idle feed ends."""
-        key = (queue, terms)
+        key = (queue, terms, capacity)
         if (feed := self._feeds.get(key)) is None:
             self._way.own_loop.check()
             self._check_open()
-            feed = self._feeds[key] = Feed(self, queue, terms, lambda: self._feeds.pop(key))
+            feed = self._feeds[key] = Feed(
+                self, queue, terms, lambda: self._feeds.pop(key), capacity
+            )
         return feed
 
     def on_connected(self) -> None:
@@ -144,7 +147,13 @@ class Workers:
         return self._is_taking() and self.isolation.is_open()
 
     async def take(
-        self, queue: str, terms: Take, alone_s: float, *, wait: bool = True
+        self,
+        queue: str,
+        terms: Take,
+        alone_s: float,
+        *,
+        wait: bool = True,
+        capacity: Capacity | None = None,
     ) -> tuple[Shown, Place] | None:
         """Take a job for this process.
 
@@ -153,6 +162,7 @@ class Workers:
             terms: From `terms`.
             alone_s: How long this job and a suspect job keep each other out of the process.
             wait: If False, return None when no job is ready.
+            capacity: A limit that the job counts against, until the calling task takes again.
 
         Returns:
             The job, and its place, which the caller must leave when the job has ended.
@@ -163,7 +173,7 @@ class Workers:
                 await self._wait_active()
                 await isolation.wait_open()
             if wait:
-                job = await self.feed(queue, terms).next()
+                job = await self.feed(queue, terms, capacity).next()
             elif (job := await self.take_now(queue, terms)) is None:
                 return None
             if job is None:

@@ -27,6 +27,7 @@ from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.functions import abandoned_threads, call_function
 from quorate.hosts.model.stored import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
+from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Home, Job
 from quorate.hosts.queues.reports import Shown
 from quorate.hosts.queues.retries import with_retries
@@ -105,6 +106,11 @@ class Limits(NamedTuple):
     ttl_s: float
     timeout_s: float | None
     grace_s: float | None
+    capacity: Capacity | None = None
+
+
+class JobStage(Stage):
+    """An adapter's stage. Its function takes the `Job`, and returns the report to send."""
 
 
 class _Attempt:
@@ -168,11 +174,13 @@ class Worker:
         if self._limits.ttl_s <= OFFER_TTL_MAX_S:
             terms = terms.with_offers(0)
         alone_s = max(ALONE_S, self._limits.timeout_s or 0)
+        if capacity := self._limits.capacity:
+            me.add_done_callback(capacity.release)
         reported: asyncio.Future[None] | None = None
         try:
             while not self._is_stopping:
                 self._idle[me] = None
-                taken = await workers.take(queue, terms, alone_s)
+                taken = await workers.take(queue, terms, alone_s, capacity=capacity)
                 del self._idle[me]
                 assert taken is not None
                 job, place = _Job(self._home, taken[0]), taken[1]
@@ -187,7 +195,8 @@ class Worker:
                         await self._outlast(job, how, threads, me)
                         place.leave()
                     else:  # the report and the request for the next job share a command
-                        reported = workers.feed(queue, terms).post((job.id, job.token, *how), place)
+                        feed = workers.feed(queue, terms, capacity)
+                        reported = feed.post((job.id, job.token, *how), place)
                 except BaseException:
                     place.leave()
                     raise
@@ -251,7 +260,7 @@ class Worker:
     ) -> tuple[How, list[asyncio.Future[None]]]:
         """Make one attempt. Return its report, and a future for each thread that still runs."""
         try:
-            value = stage.read(job.value)
+            value = job if type(stage) is JobStage else stage.read(job.value)
         except Exception as error:  # a worker with newer code may be able to read it
             return self._decline(job, error), []
         loop = self._loop
@@ -268,12 +277,12 @@ class Worker:
             else:
                 work.cancel()
                 await asyncio.wait([work], timeout=CLEAN_UP_S)
-                how = _interrupted(job, work)
+                how = _interrupted(job, stage, work)
         except asyncio.CancelledError:  # the event loop is ending all its tasks
             work.cancel()
             await asyncio.wait([work], timeout=CLEAN_UP_S)
             with suppress(QuorateError):
-                how = _interrupted(job, work)
+                how = _interrupted(job, stage, work)
                 if how[0] == "finish" and len(how[1]) > VALUE_BYTES_MAX:  # no time to upload it
                     how = "release", 0
                 await self._home.jobs.settle(CLEAN_UP_S, self._home.name, job.id, job.token, how)
@@ -344,7 +353,7 @@ def _outcome(job: Job[Any], stage: Stage, stored_on: str, work: asyncio.Future[A
     """Return the report of a handler that ended by itself."""
     error = asyncio.CancelledError("it cancelled itself") if work.cancelled() else work.exception()
     if error is None:
-        return _result(job, work.result())
+        return _result(job, stage, work.result())
     # Only the kind of error is decided here. The host has the count and the queue's backoff.
     if (wait_s := attempts.retry_after_s(error)) is not None:
         return "release", min(wait_s, checks.WAIT_MAX_S)
@@ -367,14 +376,18 @@ def _is_named(kind: type, name: str) -> bool:
     return name in (class_name(kind), *(f"{one}.{kind.__qualname__}" for one in SCRIPT_MODULES))
 
 
-def _interrupted(job: Job[Any], work: asyncio.Future[Any]) -> How:
+def _interrupted(job: Job[Any], stage: Stage, work: asyncio.Future[Any]) -> How:
     """Return the report of a handler that was cancelled. It may have finished all the same."""
     if work.done() and not work.cancelled() and work.exception() is None:
-        return _result(job, work.result())
+        return _result(job, stage, work.result())
     return "release", 0
 
 
-def _result(job: Job[Any], result: Any) -> How:
+def _result(job: Job[Any], stage: Stage, result: Any) -> How:
+    if type(stage) is JobStage:
+        verb, result = result
+        if verb != "finish":
+            return verb, result
     try:
         return "finish", encoded(result, f"the result of job {job.id!r}")
     except UsageError as error:
