@@ -20,6 +20,7 @@ CLIENT_CALLS = (
     ClientCall("group.read"),
     ClientCall("group.ready"),
     ClientCall("group.watch"),
+    ClientCall("group.watch_keys"),
     ClientCall("group.granted"),
     ClientCall("group.elected"),
     ClientCall("leases.renew", role="operate"),

@@ -17,6 +17,7 @@ from quorate.core.group.expiring import require_start_ms
 from quorate.core.group.kv import RANGE_KEYS_MAX
 from quorate.core.group.lines import Kind, Place
 from quorate.core.group.namespaces import is_reserved
+from quorate.core.group.watch import Watch
 from quorate.core.machine import commands, ops
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
@@ -160,12 +161,25 @@ def can_serve(host: Host) -> bool:
 async def watch(call: Call, space: Space, prefix: str, namespace: str | None, first: int) -> None:
     if space == "kv":
         _check_namespace(namespace)
-    changes = call.host.group.watch(space, prefix, namespace, first)
+    await _send_events(call, call.host.group.watch(space, prefix, namespace, first), first, None)
+
+
+async def watch_keys(call: Call, prefix: str, namespace: str, keys: list[str], first: int) -> None:
+    """Like `watch`, for only some of the keys with a prefix."""
+    _check_namespace(namespace)
+    changes = call.host.group.watch("kv", prefix, namespace, first)
+    await _send_events(call, changes, first, set(keys))
+
+
+async def _send_events(call: Call, changes: Watch, first: int, keys: set[str] | None) -> None:
     while True:
         page: list[Event] = []
         with suppress(TimeoutError):
             async with asyncio.timeout(CURSOR_S):
-                page = await changes.take_page()
+                while not page:
+                    page = await changes.take_page()
+                    if keys is not None:
+                        page = [event for event in page if event.key in keys]
         start = size_bytes = 0
         for at, event in enumerate(page):
             if size_bytes >= EVENTS_BYTES and event.revision != page[at - 1].revision:
