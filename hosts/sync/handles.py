@@ -113,6 +113,11 @@ class Handle:
         return repr(self._now[1])
 
 
+def unwrap(handle: Handle) -> tuple[Bridge, Any]:
+    """Return a handle's bridge and async object, for an adapter that runs its own coroutines."""
+    return handle._here()
+
+
 def _facades_of(given: Any, depth: int = 2) -> Any:
     """Unwrap handles, including those in `owner=[lease]` and `depends_on=[(store, key)]`."""
     if isinstance(given, Handle):

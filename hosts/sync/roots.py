@@ -24,7 +24,7 @@ from quorate.core.errors import Stopped, UsageError
 from quorate.core.misuse import needs_plain_with
 from quorate.hosts.sync.bridge import Bridge
 from quorate.hosts.sync.handles import Handle, methods_of
-from quorate.hosts.sync.threads import uses_gevent
+from quorate.hosts.sync.threads import uses_eventlet, uses_gevent
 
 _made: WeakSet[Client] = WeakSet()
 _running: set[Client] = set()
@@ -59,7 +59,7 @@ class Client(Handle):
     @property
     def _lock(self) -> threading.RLock:
         """gunicorn applies gevent's patches after `--preload`. An older lock ignores greenlets."""
-        return self._locks.setdefault(uses_gevent(), threading.RLock())
+        return self._locks.setdefault(uses_gevent() or uses_eventlet(), threading.RLock())
 
     __eq__, __hash__ = object.__eq__, object.__hash__  # pyright: ignore[reportAssignmentType]
 

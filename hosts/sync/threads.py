@@ -1,15 +1,18 @@
-"""Runs the event loop of `quorate.sync` in a thread, with or without gevent.
+"""Runs the event loop of `quorate.sync` in a thread, also under gevent and eventlet.
 
 gevent's monkey-patching turns threads into greenlets, and a greenlet cannot run this loop. asyncio
 would report the loop as running in every other greenlet, which breaks a second client and Django's
-ORM. A request that computes for long would also stop the renewal of leases. So the loop always gets
-an operating system thread.
+ORM. A request that computes for long would also stop the renewal of leases. So the loop gets an
+operating system thread. eventlet's locks, such as those of `logging`, do not work between such
+threads. There the loop is a greenlet, which hides the loop from the others while it waits.
 """
 
 from __future__ import annotations
 
 import asyncio
 import atexit
+import os
+import selectors
 import sys
 import threading
 import time
@@ -35,16 +38,44 @@ def uses_gevent() -> bool:
     return monkey is not None and monkey.is_module_patched("threading")
 
 
+def uses_eventlet() -> bool:
+    """Return whether eventlet has patched the `threading` module of this process."""
+    patcher: Any = sys.modules.get("eventlet.patcher")
+    return patcher is not None and patcher.is_monkey_patched("thread")
+
+
+class _EventletSelector(selectors.SelectSelector):
+    """Waits in eventlet's hub, during which other greenlets see no running loop."""
+
+    _other_loop: asyncio.AbstractEventLoop | None = None
+    """The loop that another greenlet was running when this one woke up."""
+
+    def _select(self, *args: Any) -> Any:
+        own_loop, pid = asyncio.get_running_loop(), os.getpid()
+        asyncio._set_running_loop(self._other_loop)
+        try:
+            return import_module("eventlet.green.select").select(*args)
+        finally:
+            if os.getpid() != pid:  # unlike a thread, a greenlet survives a fork
+                threading.Event().wait()
+            self._other_loop = asyncio._get_running_loop()
+            asyncio._set_running_loop(own_loop)
+
+
 def start_loop(serve: Serve) -> LoopThread | GeventLoopThread:
     """Create an event loop, and call `serve(loop)` in a new daemon thread."""
     return GeventLoopThread(serve) if uses_gevent() else LoopThread(serve)
 
 
 class LoopThread:
-    """An event loop in an ordinary thread."""
+    """An event loop in an ordinary thread, or in a green thread of eventlet."""
 
     def __init__(self, serve: Serve) -> None:
-        self.loop = asyncio.new_event_loop()
+        self.loop = (
+            asyncio.SelectorEventLoop(_EventletSelector())
+            if uses_eventlet()
+            else asyncio.new_event_loop()
+        )
         self._thread = threading.Thread(target=serve, args=(self.loop,), name="quorate")
         self._thread.daemon = True
         self._thread.start()
