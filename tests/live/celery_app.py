@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
-import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -87,6 +87,11 @@ def make_app(url: str, folder: Path) -> Celery:
         while not (folder / gate).exists() and time.monotonic() < until:
             time.sleep(0.05)
 
+    @task(name="sees_loop", shared=False)
+    def sees_loop() -> bool:
+        """Return whether Django's ORM and `asyncio.run` would refuse to work here."""
+        return asyncio._get_running_loop() is not None
+
     @task(name="die", shared=False)
     def die(name: str) -> None:
         note(name)
@@ -95,5 +100,5 @@ def make_app(url: str, folder: Path) -> Celery:
     return app
 
 
-if __name__ == "__main__":
-    make_app(os.environ["CELERY_TEST_URL"], Path.cwd()).worker_main(sys.argv[1:])
+if url := os.environ.get("CELERY_TEST_URL"):
+    app = make_app(url, Path.cwd())

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from importlib.util import find_spec
 from itertools import count, islice
 from pathlib import Path
 from typing import Any
@@ -31,6 +32,7 @@ from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY
 from quorate.hosts.client.dial import REFUSALS
+from quorate.hosts.client.key_watch import KeyWatch
 from quorate.hosts.client.link import Link
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
@@ -73,9 +75,13 @@ class Site:
         words = ["worker", "-P", pool, "-c", "2", "-Q", queue, "-n", f"{queue}@test", *more]
         with (self.folder / f"{queue}.log").open("a") as log:
             worker = subprocess.Popen(
-                [sys.executable, "-m", "tests.live.celery_app", *words],
+                [sys.executable, "-m", "celery", "-A", "tests.live.celery_app", *words],
                 cwd=self.folder,
-                env=os.environ | {"CELERY_TEST_URL": f"{self.url}&{url}", "PYTHONPATH": str(ROOT)},
+                env=os.environ
+                | {
+                    "CELERY_TEST_URL": f"{self.url}&{url}",
+                    "PYTHONPATH": os.pathsep.join([str(ROOT), *sys.path]),
+                },
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
@@ -117,6 +123,17 @@ def test_retries_chains_groups_and_chords(site: Site, queue: str) -> None:
         chain(task("add", 1, "a"), task("add", 1))().get(WAIT_S)
     until(lambda: not site.figures(queue)["depth"])
     assert site.runs(f"chord-{queue}") == 1
+
+
+@pytest.mark.parametrize("pool", ["gevent", "eventlet"])
+def test_a_pool_of_greenlets(site: Site, pool: str) -> None:
+    if find_spec(pool) is None:
+        pytest.skip(f"needs {pool}")
+    with site.worker(pool, pool, "--without-mingle") as worker:
+        test_retries_chains_groups_and_chords(site, pool)
+        assert site.task("sees_loop", queue=pool).delay().get(WAIT_S) is False
+        worker.terminate()
+        assert worker.wait(WAIT_S) == 0
 
 
 def test_chords_that_nest_grow_and_fail(site: Site) -> None:
@@ -263,12 +280,14 @@ def test_waiting_for_the_last_task_is_one_call(
         "quorate.hosts.adapters.celery.backend.INTERVAL_S", 1 if has_bug else WAIT_S
     )
     if has_bug:  # the watch starts when the caller waits, which can be after the result
-        monkeypatch.setattr(ReadAhead, "watch_of", lambda _, key: backend._link.kv.watch(key))
+        monkeypatch.setattr(ReadAhead, "watch_of", lambda _, key: KeyWatch(backend._link.kv, [key]))
     result = site.task("add", 1, 1, queue="ahead").delay()
     backend.store_result(result.id, 2, "SUCCESS")
     monkeypatch.setattr(Link, "make", lambda *a, **k: calls.append(a[1]) or make(*a, **k))
     assert result.get(WAIT_S) == 2
-    assert [name for name in calls if name != "pulse"] == ["group.watch"] + ["group.read"] * has_bug
+    assert [name for name in calls if name != "pulse"] == ["group.watch_keys"] + [
+        "group.read"
+    ] * has_bug
 
 
 def store_for_a_job(site: Site, name: str, result: Any, **request: Any) -> str:
@@ -316,7 +335,7 @@ def test_a_job_is_done_when_its_result_is_but_not_before_its_task(site: Site, qu
 
 
 def test_a_task_is_four_calls(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(link, "BATCH_S", WAIT_S)
+    monkeypatch.setattr(link, "FINISHED_BATCH_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.queues.feed.CONFIRM_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.read_ahead.RECENT_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.backend.INTERVAL_S", WAIT_S)
@@ -331,7 +350,7 @@ def test_a_task_is_four_calls(site: Site, monkeypatch: pytest.MonkeyPatch) -> No
         assert [app.tasks["add"].delay(n, 1).get(WAIT_S) for n in range(5)] == [1, 2, 3, 4, 5]
         counts = Counter(name for name in calls if name != "pulse")
     assert 4 <= counts.pop("jobs.turn") <= 6  # it is sent in the background
-    assert counts == {"jobs.put_many": 5, "group.propose": 5, "group.watch": 5}
+    assert counts == {"jobs.put_many": 5, "group.propose": 5, "group.watch_keys": 5}
 
 
 def test_the_last_task_can_time_out_fail_and_be_forgotten(site: Site) -> None:
@@ -488,8 +507,11 @@ def test_failover_urls_name_the_hosts_of_one_backend() -> None:
 
 
 def test_a_refused_token_is_explained_in_terms_of_the_url(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(link, "_clients", {})
     start = AsyncMock(side_effect=quorate.ConfigError(REFUSALS[401]))
-    monkeypatch.setattr(link, "connect", lambda *_, **__: Mock(start=start))
+    monkeypatch.setattr(
+        "quorate.hosts.client.connected.connect", lambda *_, **__: Mock(start=start)
+    )
     with pytest.raises(quorate.ConfigError, match="pass it as quorate://:TOKEN@"):
         kombu.Connection("quorate://a:1").connect()
 

@@ -19,15 +19,17 @@ from functools import partial
 from typing import Any, Final
 
 from celery import Task, exceptions, maybe_signature, states
-from celery.backends.base import KeyValueStoreBackend
-from celery.result import GroupResult, allow_join_result
+from celery.result import GroupResult, ResultSet
 
 import quorate
 from quorate import Else, If, Then, exists, finish_job, get, put, revision
-from quorate.hosts.adapters.celery.link import Link, insist, link_to, open_link, parse, with_token
+from quorate.hosts.adapters.celery.link import Link, insist, link_to, open_link, with_token
+from quorate.hosts.adapters.celery.options import backend_address
+from quorate.hosts.adapters.celery.private import BackendBase, LazyList
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY, Channel, job_ids
-from quorate.hosts.adapters.rows import TTL_S_MIN
+from quorate.hosts.adapters.rows import TTL_S_MIN, transactions
+from quorate.hosts.client.key_watch import KeyWatch  # tidy-ok: kv.watch takes only a prefix
 
 log = logging.getLogger("quorate.celery")
 
@@ -36,6 +38,8 @@ INTERVAL_S: Final = 0.5
 """How often a wait calls Celery's `on_interval`. A result ends the wait at once."""
 OLD_HOST_S: Final = 60.0
 """How long results are stored alone after a host has refused to finish a job."""
+ADDED_TTL_S: Final = 365 * 86400.0
+"""The TTL of a chord's counter of added tasks. Renewing that key would change the count."""
 
 
 def on_task_received(request: Any, **_: Any) -> None:
@@ -47,14 +51,17 @@ def on_task_received(request: Any, **_: Any) -> None:
     kind = type(task)
     has_handlers = (kind.on_success, kind.after_return) != (Task.on_success, Task.after_return)
     if isinstance(backend := task.backend, Backend) and not (request.chord or has_handlers):
-        channel.finish_with_result(request.message, backend._address)
+        from celery.worker.state import successful_requests  # only workers need this module
+
+        has_succeeded = partial(successful_requests.__contains__, request.id)
+        channel.finish_with_result(request.message, backend._address, has_succeeded)
 
 
 def _ttl(seconds: float | None) -> float | None:
     return max(seconds, TTL_S_MIN) if seconds else None
 
 
-class Backend(KeyValueStoreBackend):
+class Backend(BackendBase):
     """The Celery result backend for `quorate://` URLs."""
 
     get_key_for_task: Callable[..., Any]
@@ -66,6 +73,7 @@ class Backend(KeyValueStoreBackend):
     task_keyprefix: Any = "results/"
     group_keyprefix: Any = "groups/"
     chord_keyprefix: Any = "chords/"
+    is_async: Any = True  # or `GroupResult.then` never calls back
     supports_autoexpire = True
     supports_native_join = True
     supports_result_compression = True
@@ -73,11 +81,13 @@ class Backend(KeyValueStoreBackend):
 
     def __init__(self, app: Any = None, url: str | None = None, **options: Any) -> None:
         super().__init__(app=app, url=url, **options)
-        self._address = parse(url or "")
+        self._address = backend_address(url or "", self.app.conf)
         self._ahead = ReadAhead()
 
     def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
-        return super().__reduce__(args, {**(kwargs or {}), "url": self.url})
+        return super().__reduce__(
+            args, {**(kwargs or {}), "url": self.url, "expires": self.expires}
+        )
 
     @property
     def _link(self) -> Link:
@@ -104,7 +114,7 @@ class Backend(KeyValueStoreBackend):
         return self._call(lambda kv: kv.get(key))
 
     def mget(self, keys: list[str]) -> Any:
-        return self._link.run(self._link.rows.values(keys))
+        return self._call(lambda _: self._link.rows.values(keys))
 
     def set(self, key: str, value: Any) -> None:
         self._call(lambda kv: kv.put(key, value, ttl=_ttl(self.expires)))
@@ -121,7 +131,7 @@ class Backend(KeyValueStoreBackend):
             request.finished_job = (getattr(request, "properties", None) or {}).get(JOB_PROPERTY)
         super().mark_as_done(task_id, result, request, *args, **options)
 
-    def _store_result(
+    def write_result(
         self,
         task_id: str,
         result: Any,
@@ -130,17 +140,17 @@ class Backend(KeyValueStoreBackend):
         request: Any = None,
         **_: Any,
     ) -> Any:
-        meta = self._get_result_meta(result, state, traceback, request) | {"task_id": str(task_id)}
+        meta = self.result_meta(result, state, traceback, request) | {"task_id": str(task_id)}
         key, seconds = self.get_key_for_task(task_id), self.expires
-        if state in states.PROPAGATE_STATES:
-            seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
-        if getattr(request, "chord", None) and seconds:
-            seconds = self._chord_result_expires  # a nested group is read when the chord ends
+        if state == states.FAILURE and self.app.conf.result_failure_expires is not None:
+            seconds = self.prepare_expires(self.app.conf.result_failure_expires)
+        elif getattr(request, "chord", None):
+            seconds = self.chord_result_expires  # earlier releases read it when the chord ends
         write, unchanged = put(key, self.encode(meta), ttl=_ttl(seconds)), ~exists(key)
         job = getattr(request, "finished_job", None) if state == states.SUCCESS else None
         call = self._call if request is None else self._insist
         while True:  # each round means that another write of this result came first
-            done = call(partial(self._write_result, If(unchanged), write, job))
+            done = call(partial(self._commit_result, If(unchanged), write, job))
             if done.succeeded:
                 return result
             stored = done.results[0]
@@ -148,7 +158,7 @@ class Backend(KeyValueStoreBackend):
                 return result
             unchanged = ~exists(key) if stored is None else revision(key) == stored.revision
 
-    async def _write_result(self, test: If, write: Any, job: Any, kv: quorate.KV) -> Any:
+    async def _commit_result(self, test: If, write: Any, job: Any, kv: quorate.KV) -> Any:
         """Write a result if `test` holds, and finish its job if the cluster can do both at once."""
         link, read = self._link, Else(get(write.key))
         if job is None or time.monotonic() < link.finishes_jobs_from:
@@ -175,23 +185,39 @@ class Backend(KeyValueStoreBackend):
     def wait_for_pending(
         self, result: Any, callback: Any = None, propagate: bool = True, **options: Any
     ) -> Any:
-        self._ensure_not_eager()
+        self.warn_if_eager()
         key = self.get_key_for_task(result.id)
         watch, payload = self._ahead.watch_of(key), self._ahead.pop(key)
         if watch is not None and not payload and not options.get("on_message"):
             timeout, began = options.get("timeout"), time.monotonic()
             wait_s = INTERVAL_S if timeout is None else min(INTERVAL_S, timeout)
-            payload = dict(_Changes(self._link, key, {key: None}, watch).next(wait_s)).get(key)
+            payload = dict(_Changes(self._link, {key: None}, watch).next(wait_s)).get(key)
             options["timeout"] = timeout and timeout - (time.monotonic() - began)
-        meta = payload and self.decode_result(payload)
+        meta = self.decode_result(payload) if payload else self.cached_meta(result)
         if meta and meta["status"] == states.SUCCESS:  # any other state may have changed since
             if on_message := options.get("on_message"):
                 on_message(meta)
-            result._maybe_set_cache(meta)
         else:
-            for _, meta in self.get_many([result.id], **options):
-                result._maybe_set_cache(meta)
+            [(_, meta)] = self.get_many([result.id], **options)
+        self.resolve(result, meta)
+        if meta["status"] != states.SUCCESS and (on_interval := options.get("on_interval")):
+            on_interval()  # raises the error of a failed parent, such as a task of a chord's header
         return result.maybe_throw(propagate=propagate, callback=callback)
+
+    def iter_native(self, result: Any, *args: Any, **options: Any) -> Any:
+        self.warn_if_eager()
+        pending = {}
+        for child in result.results:
+            if hasattr(child, "results"):
+                yield child.id, child.results
+            elif meta := self.cached_meta(child):
+                self.resolve(child, meta)
+                yield child.id, meta
+            else:
+                pending[child.id] = child
+        for task_id, meta in self.get_many(pending, *args, **options):
+            self.resolve(pending[task_id], meta)
+            yield task_id, meta
 
     def get_many(
         self,
@@ -207,7 +233,7 @@ class Backend(KeyValueStoreBackend):
         """Yield the ID and the metadata of each task as soon as it is ready."""
         until = math.inf if timeout is None else time.monotonic() + timeout
         waiting = {self.get_key_for_task(one): one for one in task_ids}
-        changes = _Changes(self._link, self.task_keyprefix, waiting)
+        changes = _Changes(self._link, waiting)
         is_single = len(waiting) == 1
         for iteration in itertools.count(1):
             wait_s = max(0.0, min(interval or INTERVAL_S, until - time.monotonic()))
@@ -218,7 +244,6 @@ class Backend(KeyValueStoreBackend):
                 if meta["status"] in READY_STATES and key in waiting:
                     if is_single and iteration == 1:  # the caller is behind the workers
                         self._ahead.start(self._link, payload)
-                    self._cache[waiting[key]] = meta
                     yield waiting.pop(key), meta
             if not waiting or iteration == max_iterations:
                 return
@@ -232,47 +257,79 @@ class Backend(KeyValueStoreBackend):
     def apply_chord(self, header_result_args: Any, body: Any, **_: Any) -> None:
         group_id, results = header_result_args
         # Reading a lazy header here would delay its first task. It is always flat.
-        is_lazy = hasattr(results, "fully_consumed")
+        is_lazy = isinstance(results, LazyList)
         if not is_lazy and any(isinstance(one, GroupResult) for one in results):
             header = self.encode({"result": self.app.GroupResult(group_id, results).as_tuple()})
-            self._put_for_chord(self.get_key_for_group(group_id), header)
+            key = self.get_key_for_group(group_id)
+            self._call(lambda kv: kv.put(key, header, ttl=self._chord_ttl))
+
+    @property
+    def _chord_ttl(self) -> float | None:
+        """Twice the promised time, so that a chord need not renew all its keys for each task."""
+        return _ttl(2 * (self.chord_expires or 0))
+
+    def _mark_renewed(self, chord: str) -> Any:
+        """Return the write of a key during whose life the others have the promised time left."""
+        return put(f"{chord}renewed", True, ttl=_ttl((self.chord_expires or 0) / 2))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
-        self._put_for_chord(self.get_key_for_chord(group_id, "/size"), chord_size)
-
-    def _put_for_chord(self, key: str, value: Any) -> None:
-        self._call(lambda kv: kv.put(key, value, ttl=_ttl(self.chord_expires)))
+        chord = self.get_key_for_chord(group_id, "/")
+        size = put(f"{chord}size", chord_size, ttl=self._chord_ttl)
+        is_new = If(~exists(f"{chord}ended"))
+        self._call(lambda kv: kv.txn(is_new, Then(size, self._mark_renewed(chord)), Else(size)))
 
     def add_to_chord(self, chord_id: str, result: Any) -> None:
         self._count(self.get_key_for_chord(chord_id, "/"), "added", result.id, True)
 
     def _count(self, chord: str, counter: str, task_id: str, value: Any) -> list[Any]:
-        """Store a value for a task and count it, once. Return the chord's counters and size.
+        """Store a value for a task and count it, once.
 
         A counter is the version of its key, and its value is the task that was counted last.
+
+        Returns:
+            Whether the task is new, and the records `ended`, `added`, `size` and `renewed`.
         """
-        key, ttl = f"{chord}{counter}/{task_id}", _ttl(self.chord_expires)
-        reads = [get(chord + name) for name in ("ended", "added", "size")]
-        then = Then(put(key, value, ttl=ttl), put(chord + counter, task_id, ttl=ttl), *reads)
-        done = self._insist(lambda kv: kv.txn(If(~exists(key)), then, Else(*reads)))
-        return list(done.results)[-len(reads) :]
+        key, ttl = f"{chord}{counter}/{task_id}", self._chord_ttl
+        counter_ttl = max(ttl, ADDED_TTL_S) if ttl and counter == "added" else ttl
+        reads = [get(chord + name) for name in ("ended", "added", "size", "renewed")]
+        writes = put(key, value, ttl=ttl), put(chord + counter, task_id, ttl=counter_ttl)
+        done = self._insist(
+            lambda kv: kv.txn(If(~exists(key)), Then(*writes, *reads), Else(*reads))
+        )
+        return [done.succeeded, *list(done.results)[-len(reads) :]]
+
+    async def _renew(self, group_id: str, chord: str, kv: quorate.KV) -> None:
+        """Restart the TTL of a chord's keys, unless the chord ends meanwhile."""
+        skipped = [chord + name for name in ("ended", "added", "renewed")]
+        values = {row.key: row.value async for row in kv.range(chord) if row.key not in skipped}
+        values |= await kv.get_many([self.get_key_for_group(group_id)])
+        for keys in transactions(values, lambda key: len(ascii([key, values[key]]))):
+            writes = (put(key, values[key], ttl=self._chord_ttl) for key in keys)
+            await kv.txn(If(*map(exists, keys)), Then(*writes))
+        await kv.txn(If(exists(f"{chord}ended")), Then(self._mark_renewed(chord)))
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
         if not request.group or not request.id:
             return
-        chord = self.get_key_for_chord(request.group, "/")
+        chord, member = self.get_key_for_chord(request.group, "/"), request.id
         part = [request.group_index, self.encode([state, self.encode_result(result, state)])]
-        ended, added, size = self._count(chord, "ended", request.id, part)
-        if size is None or ended is None or ended.value != request.id:
+        is_new, ended, added, size, renewed = self._count(chord, "ended", member, part)
+        first = part if is_new else self._insist(lambda kv: kv.get(f"{chord}ended/{member}"))
+        if first and first[0] != part[0] and None not in (first[0], part[0]):
+            member = f"{member}:{part[0]}"  # the header has the same frozen signature twice
+            is_new, ended, added, size, renewed = self._count(chord, "ended", member, part)
+        if not (size and ended and ended.version == size.value + (added.version if added else 0)):
+            if not renewed and self.chord_expires:
+                self._insist(partial(self._renew, request.group, chord))
             return
-        if ended.version != size.value + (added.version if added else 0):
+        if ended.value != member:
             return
         # If this worker dies now, the task runs again and sends the callback under the same IDs.
         ids = job_ids.set(f"chord:{ended.revision}:{n}" for n in itertools.count())
         callback: Any = maybe_signature(request.chord, app=self.app)
         try:
             values = self._header_values(request.group, chord, ended.version)
-            self.app.amqp._retry_publish(callback.delay, values)
+            self.send_callback(callback, values)
         except Exception as error:
             log.exception("chord %r failed", request.group)
             failure = error
@@ -290,31 +347,37 @@ class Backend(KeyValueStoreBackend):
         async def read(kv: quorate.KV) -> list[quorate.Record]:
             return [row async for row in kv.range(f"{chord}ended/")]
 
-        rows, values = self._insist(read), []
+        rows, values = self._insist(read), {}
         if len(rows) != count:
             raise exceptions.ChordError(f"Results of the header {group_id} have expired")
-        rows.sort(
-            key=lambda row: (math.inf if row.value[0] is None else row.value[0], row.revision)
-        )
+        rows.sort(key=lambda row: row.created_revision)
+        if self.app.conf.result_backend_transport_options.get("result_chord_ordered", True):
+            rows.sort(key=lambda row: math.inf if row.value[0] is None else row.value[0])
         for row in rows:
-            state, value = self.decode(row.value[1])
+            task_id = row.key.removeprefix(f"{chord}ended/")
+            state, values[task_id] = self.decode(row.value[1])
             if state in states.PROPAGATE_STATES:
-                cause, task_id = self.exception_to_python(value), row.key.rpartition("/")[2]
+                cause = self.exception_to_python(values[task_id])
                 raise exceptions.ChordError(f"Dependency {task_id} raised {cause!r}") from cause
-            values.append(value)
-        if (nested := self.restore_group(group_id, cache=False)) is None:
-            return values
-        with allow_join_result():
-            return nested.join_native(timeout=self.app.conf.result_chord_join_timeout)
+
+        def value_of(node: Any) -> Any:
+            if isinstance(node, ResultSet):
+                return [value_of(child) for child in node]
+            if node.id in values:  # its own result may have expired
+                return values[node.id]
+            return node.get(self.app.conf.result_chord_join_timeout, disable_sync_subtasks=False)
+
+        nested = self.restore_group(group_id, cache=False)
+        return list(values.values()) if nested is None else value_of(nested)
 
 
 class _Changes:
     """Reads the values of some keys, unless it is given a watch, and then each change to them."""
 
     def __init__(
-        self, link: Link, prefix: str, keys: dict[str, Any], watch: quorate.Watch | None = None
+        self, link: Link, keys: dict[str, Any], watch: quorate.Watch | None = None
     ) -> None:
-        self._link, self._prefix, self._keys, self._watch = link, prefix, keys, watch
+        self._link, self._keys, self._watch = link, keys, watch
 
     def next(self, wait_s: float) -> list[tuple[str, Any]]:
         """Return the next keys with their values, or nothing after `wait_s`."""
@@ -336,10 +399,8 @@ class _Changes:
 
     async def _begin(self) -> list[tuple[str, Any]]:
         kv, keys = self._link.kv, list(self._keys)
-        page = await kv.range(keys[0], limit=1)
-        if len(keys) == 1:
-            prefix, found = keys[0], {row.key: row.value for row in page if row.key == keys[0]}
-        else:
-            prefix, found = self._prefix, await self._link.rows.values(keys)
-        self._watch = kv.watch(prefix, after=page.cursor)
-        return list(found.items())
+        # This reads the first key without the longer keys that start with it, and gives a cursor.
+        page = await kv.range(keys[0], after=f"{keys[0]}\x01", limit=1, reverse=True)
+        others = await self._link.rows.values(keys[1:]) if keys[1:] else {}
+        self._watch = KeyWatch(kv, keys, page.cursor)
+        return [*((row.key, row.value) for row in page), *others.items()]

@@ -17,6 +17,9 @@ from typing import Any, Final, Literal, NamedTuple
 
 import quorate
 from quorate.hosts.adapters.celery.link import Link
+from quorate.hosts.queues.capacity import Capacity  # tidy-ok: a limit across queues
+from quorate.hosts.queues.queue import work_for_adapter  # tidy-ok: a limit across queues
+from quorate.hosts.queues.working import How, JobStage, Limits  # tidy-ok: needs the Job
 
 log = logging.getLogger("quorate.celery")
 
@@ -25,17 +28,24 @@ RESIZE_S: Final = 1.0
 """How long a new prefetch count must last. Celery raises it briefly for each task with an ETA."""
 UNTIL_ACKNOWLEDGED_S: Final = 365 * 86400.0
 """The grace period of `work`: a cancelled consumer keeps the jobs that it has delivered."""
-Verdict = Literal["done", "requeue", "release"]
+Verdict = Literal["done", "requeue", "recover", "release"]
+REPORTS: Final[dict[Verdict, How]] = {
+    "done": ("finish", None),
+    "requeue": ("fail", "the worker rejected the task, or lost the process that ran it"),
+    "recover": ("decline", "the consumer closed without acknowledging the task"),
+    "release": ("release", 0),
+}
+"""Only "requeue" counts as an attempt. It and "recover" mark the task as redelivered."""
 
 
 class Delivery(NamedTuple):
     """A message for a consumer. `verdict` is None if the message needs no acknowledgement."""
 
     consumer_tag: str
-    value: Any
+    source: Any
+    """The job, or the value of a broadcast."""
     verdict: asyncio.Future[Verdict] | None
-    job: tuple[str, str] | None = None
-    """The name of the job's queue, and its ID."""
+    queue: str = ""
 
 
 def decide(verdict: asyncio.Future[Verdict], how: Verdict) -> None:
@@ -96,9 +106,12 @@ class Inbox:
 
 
 class JobConsumer:
-    """Holds up to a prefetch count of one queue's jobs. Call its methods on the loop."""
+    """Holds one queue's jobs within its channel's capacity. Call its methods on the loop."""
 
-    def __init__(self, link: Link, queue: quorate.Queue[Any], inbox: Inbox, tag: str) -> None:
+    def __init__(
+        self, link: Link, queue: quorate.Queue[Any], inbox: Inbox, tag: str, capacity: Capacity
+    ) -> None:
+        self._capacity = capacity
         self._link, self._queue, self._inbox, self._tag = link, queue, inbox, tag
         self._workers: dict[asyncio.Task[None], int] = {}
         """The `work` calls that take jobs, with their concurrency."""
@@ -117,37 +130,32 @@ class JobConsumer:
         self._resizing = asyncio.get_running_loop().call_later(RESIZE_S, self._resize, prefetch)
 
     def _resize(self, prefetch: int) -> None:
-        wanted = 0 if self._is_cancelled else min(prefetch or PREFETCH_JOBS_MAX, PREFETCH_JOBS_MAX)
-        while sum(self._workers.values()) > wanted:
+        slots = 0 if self._is_cancelled else min(prefetch or PREFETCH_JOBS_MAX, PREFETCH_JOBS_MAX)
+        self._capacity.limit = slots or self._capacity.limit
+        while sum(self._workers.values()) > slots:
             task, _ = self._workers.popitem()
             task.cancel()
             self._ending.add(task)
             task.add_done_callback(self._ending.discard)
-        if more := wanted - sum(self._workers.values()):
-            ttl_s = self._link.address.ttl
-            task = self._link.spawn(
-                self._queue.work(
-                    self._hold, concurrency=more, ttl=ttl_s, grace=UNTIL_ACKNOWLEDGED_S
-                )
-            )
+        if more := slots - sum(self._workers.values()):
+            limits = Limits(self._link.address.ttl, None, UNTIL_ACKNOWLEDGED_S, self._capacity)
+            work = work_for_adapter(self._queue, JobStage(self._hold), more, limits)
+            task = self._link.spawn(work)
             task.add_done_callback(self._inbox.report)
             self._workers[task] = more
 
-    async def _hold(self, value: Any) -> None:
-        how: Verdict = "release"
-        if not self._is_cancelled:
-            verdict: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()
-            self._held.add(verdict)
-            job = self._queue.name, quorate.request_id.get() or ""
-            self._inbox.put(Delivery(self._tag, value, verdict, job))
-            try:
-                how = await verdict
-            finally:
-                self._held.discard(verdict)
-        if how == "requeue":
-            raise RuntimeError("the worker rejected the task, or lost the process that ran it")
-        if how == "release":  # an error with `retry_after` does not count as an attempt
-            raise quorate.BreakerOpen("the consumer has closed", retry_after=0)
+    async def _hold(self, job: Any) -> How:
+        if self._is_cancelled:
+            return REPORTS["release"]
+        verdict: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()
+        self._held.add(verdict)
+        self._inbox.put(Delivery(self._tag, job, verdict, self._queue.name))
+        if not self._capacity.free:  # finished tasks must not keep new ones out
+            self._link.flush_later()
+        try:
+            return REPORTS[await verdict]
+        finally:
+            self._held.discard(verdict)
 
     def cancel(self) -> None:
         """Take no more jobs. Those that were delivered can still be acknowledged."""
@@ -159,7 +167,7 @@ class JobConsumer:
         self._link.on_exit.discard(self.close)
         self.cancel()
         for verdict in self._held:
-            decide(verdict, "release")
+            decide(verdict, "recover")
         return set(self._ending)
 
 

@@ -1,7 +1,7 @@
 """Parses `quorate://` URLs, and keeps one client for each URL and process.
 
-The client runs on an event loop in its own thread. Unlike `quorate.sync`, this lets the adapter
-hold and acknowledge many jobs without a thread for each, and without blocking Celery.
+The client is one of `quorate.sync`. The adapter runs coroutines on that client's loop, so it holds
+and acknowledges many jobs without a thread for each.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ import math
 import os
 import random
 import re
-import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 import quorate
-from quorate import connect  # loads the client now, instead of in each forked child
 from quorate.hosts.adapters.rows import Rows
+from quorate.hosts.sync.handles import unwrap  # tidy-ok: runs coroutines on the client's loop
+from quorate.sync import Client, connect
 
 log = logging.getLogger("quorate.celery")
 
@@ -39,6 +39,8 @@ RETRY: Final = quorate.Retry(100_000, delay=0.05, delay_max=0.1)
 """The timeout ends the retries."""
 BATCH_S: Final = 0.05
 """How long an acknowledgement can wait for others, so that they share a commit."""
+FINISHED_BATCH_S: Final = 1.0
+"""The same for a task whose result has finished its job. Its acknowledgement only frees a slot."""
 
 
 class Address(NamedTuple):
@@ -129,10 +131,13 @@ def insist(act: Callable[[], T], retries_max: float) -> T:
 
 
 class Link:
-    """A client with its event loop. Get one from `link_to`."""
+    """The connection of this process to a cluster. Get one from `link_to`."""
 
-    def __init__(self, address: Address) -> None:
-        self.address, self._pid = address, os.getpid()
+    def __init__(self, address: Address, client: Client) -> None:
+        self.client: quorate.Client
+        self._bridge, self.client = unwrap(client)
+        self.address, self.kv = address, self.client.kv.namespace(address.namespace)
+        self.rows = Rows(self.client, address.namespace, address.timeout)
         self.on_exit: set[Callable[[], object]] = set()
         """Called on the loop before the client stops."""
         self.finishes_jobs_from = 0.0
@@ -140,36 +145,13 @@ class Link:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._queues: dict[str, quorate.Queue[Any]] = {}
         self._batch: deque[Callable[[], object]] = deque()
-        self._is_flush_due = False
-        self._loop = asyncio.new_event_loop()
-        threading.Thread(target=self._serve, name="quorate-celery", daemon=True).start()
-        try:
-            self.client = self.run(self._connect())
-            self.kv = self.client.kv.namespace(address.namespace)
-            self.rows = Rows(self.client, address.namespace, address.timeout)
-        except BaseException:
-            self._loop.call_soon_threadsafe(self._loop.stop)
-            raise
-
-    def _serve(self) -> None:
-        self._loop.run_forever()
-        self._loop.close()
-
-    async def _connect(self) -> quorate.Client:
-        options = self.address._asdict()
-        del options["namespace"], options["tries"]  # the others are arguments of `connect`
-        client = connect(**options)
-        try:
-            await client.start()
-        except quorate.QuorateError as error:
-            error.args = (str(error).replace("as token=", "as quorate://:TOKEN@host:port"),)
-            raise
-        return client
+        self._flush_within_s = math.inf
+        self._flush_timers: list[asyncio.TimerHandle] = []
 
     @property
     def is_ours(self) -> bool:
         """False in a forked child, which must leave its parent's connection and jobs alone."""
-        return self._pid == os.getpid()
+        return not self._bridge.forked
 
     def queue(self, name: str, **options: Any) -> quorate.Queue[Any]:
         """Return the handle of a queue of this namespace. `options` apply at the first call."""
@@ -178,17 +160,9 @@ class Link:
             self._queues[name] = self.client.queue(full_name, **options)
         return self._queues[name]
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine on the loop, and block until it ends."""
-        future: Future[T] = asyncio.run_coroutine_threadsafe(work, self._loop)
-        try:
-            return future.result()
-        finally:
-            future.cancel()  # after Ctrl-C or a soft time limit
-
     def call(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Block on `persist`."""
-        return self.run(self.persist(attempt))
+        return self._bridge.run(partial(self.persist, attempt))
 
     async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Make an idempotent call, and repeat it for `timeout` while the cluster is unavailable."""
@@ -198,44 +172,53 @@ class Link:
 
     def soon(self, act: Callable[..., object], *args: Any) -> None:
         """Call a function on the loop, without waiting for it."""
-        if self.is_ours:
-            self._loop.call_soon_threadsafe(act, *args)
+        self._bridge.soon(partial(act, *args))
 
-    def batch(self, act: Callable[[], object], size: int) -> None:
-        """Call a function on the loop with others, after `BATCH_S` or when `size` are waiting."""
+    def batch(self, act: Callable[[], object], size: int, *, is_finished: bool) -> None:
+        """Call a function on the loop with others, after a short time or when `size` wait."""
         self._batch.append(act)
         if len(self._batch) >= size:
             self.soon(self.flush)
-        elif not self._is_flush_due:
-            self._is_flush_due = True
-            self.soon(self._loop.call_later, BATCH_S, self.flush)
+        else:
+            self.flush_later(is_finished=is_finished)
+
+    def flush_later(self, *, is_finished: bool = False) -> None:
+        """Limit how much longer the batch waits."""
+        wait_s = FINISHED_BATCH_S if is_finished else BATCH_S
+        if self._batch and wait_s < self._flush_within_s:
+            self._flush_within_s = wait_s
+            self.soon(self._start_timer, wait_s)
+
+    def _start_timer(self, wait_s: float) -> None:
+        self._flush_timers.append(asyncio.get_running_loop().call_later(wait_s, self.flush))
 
     def flush(self) -> None:
         """Call the functions that wait in the batch. Call it on the loop."""
-        self._is_flush_due = False
+        while self._flush_timers:
+            self._flush_timers.pop().cancel()
+        self._flush_within_s = math.inf
         while self._batch:
             self._batch.popleft()()
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that the exit of the process waits for. Call it on the loop."""
-        task = self._loop.create_task(work)
+        task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def stop(self) -> None:
-        """Hand back all jobs, send what is left to send, and close the client."""
+    async def drain(self) -> None:
+        """Hand back all jobs, and send what is left to send."""
         self.flush()
         for close in list(self.on_exit):
             close()
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=self.address.timeout)
-        await self.client.stop()
 
 
 _links: Final[dict[tuple[int, Address], Link]] = {}
 """By process ID. A child keeps its parent's links alive, and never uses them."""
-_locks: Final[dict[tuple[int, Address], threading.Lock]] = {}
+_clients: Final[dict[Address, Client]] = {}
 
 
 def open_link(address: Address) -> Link | None:
@@ -247,14 +230,19 @@ def link_to(address: Address) -> Link:
     """Return this process's link to a cluster, and connect if it has none."""
     key = (os.getpid(), address)
     if key not in _links:
-        with _locks.setdefault(key, threading.Lock()):
-            if key not in _links:
-                _links[key] = Link(address)
+        options = address._asdict()
+        del options["namespace"], options["tries"]  # the others are arguments of `connect`
+        try:
+            _links.setdefault(key, Link(address, _clients.setdefault(address, connect(**options))))
+        except quorate.QuorateError as error:
+            error.args = (str(error).replace("as token=", "as quorate://:TOKEN@host:port"),)
+            raise
     return _links[key]
 
 
-@atexit.register
-def _stop_links() -> None:
+@atexit.register  # after `quorate.sync` registered its own, and therefore called before it
+def _drain_links() -> None:
     for link in list(_links.values()):
         if link.is_ours:
-            link.run(link.stop())
+            with suppress(quorate.Stopped):
+                link.call(link.drain)

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import quorate
 from quorate.hosts.adapters.celery.link import Link
+from quorate.hosts.client.key_watch import KeyWatch  # tidy-ok: kv.watch takes only a prefix
 
 EXPECTED_KEYS_MAX: Final = 10_000
 READ_KEYS_MAX: Final = 64
@@ -34,7 +35,7 @@ class ReadAhead:
         self._last: tuple[str, quorate.Watch | None, float] = "", None, 0.0
 
     def expect(self, key: str, link: Link | None) -> None:
-        self._last = key, link and link.kv.watch(key), time.monotonic()  # this sends nothing yet
+        self._last = key, link and KeyWatch(link.kv, [key]), time.monotonic()  # no request yet
         if len(self._expected) >= EXPECTED_KEYS_MAX:
             self._expected.clear()
         self._expected[key] = []

@@ -30,6 +30,7 @@ from kombu.utils import json
 import quorate
 from quorate.hosts.adapters.celery.consumers import (
     PREFETCH_JOBS_MAX,
+    REPORTS,
     Delivery,
     Inbox,
     JobConsumer,
@@ -45,9 +46,11 @@ from quorate.hosts.adapters.celery.link import (
     insist,
     link_to,
     open_link,
-    parse,
     with_token,
 )
+from quorate.hosts.adapters.celery.options import broker_address
+from quorate.hosts.queues.capacity import Capacity  # tidy-ok: a limit across queues
+from quorate.hosts.queues.job import send_report, was_delivered  # tidy-ok: for redelivered
 
 log = logging.getLogger("quorate.celery")
 
@@ -57,7 +60,6 @@ BROADCAST_TTL_S: Final = 60.0
 RETRY_DELAY_S: Final = 0.1
 RETRY_DELAY_MAX_S: Final = 5.0
 DELAY_MAX_S: Final = 365 * 86400.0
-PRIORITIES: Final[tuple[Literal["high", "normal", "low"], ...]] = ("high", "normal", "low")
 ID_PROPERTY: Final = "quorate_id"
 JOB_PROPERTY: Final = "quorate_job"
 """The queue and ID of the job that a task's result finishes. Only the receiving worker sets it."""
@@ -77,6 +79,12 @@ def _delay_s(eta: Any) -> float:
         wait_s = (at.replace(tzinfo=at.tzinfo or UTC) - datetime.now(UTC)).total_seconds()
         return min(max(0.0, wait_s), DELAY_MAX_S)
     return 0.0
+
+
+def _priority(number: Any) -> Literal["high", "normal", "low"]:
+    with suppress(TypeError, ValueError):
+        return "high" if int(number) < 3 else "normal" if int(number) < 6 else "low"
+    return "high"
 
 
 def _word(text: str | None) -> str:
@@ -101,12 +109,12 @@ class Channel(virtual.Channel):
         super().__init__(connection, **options)
         self._address = connection.address
         self._opened_on = self._link
-        self._prefetch = 0
+        self._prefetch, self._capacity = 0, Capacity(PREFETCH_JOBS_MAX)
         self._jobs: dict[str, JobConsumer] = {}
         self._subscribed: dict[str, Subscription] = {}
         self._unacknowledged: dict[str, asyncio.Future[Verdict]] = {}
-        self._finishing: set[str] = set()
-        """The tags of the tasks whose result also finishes their job."""
+        self._finishing: dict[str, Callable[[], bool]] = {}
+        """By tag, for tasks whose result also finishes their job: whether they have succeeded."""
         self._declared: dict[str, tuple[bool, bool]] = {}
         """For each queue, whether it ends with its consumer, and whether it is durable."""
 
@@ -133,12 +141,12 @@ class Channel(virtual.Channel):
         ends = bool(options.get("auto_delete") or options.get("exclusive"))
         if not passive:
             self._declared[queue] = (ends, bool(options.get("durable")))
-        return queue_declare_ok_t(queue, 0 if ends and not passive else self._size(queue), 0)
+        return queue_declare_ok_t(queue, 0 if ends and not passive else self._depth(queue), 0)
 
-    def _size(self, queue: str) -> int:
+    def _depth(self, queue: str) -> int:
         return self._call(self._queue(queue).describe)["depth"]
 
-    def _purge(self, queue: str) -> int:
+    def queue_purge(self, queue: str, **_: Any) -> int:
         if queue in self.connection.subscriptions:
             return 0
         return self._link.call(self._queue(queue).purge)
@@ -193,7 +201,7 @@ class Channel(virtual.Channel):
 
         if (subscription := self.connection.subscriptions.pop(queue, None)) is not None:
             link.soon(subscription.cancel)
-        elif if_empty and self._size(queue):
+        elif if_empty and self._depth(queue):
             return
         else:
             link.call(delete)
@@ -208,27 +216,39 @@ class Channel(virtual.Channel):
     # --- publishing -------------------------------------------------------------------------------
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
-        link, headers, given = self._link, message["headers"], message["properties"]
+        link, headers, original = self._link, message["headers"], message["properties"]
         kind = self.state.exchanges.get(exchange, {}).get("type")
-        is_event = kind == "topic" and given.get("delivery_mode") == 1 and "task" not in headers
-        if ID_PROPERTY not in given:  # kombu's own retries pass the same properties again
+        is_event = kind == "topic" and original.get("delivery_mode") == 1 and "task" not in headers
+        if ID_PROPERTY not in original:  # kombu's own retries pass the same properties again
             ids = job_ids.get() if "task" in headers else None
-            given[ID_PROPERTY] = next(ids) if ids else _new_id()
-        id_, routing_key = given[ID_PROPERTY], routing_key or ""
-        properties = {name: one for name, one in given.items() if name != ID_PROPERTY}
+            original[ID_PROPERTY] = next(ids) if ids else _new_id()
+        id_, routing_key = original[ID_PROPERTY], routing_key or ""
+        properties = {name: one for name, one in original.items() if name != ID_PROPERTY}
         properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}
         value = [json.dumps({**message, "properties": properties, "body": None}), message["body"]]
-        priority = PRIORITIES[min(self._get_message_priority(message) // 3, 2)]
+        priority = _priority(original.get("priority"))
         delay_s = _delay_s(headers["eta"]) if headers.get("eta") else 0
 
         async def publish() -> None:
             queues = await self._route(exchange, routing_key) if exchange else {routing_key}
-            for name in queues:
-                await self._queue(name).put(value, priority=priority, delay=delay_s, request_id=id_)
-            if exchange and not (queues and kind == "direct"):
-                await self._topic(exchange).publish(
-                    "message", [routing_key, value], consistency="strong", request_id=id_
-                )
+            refusals: list[quorate.QuorateError] = []
+            for queue in map(self._queue, queues):
+                put = partial(queue.put, value, priority=priority, delay=delay_s, request_id=id_)
+                try:
+                    await (link.persist(put) if len(queues) > 1 else put())
+                except (quorate.Overloaded, quorate.UsageError) as error:  # an outage is retried
+                    refusals.append(error)
+            is_enqueued = len(refusals) < len(queues)
+            if exchange and (not queues or (is_enqueued and kind != "direct")):
+                send = partial(self._topic(exchange).publish, consistency="strong", request_id=id_)
+                try:
+                    await link.persist(partial(send, "message", [routing_key, value]))
+                except quorate.QuorateError as error:
+                    refusals.append(error)
+            for error in refusals:
+                if not is_enqueued:  # a caller would otherwise send again a task that runs
+                    raise error
+                log.warning("a message may not reach all queues of %r: %s", exchange, error)
 
         async def publish_event() -> None:
             try:
@@ -270,29 +290,30 @@ class Channel(virtual.Channel):
                 for one in state.queue_index.get(queue, set()).copy()
             )
 
-        self._consumers.add(consumer_tag)
         self.connection.receivers[consumer_tag] = on_delivery
         if (subscription := self.connection.subscriptions.get(queue)) is not None:
             self._subscribed[consumer_tag] = subscription
             link.soon(subscription.start, inbox, consumer_tag, is_bound)
         else:
-            consumer = JobConsumer(link, self._queue(queue), inbox, consumer_tag)
+            consumer = JobConsumer(link, self._queue(queue), inbox, consumer_tag, self._capacity)
             self._jobs[consumer_tag] = consumer
             link.soon(consumer.start, self._prefetch)
 
     def _message(self, delivery: Delivery, no_ack: bool) -> Any:
         """Return a delivery as a kombu message, or None if it is not one."""
-        tag = str(next(_delivery_tags))
+        tag, job = str(next(_delivery_tags)), delivery.verdict and delivery.source
         if delivery.verdict is not None:
             self._unacknowledged[tag] = delivery.verdict
         try:
-            envelope, body = delivery.value
+            envelope, body = job.value if job else delivery.source
             raw = json.loads(envelope) | {"body": body}
             raw["properties"]["delivery_tag"] = tag
             raw["properties"].pop(JOB_PROPERTY, None)
+            if job and was_delivered(job):
+                raw["properties"]["delivery_info"]["redelivered"] = True
             message: Any = self.Message(raw, channel=self)
-            message.job = delivery.job
-        except (TypeError, ValueError, KeyError) as error:
+            message.job = job and delivery.queue and (delivery.queue, job.id)
+        except (TypeError, ValueError, KeyError, quorate.QuorateError) as error:
             log.warning("a job is not a kombu message: %r", error)
             self._decide(tag, "requeue")
             return None
@@ -300,7 +321,9 @@ class Channel(virtual.Channel):
             self._decide(tag, "done")
         return message
 
-    def finish_with_result(self, message: Any, backend: Address) -> None:
+    def finish_with_result(
+        self, message: Any, backend: Address, has_succeeded: Callable[[], bool]
+    ) -> None:
         """Let the result of the task that has just arrived finish its job, if that saves a commit.
 
         A busy worker saves none, because its acknowledgements share a commit anyway.
@@ -308,7 +331,7 @@ class Channel(virtual.Channel):
         is_same_cluster = set(backend.hosts.split(",")) & set(self._address.hosts.split(","))
         if message.job and is_same_cluster and self._has_room():
             message.properties[JOB_PROPERTY] = message.job
-            self._finishing.add(message.delivery_tag)
+            self._finishing[message.delivery_tag] = has_succeeded
 
     @property
     def _batch_size(self) -> int:
@@ -331,27 +354,26 @@ class Channel(virtual.Channel):
                 while not (await asyncio.wait([verdict], timeout=ttl_s / 3))[0]:
                     with suppress(quorate.Unavailable):
                         await job.extend()
-            ends = {"done": job.done, "requeue": lambda: job.fail("rejected")}
             if verdict.done():
                 with suppress(quorate.JobLost, quorate.Unavailable):  # it is delivered again
-                    await link.persist(ends.get(verdict.result(), job.release))
+                    await link.persist(partial(send_report, job, REPORTS[verdict.result()]))
 
         async def take() -> Delivery | None:
             async for job in jobs.take(ttl=ttl_s, wait=False):
                 verdict = asyncio.get_running_loop().create_future()
                 link.spawn(hold(job, verdict))
-                return Delivery("", job.value, verdict)
+                return Delivery("", job, verdict)
             return None
 
         delivery = link.call(take)
         return delivery and self._message(delivery, no_ack)
 
     def _decide(self, delivery_tag: str, how: Verdict) -> None:
-        can_wait = delivery_tag in self._finishing and how == "done" and self._has_room()
-        self._finishing.discard(delivery_tag)
+        has_succeeded = self._finishing.pop(delivery_tag, None)
+        can_wait = bool(has_succeeded and how == "done" and self._has_room() and has_succeeded())
         if (verdict := self._unacknowledged.pop(delivery_tag, None)) is not None:
             size = 1 if self._is_inbox_empty() and not can_wait else self._batch_size
-            self._opened_on.batch(partial(decide, verdict, how), size)
+            self._opened_on.batch(partial(decide, verdict, how), size, is_finished=can_wait)
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if multiple and delivery_tag in (tags := list(self._unacknowledged)):
@@ -364,13 +386,11 @@ class Channel(virtual.Channel):
 
     def basic_recover(self, requeue: bool = False) -> None:
         for tag in list(self._unacknowledged):
-            self._decide(tag, "release")
+            self._decide(tag, "recover")
 
     def basic_cancel(self, consumer_tag: str) -> None:
-        if consumer_tag in self._consumers:
-            self._consumers.remove(consumer_tag)
-            del self.connection.receivers[consumer_tag]
-            consumer = self._subscribed.pop(consumer_tag, None) or self._jobs[consumer_tag]
+        if consumer := self._subscribed.pop(consumer_tag, None) or self._jobs.get(consumer_tag):
+            self.connection.receivers.pop(consumer_tag, None)
             self._opened_on.soon(consumer.cancel)
 
     def close(self) -> None:
@@ -381,12 +401,12 @@ class Channel(virtual.Channel):
             if ending := {task for consumer in consumers for task in consumer.close()}:
                 await asyncio.wait(ending, timeout=self._address.timeout)
 
-        for tag in list(self._consumers):
+        for tag in [*self._subscribed, *self._jobs]:
             self.basic_cancel(tag)
         self.basic_recover()
         self._jobs.clear()
         if consumers and link.is_ours:
-            link.run(hand_back())
+            link.call(hand_back)
         super().close()
 
 
@@ -407,7 +427,7 @@ class Transport(virtual.Transport):
 
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
-        self.address = parse(client.hostname or "", client.password)
+        self.address = broker_address(client)
         # `inspect stats` and the logs show a connection's host name, but not its password.
         client.hostname, client.password = with_token(client.hostname, None), self.address.token
         self.subscriptions: dict[str, Subscription] = {}

@@ -1,0 +1,94 @@
+# pyright: basic
+"""The table of Celery's broker and backend options. Each works, is not needed, or is refused."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Mapping
+from typing import Any, Final
+
+from quorate import ConfigError
+from quorate.hosts.adapters.celery.link import Address, parse
+
+WORKS: Final = "works"
+NOT_NEEDED: Final = "not needed"
+TABLE: Final = {
+    WORKS: """broker_url broker_read_url broker_write_url broker_transport broker_host
+        broker_password broker_use_ssl broker_transport_options broker_failover_strategy
+        broker_connection_retry broker_connection_retry_on_startup broker_connection_max_retries
+        broker_channel_error_retry broker_pool_limit broker_pool_acquire_timeout max_retries
+        interval_start interval_step interval_max connect_retries_timeout callback errback on_revive
+        retry_errors result_backend result_backend_transport_options result_backend_always_retry
+        result_backend_max_retries result_backend_base_sleep_between_retries_ms
+        result_backend_max_sleep_between_retries_ms result_backend_thread_safe result_accept_content
+        result_serializer result_compression result_extended result_cache_max result_expires
+        result_failure_expires result_chord_expires result_chord_join_timeout result_chord_ordered
+        redis_backend_use_ssl redis_password""",
+    NOT_NEEDED: """visibility_timeout ack_emulation unacked_key unacked_index_key unacked_mutex_key
+        unacked_mutex_expire unacked_restore_limit unacked_restore_interval unacked_restore_throttle
+        broker_connection_timeout broker_heartbeat broker_heartbeat_checkrate socket_timeout
+        socket_connect_timeout socket_keepalive socket_keepalive_options health_check_interval
+        reauth_check_interval retry_on_timeout retry_policy additional_connection_errors
+        max_connections client_name redis_socket_timeout redis_socket_connect_timeout
+        redis_socket_keepalive redis_retry_on_timeout redis_backend_health_check_interval
+        redis_max_connections redis_client_name broker_port broker_user redis_host redis_port
+        redis_username polling_interval confirm_publish sep fanout_patterns body_encoding
+        broker_native_delayed_delivery_queue_type result_chord_retry_interval result_exchange
+        result_exchange_type result_persistent""",
+    "separate applications by namespace, as in quorate://host:port/NAMESPACE": """global_keyprefix
+        fanout_prefix broker_vhost redis_db""",
+    "bind a queue for each routing key": "deadletter_queue",
+    "put a token into the URL": "broker_login_method redis_backend_credential_provider",
+    "use task priorities 0, 3 and 6": "priority_steps queue_order_strategy",
+    "set task_acks_late and worker_prefetch_multiplier = 1": "worker_disable_prefetch",
+}
+"""Settings and transport options, by their status or by the advice with which they are refused."""
+STATUS: Final = {name: status for status, names in TABLE.items() for name in names.split()}
+DEFAULTS: Final = {
+    "broker_vhost": "/",
+    "fanout_prefix": True,
+    "priority_steps": [0, 3, 6, 9],
+    "queue_order_strategy": "round_robin",
+}
+"""The values of refused options that ask for nothing."""
+
+
+def check(options: Mapping[str, Any]) -> None:
+    """Raise `ConfigError` if an option is set that is refused or unknown."""
+    for name, value in options.items():
+        status = STATUS.get(name, "see the table of options in quorate's guide to Celery")
+        if value and value != DEFAULTS.get(name) and status not in (WORKS, NOT_NEEDED):
+            raise ConfigError(f"quorate:// does not support {name}: remove it, and {status}")
+
+
+def broker_address(connection: Any) -> Address:
+    """Return the address of a kombu connection. Raises `ConfigError`."""
+    check({"broker_vhost": connection.virtual_host, "broker_login_method": connection.login_method})
+    check(connection.transport_options | {"credential_provider": connection.credential_provider})
+    address = parse(connection.hostname or "", connection.password)
+    return _with_tls(address, "broker_use_ssl", connection.ssl)
+
+
+def backend_address(url: str, conf: Any) -> Address:
+    """Return the address of a result backend. Raises `ConfigError`."""
+    check({name: conf.get(name) for name in ("redis_db", "redis_backend_credential_provider")})
+    # Celery itself puts this prefix before a backend's keys.
+    check(dict(conf.result_backend_transport_options, global_keyprefix=None))
+    address = parse(url, conf.redis_password)
+    return _with_tls(address, "redis_backend_use_ssl", conf.redis_backend_use_ssl)
+
+
+def _with_tls(address: Address, setting: str, value: Any) -> Address:
+    if not value:
+        return address
+    items = value.items() if isinstance(value, Mapping) else ()
+    tls = {name.removeprefix("ssl_"): option for name, option in items if option is not None}
+    ca = str(tls.pop("ca_certs", address.ca or ""))  # "" selects the system's authorities
+    verifies = (True, ssl.CERT_REQUIRED, "required", "CERT_REQUIRED")
+    checks = [tls.pop(name, True) in verifies for name in ("cert_reqs", "check_hostname")]
+    if tls or not all(checks) or address.ca not in (None, ca) or not (items or value is True):
+        raise ConfigError(
+            f"{setting} must be True, or name the same ca_certs as any ca= in the URL: quorate "
+            "always verifies a host's certificate, and identifies a client by its token"
+        )
+    return address._replace(ca=ca)

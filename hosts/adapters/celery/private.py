@@ -1,0 +1,44 @@
+# pyright: basic
+"""Every use of a private name of Celery or kombu. Only the tested releases are accepted."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from celery.backends.base import KeyValueStoreBackend
+from celery.utils import functional
+
+from quorate.hosts.adapters.versions import require_version
+
+require_version("celery", "5.7")
+require_version("kombu", "5.7")
+
+LazyList = functional._regen
+"""The tasks or results of a generator. Iterating over them runs the generator."""
+
+
+class BackendBase(KeyValueStoreBackend):
+    """Gives public names to the private methods that a result backend needs."""
+
+    write_result: Callable[..., Any]
+    result_meta = KeyValueStoreBackend._get_result_meta
+    warn_if_eager = KeyValueStoreBackend._ensure_not_eager
+    chord_result_expires: Any = KeyValueStoreBackend._chord_result_expires
+
+    def _store_result(self, *args: Any, **options: Any) -> Any:
+        return self.write_result(*args, **options)
+
+    def cached_meta(self, result: Any) -> Any:
+        """Return the final state that an `AsyncResult` or the backend's cache has, if any."""
+        return result._cache or (self.is_cached(result.id) and self._cache[result.id])
+
+    def resolve(self, result: Any, meta: Any) -> None:
+        """Give an `AsyncResult` its final state, which calls the callbacks of `then`."""
+        if meta["status"] == "SUCCESS":
+            self._cache[result.id] = meta
+        if not result._cache:
+            result._maybe_set_cache(dict(meta))
+
+    def send_callback(self, callback: Any, values: list[Any]) -> None:
+        self.app.amqp._retry_publish(callback.delay, values)

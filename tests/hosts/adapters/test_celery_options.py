@@ -1,0 +1,84 @@
+"""Each option of Celery's broker and backend works or is refused, and private names stay apart."""
+
+import ast
+import re
+import runpy
+import ssl
+from pathlib import Path
+
+import pytest
+from celery import Celery, signals
+from celery.app.defaults import DEFAULTS
+from kombu.transport import virtual
+
+import quorate.celery
+from quorate.hosts.adapters.celery import options, private
+from tests.tidy.source import ROOT
+
+URL = "quorate://a:1"
+
+
+def start(**settings):
+    """Return the addresses of an application's broker and backend, without connecting."""
+    app = Celery(broker=URL, backend=URL, set_as_current=False)
+    app.conf.update(settings)
+    signals.worker_init.send(type("Worker", (), {"app": app}))
+    return app.connection().transport.address, app.backend._address
+
+
+def test_the_table_has_every_option_of_the_installed_celery():
+    settings = {name for name in DEFAULTS if name.startswith(("broker_", "result_", "redis_"))}
+    # The module cannot be imported without the package redis.
+    source = (Path(virtual.__file__).parents[1] / "redis.py").read_text()
+    names = re.findall(r"'(\w+)'", source.split("from_transport_options = (")[1].split(")")[0])
+    assert "global_keyprefix" in names
+    assert not {*settings, *names, *virtual.Channel.from_transport_options} - options.STATUS.keys()
+
+
+def test_the_guide_names_every_refused_option():
+    names = set(re.findall(r"`(\w+)", (ROOT / "docs/celery.md").read_text()))
+    accepted = options.WORKS, options.NOT_NEEDED
+    assert {name for name, status in options.STATUS.items() if status not in accepted} <= names
+
+
+@pytest.mark.parametrize("name", [*options.STATUS, "queue_name_prefix"])
+def test_an_option_is_refused_if_the_table_says_so(name):
+    is_setting = name.startswith(("broker_", "result_", "redis_", "worker_"))
+    settings = {name: "x"} if is_setting else {"broker_transport_options": {name: "x"}}
+    if options.STATUS.get(name) == options.NOT_NEEDED:
+        assert start(**settings) == start()
+    elif options.STATUS.get(name) != options.WORKS:
+        with pytest.raises((quorate.ConfigError, SystemExit), match=name):
+            start(**settings)
+
+
+@pytest.mark.parametrize(
+    ("side", "name"), list(enumerate(["broker_use_ssl", "redis_backend_use_ssl"]))
+)
+def test_tls_is_used_or_refused(side, name):
+    assert start(**{name: True})[side].ca == ""
+    verified = {"ssl_ca_certs": "ca.pem", "ssl_cert_reqs": ssl.CERT_REQUIRED}
+    assert start(**{name: verified})[side].ca == "ca.pem"
+    for value in ({"cert_reqs": ssl.CERT_NONE}, {"ssl_certfile": "client.pem"}, "yes"):
+        with pytest.raises((quorate.ConfigError, SystemExit), match=name):
+            start(**{name: value})
+
+
+def test_an_untested_celery_is_refused(monkeypatch):
+    monkeypatch.setattr("importlib.metadata.version", lambda _: "5.99.0")
+    with pytest.raises(ImportError, match="private names of celery"):
+        runpy.run_path(private.__file__)
+
+
+def test_one_module_has_the_private_names():
+    own = set(), set()
+    for path in (ROOT / "hosts/adapters/celery").glob("*.py"):
+        for node in ast.walk(ast.parse("" if path.name == "private.py" else path.read_text())):
+            if isinstance(node, ast.Attribute):
+                own[isinstance(node.ctx, ast.Load)].add(node.attr)
+            elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+                own[0].add(node.name)
+    defined, used = own
+    inherited = {*dir(private.BackendBase), *dir(virtual.Channel)}
+    foreign = (used - defined) | (defined & inherited)
+    assert {name for name in foreign if re.match("_[a-z]", name)} == {"_asdict", "_replace"}
