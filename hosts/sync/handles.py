@@ -113,7 +113,7 @@ class Handle:
         return repr(self._now[1])
 
 
-def unwrap(handle: Handle) -> tuple[Bridge, Any]:
+def unwrap(handle: Any) -> tuple[Bridge, Any]:
     """Return a handle's bridge and async object, for an adapter that runs its own coroutines."""
     return handle._here()
 
