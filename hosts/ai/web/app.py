@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import inspect
 import json
+import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
+from itertools import islice
 from typing import Any, Final, Literal, cast
 
 from pydantic import ValidationError
@@ -48,6 +50,8 @@ from quorate.hosts.ai.web.writer import Writer
 
 BODY_BYTES_MAX: Final = 16 << 20
 BODY_VALUES_MAX: Final = 500_000
+_VALUE_START: Final = re.compile(r'[,\[{](?:\s*+"[^"]*+"(?:\s*+:\s*+"[^"]*+")?)?')
+"""The mark before a JSON value. It consumes a key and a string, whose contents must not count."""
 CHAT_ID_CHARS_MAX: Final = 100
 ATTEMPTS_MAX: Final = 5
 """The number of attempts for a call to the cluster, which is enough to outlast a failover."""
@@ -151,13 +155,13 @@ class ChatApp:
             body += chunk
             if len(body) > self._body_bytes_max:
                 raise LimitExceeded(f"the request body exceeds {self._body_bytes_max} bytes")
-        # Decoding costs time and memory for each value, and one of these marks precedes each.
-        if sum(map(body.count, b",[{")) > BODY_VALUES_MAX:
-            raise LimitExceeded(f"the request body exceeds {BODY_VALUES_MAX} commas and brackets")
         try:
-            return {**json.loads(body)}
+            text = body.decode(json.detect_encoding(body), "surrogatepass")
+            if not _has_too_many_values(text):
+                return {**json.loads(text)}
         except (ValueError, TypeError, RecursionError) as error:
             raise UsageError(f"the request body must be a JSON object: {error}") from error
+        raise LimitExceeded(f"the request body exceeds {BODY_VALUES_MAX} JSON values")
 
     def _parse(self, body: Json) -> Posted:
         try:
@@ -305,6 +309,12 @@ class ChatApp:
         kept = [one for text in exchanges for one in ModelMessagesTypeAdapter.validate_json(text)]
         messages = self._protocol.dump([_with_failures(one) for one in kept], KEPT)
         return messages + [self._question([one.text], PENDING + one.run) for one in line]
+
+
+def _has_too_many_values(text: str) -> bool:
+    """Check JSON in linear time, because decoding costs time and memory for each value."""
+    unescaped = text.replace("\\\\", "").replace('\\"', "")  # each quote now delimits a string
+    return any(islice(_VALUE_START.finditer(unescaped), BODY_VALUES_MAX, None))
 
 
 async def _pending(chat: Chat) -> list[Question] | None:

@@ -14,6 +14,7 @@ from starlette.exceptions import HTTPException
 
 import quorate
 from quorate.ai import Chat, ChatApp
+from quorate.hosts.ai.web import app
 from quorate.hosts.ai.web.writer import Writer
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.browsers import AgUi, Vercel
@@ -407,3 +408,46 @@ def test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded(ki
                     tracemalloc.stop()
 
     run_scenario(scenario())
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_only_values_outside_strings_count_against_the_limit(kind, encoding, monkeypatch):
+    monkeypatch.setattr(app, "BODY_VALUES_MAX", 100)
+
+    async def scenario():
+        async with served(kind) as (_, _, browser):
+            page, headers = browser(), {"content-type": "application/json"}
+            # In UTF-16, the bytes of U+222C are a comma and a quote.
+            for text in ('1,"[a]",{b},\\"' * 200, "," * 200 + "\\", "\u222c"):
+                for status, count in ((200, 1), (413, 100)):
+                    body = page.body(page.message(text)) | {text: [text, *[0] * count, ""]}
+                    data = json.dumps(body, indent=1, ensure_ascii=False).encode(encoding)
+                    response = await page.http.post("/", content=data, headers=headers)
+                    assert response.status_code == status
+
+    run_scenario(scenario())
+
+
+@pytest.mark.filterwarnings("ignore:AG-UI content")
+def test_validation_before_authentication_is_caught(kind, monkeypatch):
+    read = ChatApp._read
+
+    async def read_and_parse(self, request):
+        self._parse(body := await read(self, request))
+        return body
+
+    monkeypatch.setattr(ChatApp, "_read", read_and_parse)
+    with pytest.raises(AssertionError, match="== 403"):
+        test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded(kind)
+
+
+def test_a_read_that_creates_a_chat_is_caught(kind, monkeypatch):
+    monkeypatch.setattr(app, "_pending", lambda chat: chat.pending())
+    with pytest.raises(AssertionError, match=r"look\('new'\)"):
+        test_only_a_question_creates_a_chat(kind)
+
+
+def test_an_unchecked_colon_is_caught(kind, monkeypatch):
+    monkeypatch.setattr(ChatApp, "_chat", lambda self, *args: app._called(self._chat_of, *args))
+    with pytest.raises(AssertionError, match="200 == 400"):
+        test_an_id_cannot_extend_the_users_name(kind)
