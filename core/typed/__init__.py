@@ -42,8 +42,6 @@ class Reader(NamedTuple):
     """Whether a declared value may come back plain although the annotation is not `Any`."""
     unresolved: tuple[str, ...] = ()
     """The names in the annotation that do not exist at run time."""
-    recorded: Callable[[Any], Any] | None = None
-    """Converts a result before a run records it, if its plain form would lose something."""
 
     @classmethod
     def of(cls, function: Callable[[Any], Any]) -> Reader:

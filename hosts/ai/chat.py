@@ -30,6 +30,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.hosts.agents.api.agent import Agent, AgentServices
+from quorate.hosts.agents.runs.notes import with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import current_run, patched, step
 from quorate.hosts.ai import durability, files
@@ -38,14 +39,14 @@ from quorate.hosts.ai.ask_first import AskFirst
 from quorate.hosts.ai.conversation import Conversation, Event, fitting, settings_event
 from quorate.hosts.ai.draft import Draft
 from quorate.hosts.ai.exporting import exported, imported, pages
-from quorate.hosts.ai.replies import reply_of, reply_reader
+from quorate.hosts.ai.replies import reply_reader
 from quorate.hosts.ai.reporter import Reporter
 from quorate.hosts.ai.room import Room
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.shortening import Shortener
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import PATIENT, Transcript, in_turn
-from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply
+from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
 from quorate.hosts.model.durable import Manner, durable, fitting_id, request_id
 from quorate.hosts.model.hooks import options, shared
 
@@ -300,8 +301,10 @@ class Chat(Agent):
             await step("shortened", self._append, shortener.note, retry=PATIENT)
         await step("keep", self._keep, _this_run(), event_of(result.new_messages()), retry=PATIENT)
         usage.incr(shortener.usage)
-        tokens = usage.input_tokens, usage.output_tokens
-        return reply_of(result.output, tokens, result.response.finish_reason)
+        reply = Reply(result.output, Usage(usage.input_tokens, usage.output_tokens))
+        reason = result.response.finish_reason
+        # A call of the output tool is the normal end of structured output.
+        return with_note(reply, "stop" if reason in (None, "tool_call") else reason)
 
     async def _wait_in_line(self, text: str, chars: int, files_bytes: int) -> Conversation:
         """Wait for the earlier answers and for room, and return the conversation at that time."""

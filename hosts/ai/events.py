@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast, get_args
 from pydantic_core import from_json
 
 from quorate.core.errors import QuorateError, UsageError
+from quorate.hosts.agents.runs.notes import note_of, with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.run import Run
-from quorate.hosts.ai.replies import reply_of
-from quorate.hosts.ai.values import Reply
+from quorate.hosts.ai.values import Reply, Usage
 from quorate.hosts.model.durable import TakenBack
 
 if TYPE_CHECKING:
@@ -209,7 +209,8 @@ class ChatEvents(AsyncIterator[ChatEvent]):
             raise (why if isinstance(why, QuorateError) else error) from None
         if isinstance(why, QuorateError):
             raise why
-        return End(reply if isinstance(reply, Reply) else reply_of(*reply))
+        reason = note_of(reply) or self._run.describe().get("answer_note", "")
+        return End(with_note(Reply(reply[0], Usage(*reply[1])), reason))
 
 
 def events_of(run: Run[Any], *, after: int = 0) -> ChatEvents:

@@ -1,4 +1,4 @@
-"""Converts between a `Reply` and the recorded result of `Chat.say`."""
+"""Reads the recorded result of `Chat.say` back into a `Reply` with the chat's output type."""
 
 from __future__ import annotations
 
@@ -14,20 +14,6 @@ from quorate.core.typed.scopes import function_hints
 from quorate.hosts.ai.values import Reply, Usage
 
 
-def reply_of(output: Any, usage: Sequence[int], reason: str | None = None, *_: object) -> Reply:
-    """Return the reply with the items of a recorded result."""
-    reply = Reply(output, Usage(*usage))
-    # A call of the output tool is the normal end of structured output.
-    reply.finish_reason = "stop" if reason in (None, "tool_call") else reason
-    return reply
-
-
-def _recorded(reply: Any) -> Any:
-    """Return the result to record. A whole answer stays a pair, which callers may unpack."""
-    reason = getattr(reply, "finish_reason", None)
-    return reply if reason in (None, "stop") else [*reply, reason]
-
-
 def reply_reader(cls: Any) -> typed.Reader:
     """Return the reader for the replies of a chat class."""
     read = typed.reader(_output_type(cls.output))
@@ -36,9 +22,9 @@ def reply_reader(cls: Any) -> typed.Reader:
         output = plain[0]
         with suppress(ValueError):  # `args` may give this chat another output than its class has
             output = output if read is None else read(output)
-        return reply_of(output, *plain[1:])
+        return Reply(output, Usage(*plain[1]))
 
-    return typed.Reader.of(reply)._replace(is_vague=read is not None, recorded=_recorded)
+    return typed.Reader.of(reply)._replace(is_vague=read is not None)
 
 
 def _output_type(output: Any) -> Any:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable
 from typing import Any, Literal, NamedTuple, Protocol
 
+from quorate.hosts.agents.runs.notes import Noted
+
 Role = Literal["user", "assistant", "tool", "note"]
 
 
@@ -31,15 +33,16 @@ class _ReplyFields(NamedTuple):
     usage: Usage
 
 
-class Reply(_ReplyFields):
-    """An answer: a named tuple of the `output`, in the chat's output type, and the token `usage`.
+class Reply(_ReplyFields, Noted):
+    """An answer: a named tuple of the `output`, in the chat's output type, and the `usage`."""
 
-    Attributes:
-        finish_reason: "length", "content_filter" or "error" if the model was cut off, and otherwise
-            "stop". It is not part of the tuple, so it is None in a copy that you store or send on.
-    """
+    @property
+    def finish_reason(self) -> str | None:
+        """Why the model stopped: "stop", or "length", "content_filter" or "error" if cut off.
 
-    finish_reason: str | None = None
+        It is not part of the tuple, so it is None in a copy that you store or send on.
+        """
+        return self._note or None
 
 
 class Question(NamedTuple):

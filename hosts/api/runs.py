@@ -87,6 +87,7 @@ class Run(Struct):
     parent: Annotated[str | None, Meta(description="The run whose child it is")] | UnsetType = UNSET
     children: Annotated[list[str], Meta(description="Up to 100 child runs")] | UnsetType = UNSET
     answer: Value = UNSET
+    answer_note: Annotated[str, Meta(description="A chat's finish reason")] | UnsetType = UNSET
 
 
 async def find(call: Call, request: OneRun) -> handles.Run[Any]:

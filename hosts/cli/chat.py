@@ -87,11 +87,11 @@ async def _answer(
     run, spoke = (await client.ask("POST", "/v1/runs", body=order))["id"], False
     async for kind, data in client.follow(path("runs", run, "pieces")):
         if kind == "end":
-            output, usage, *cut_off = data["answer"]
+            output, usage = data["answer"]
             shown = {"output": output, "usage": usage} if args.json else output
             say("" if spoke and isinstance(shown, str) else json.dumps(shown, ensure_ascii=False))
-            if cut_off:
-                say(f"(the reply was cut off: {cut_off[0]})", error=True)
+            if (reason := data.get("answer_note", "stop")) != "stop":
+                say(f"(the reply was cut off: {reason})", error=True)
         elif kind == "taken-back":
             say("\n(interrupted: the model restarts its reply)", error=True)
         elif not data:

@@ -17,6 +17,7 @@ from quorate.hosts.agents.messaging.known import KNOWN, Known
 from quorate.hosts.agents.runs.following import RunPieces, RunWatch
 from quorate.hosts.agents.runs.keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
+from quorate.hosts.agents.runs.notes import read_result, with_note
 from quorate.hosts.agents.runs.rows import check_channel
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.runs import (
@@ -99,7 +100,9 @@ class RemoteRun(Run[R]):
         value, self.heard = await wait_for(self._way.link, "run.answer", self.id)
         if isinstance(value, QuorateError):
             raise value
-        return value if self._made is None else self._made(value)
+        heard = cast(Heard, self.heard)
+        note = heard.get("answer_note", "") if isinstance(heard, dict) else ""
+        return read_result(with_note(value, note), self._made)
 
     async def send(self, name: str, value: Any = None, **change: Unpack[Change]) -> None:
         self.heard = await self._way.order("run.send", self.id, name, value, **change)

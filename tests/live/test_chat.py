@@ -9,6 +9,7 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from subprocess import PIPE
 
+import httpx
 import pytest
 
 import quorate
@@ -211,3 +212,32 @@ def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_host(tm
             await scenario(stack)
 
     asyncio.run(main())
+
+
+def test_a_cut_off_reply_is_a_pair_with_its_reason_beside_it(tmp_path, monkeypatch):
+    from tests.hosts.ai.test_requests import Advice, is_pair
+
+    def ask_blocking(address):
+        with quorate.sync.connect(address, timeout=MAX_WAIT_S) as client:
+            reply = client.agents.get(Advice, "advice").say("length").result()
+            assert reply.finish_reason == "length"
+            assert is_pair(client.agents.get("advice").say("length"))
+
+    async def scenario():
+        async with host_and_provider(tmp_path, monkeypatch) as (host, _):
+            address = host.admin_address
+            await host.agents.start(Advice, "advice")
+            async with quorate.connect(address, timeout=MAX_WAIT_S) as client:
+                run = await client.runs.start(client.agents.get(Advice, "advice").say("length"))
+                assert (await run).finish_reason == "length"
+                assert is_pair(await client.runs.get(run.id))
+                *_, end = [event async for event in quorate.ai.events_of(client.runs.get(run.id))]
+                assert end.reply.finish_reason == "length"
+            await asyncio.to_thread(ask_blocking, address)
+            async with httpx.AsyncClient(timeout=MAX_WAIT_S, trust_env=False) as http:
+                described = (await http.get(f"http://{address}/v1/runs/{run.id}")).json()
+                assert is_pair(described["answer"]) and described["answer_note"] == "length"
+            shown = await in_terminal("stop\nlength\n", "advice", "--admin", address)
+            assert shown == (0, "re stop\nre length\n", "(the reply was cut off: length)\n")
+
+    asyncio.run(scenario())

@@ -15,6 +15,7 @@ from quorate.core import codec
 from quorate.core.errors import NotFound, QuorateError, StepsChanged, Unavailable, UsageError
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.counting import events_since
+from quorate.hosts.agents.runs.notes import with_note
 from quorate.hosts.agents.runs.rows import (
     OVER,
     OWN,
@@ -77,10 +78,10 @@ def find_run(group: Group, id_: str) -> tuple[KvRecord, RunRow]:
 
 
 def answer_of(group: Group, run: RunRow) -> Any:
-    """Return the plain result of an ended run, or raise its error."""
+    """Return the plain result of an ended run with its note, or raise its error."""
     if run.error is not None:
         raise error_of(run.error)
-    return codec.decode_value(loaded(group.machine, run.answer))
+    return with_note(codec.decode_value(loaded(group.machine, run.answer)), run.note)
 
 
 async def catch_up(group: Group, id_: str, timeout: float | None = None) -> None:

@@ -20,6 +20,7 @@ from quorate.hosts.agents.runs.call_scopes import (
     current_step,
 )
 from quorate.hosts.agents.runs.children import Child
+from quorate.hosts.agents.runs.notes import read_result
 from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
 from quorate.hosts.model.durable import PROBE, manner_of
@@ -173,7 +174,7 @@ class ChildCall(Invocation):
         with OutcomeTracker(may_be_applied=True):  # the child may have started
             value = await scope.call(name, child)
         known = cast("Known | None", (self._to[3] or {}).get(KNOWN))
-        return value if known is None or known.signature is None else known.signature.made(value)
+        return read_result(value, known.signature.made if known and known.signature else None)
 
     async def __anext__(self) -> Any:
         args, id_ = self._args, ""

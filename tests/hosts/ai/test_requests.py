@@ -18,6 +18,9 @@ from pydantic_ai.models.wrapper import WrapperModel
 
 import quorate
 from quorate.ai import Chat, Reply, events_of
+from quorate.hosts.agents.runs import notes
+from quorate.hosts.agents.runs.replay import body
+from quorate.hosts.agents.runs.rows import StepRow
 from quorate.hosts.ai import internals
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.browsers import AgUi, Vercel
@@ -123,14 +126,36 @@ class Stopping(FunctionModel):
 class Advice(Chat):
     model = Stopping(stream_function=streamed)
 
+    async def consult(self, text: str) -> Reply:
+        return await self.agents.get(Advice, "other").say(text)
+
     @quorate.durable
     async def relay(self, text: str) -> Reply:
         other = self.agents.get(Advice, "other")
-        assert (await other.say(text)).finish_reason == text
-        assert (await quorate.step("ask", other.say, text)).finish_reason == text
-        reply = await self.say(text)
-        assert reply.finish_reason == text
-        return reply
+        replies = [
+            await other.say(text),
+            await (await self.agents.runs.start(other.say(text))),
+            await quorate.step("ask", other.say, text),
+            await quorate.step("turn", self.consult, text),
+            await self.say(text),
+        ]
+        assert is_pair(await self.agents.get("other").say(text))
+        assert is_pair(await quorate.step("untyped", lambda: other.say(text)))
+        await quorate.receive("go")
+        assert [reply.finish_reason for reply in replies] == [text] * 5, "a reason is lost"
+        return replies[0]
+
+    @quorate.durable
+    async def padded(self, text: str) -> Reply:
+        return await quorate.step("pad", pad, await self.say(text))
+
+
+async def pad(reply: Reply) -> Reply:
+    return notes.with_note(reply._replace(output="x" * 1_100_000), reply.finish_reason)
+
+
+def is_pair(answer):
+    return type(answer) is list and len(answer) == len(answer[1]) == 2
 
 
 @pytest.mark.parametrize(
@@ -142,17 +167,45 @@ def test_every_reader_learns_why_the_model_stopped(kind, reason):
             runs, page = cluster.hosts["a"].runs, browser()
             run = await runs.start(chat.say(reason))
             output, _ = reply = await run
-            assert (output, reply.finish_reason) == (f"re {reason}", reason)
-            assert (await runs.get(run.id))[2:] == ([] if reason == "stop" else [reason])
+            assert (output, reply.finish_reason) == (f"re {reason}", reason), "a reason is lost"
+            assert is_pair(await runs.get(run.id))
             for handle in (run, runs.get(run.id)):
                 *_, end = [event async for event in events_of(handle)]
                 assert end.reply.finish_reason == reason
-            assert (await chat.options(timeout=30).relay(reason)).usage.output_tokens
+            assert (await chat.padded(reason)).finish_reason == reason
             frames = await page.post(page.body(page.message(reason)))
             final = frames[-2][1] if kind is Vercel else frames[-1][1]["result"]
             assert final["finishReason"] == reason.replace("_", "-")
 
     run_scenario(scenario())
+
+
+def test_a_replay_has_the_finish_reason():
+    async def scenario():
+        async with one_on_b(Advice) as (cluster, chat):
+            run = await cluster.hosts["a"].runs.start(chat.relay("length"))
+            async for progress in run.watch():
+                if progress.step == "untyped":
+                    assert is_pair(progress.value)
+                    break
+            await cluster.kill("b")
+            await run.send("go", retry=5)
+            assert (await run).finish_reason == "length"
+
+    run_scenario(scenario())
+
+
+def test_a_run_that_drops_the_finish_reason_is_caught(monkeypatch):
+    monkeypatch.setattr(body, "note_of", lambda _: "")
+    with pytest.raises(AssertionError, match="a reason is lost"):
+        test_every_reader_learns_why_the_model_stopped(Vercel, "length")
+
+
+def test_a_step_that_drops_the_finish_reason_is_caught(monkeypatch):
+    encode = StepRow.encode
+    monkeypatch.setattr(StepRow, "encode", lambda row: encode(row._replace(note="")))
+    with pytest.raises(quorate.AgentError, match="a reason is lost"):
+        test_a_replay_has_the_finish_reason()
 
 
 def test_an_untested_release_of_pydantic_ai_is_refused(monkeypatch):

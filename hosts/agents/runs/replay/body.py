@@ -21,6 +21,7 @@ from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.scopes import call_signature
 from quorate.hosts.agents.runs.call_scopes import BodyScope
+from quorate.hosts.agents.runs.notes import note_of, read_result, with_note
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.patches import Patches
@@ -144,9 +145,8 @@ class Body:
                 answer = await method.durable(agent, *args, **kwargs)
             if method.signature is not None:
                 method.signature.check_answer(answer)
-                if (reader := method.signature.answer) and reader.recorded:
-                    answer = reader.recorded(answer)
-            outcome = Outcome(answer=encoded(answer, f"the result of run {self.id!r}"))
+            data = encoded(answer, f"the result of run {self.id!r}")
+            outcome = Outcome(answer=data, note=note_of(answer))
         except BaseException as error:
             if self.sequencer.scheduler.current is None or isinstance(error, KeyboardInterrupt):
                 raise  # the coroutine is being closed, or the process ends
@@ -259,7 +259,10 @@ class Body:
         try:
             data = row.value
             value = codec.decode_value(self._load(data) if len(data) == REFERENCE_BYTES else data)
-            return value if request.reader is None else request.reader(value)
+            value = with_note(value, row.note)
+            if row.note and request.call and request.call.is_internal:
+                return value  # a child's result, which its proxy or handle reads
+            return read_result(value, request.reader)
         except Exception as error:
             if row is not request.recorded or row.misfit:
                 raise

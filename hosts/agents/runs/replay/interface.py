@@ -19,6 +19,8 @@ class Outcome(NamedTuple):
     """Why the code does not fit the run. With `error` too: the method could not be called."""
     arguments: bytes | None = None
     """The arguments of `continue_as_new`."""
+    note: str = ""
+    """The note of the answer."""
 
 
 class Executor(Protocol):
