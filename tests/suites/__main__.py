@@ -25,8 +25,12 @@ HERE = Path(__file__).resolve().parent
 DOWNLOADS = HERE.parents[1] / "build" / "suites"
 PACKAGES = DOWNLOADS / "packages"
 SUITE_MAX_S = 3600
-EXPECTED_FAILURES = {"t/integration/test_inspect.py::test_Inspect::test_scheduled"}
-"""Countdowns wait in the cluster, so no worker lists them."""
+EXPECTED_FAILURES = {
+    # Countdowns wait in the cluster, so no worker lists them.
+    "t/integration/test_inspect.py::test_Inspect::test_scheduled",
+    # It reads the Redis backend's own keys, and runs only because of the name "redislike".
+    "t/integration/test_canvas.py::test_chord::test_chord_on_error",
+}
 STORE_TESTS_OMITTED = [
     "vector",
     "embed",
