@@ -16,6 +16,7 @@ from quorate.core.pagination import LocalPages, Page, following
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
+from quorate.hosts.agents.runs.notes import read_result, with_note
 from quorate.hosts.agents.runs.rows import check_channel
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.runs import (
@@ -103,7 +104,9 @@ class RemoteRun(Run[R]):
         value, self.heard = await wait_for(self._transport.link, "run.answer", self.id)
         if isinstance(value, QuorateError):
             raise value
-        return value if self._made is None else self._made(value)
+        heard = cast(Heard, self.heard)
+        note = heard.get("answer_note", "") if isinstance(heard, dict) else ""
+        return read_result(with_note(value, note), self._made)
 
     async def send(self, name: str, value: Any = None, **change: Unpack[WriteKeywords]) -> None:
         self.heard = await self._transport.order("run.send", self.id, name, value, **change)

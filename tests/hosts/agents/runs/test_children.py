@@ -684,7 +684,7 @@ async def nothing(*_):
         ("runs.call_scopes.BodyScope.records", lambda *_: False, lambda: starts_once(awaited)),
         ("runs.children.Children.cancel_all", nothing, lambda: cancels_first(started)),
         ("runs.children._attempt_of", lambda _: 0, lambda: retries(awaited)),
-        ("runs.collecting.open_key", lambda *_: "", lambda: unloads(awaited)),
+        ("runs.retention.open_key", lambda *_: "", lambda: unloads(awaited)),
         ("runs.proxy_interceptor._tell_once", lambda *_: False, sends_once),
     ],
 )
