@@ -20,7 +20,7 @@ try:
         ToolResult,
         events_of,
     )
-    from quorate.hosts.ai.stand_in import StandIn
+    from quorate.hosts.ai.fake_provider import StandIn
     from quorate.hosts.ai.tools import tools_of
     from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
     from quorate.hosts.ai.web.app import ChatApp

@@ -6,9 +6,9 @@ See `docs/sync.md`. The types are in `sync.pyi`.
 from typing import Any
 
 import quorate
-from quorate.hosts.sync.facades import is_facade
-from quorate.hosts.sync.handles import Handle
-from quorate.hosts.sync.roots import Client, Host, connect
+from quorate.hosts.sync.client_and_host import Client, Host, connect
+from quorate.hosts.sync.wrappers import Handle
+from quorate.hosts.sync.wrapping_rules import is_facade
 
 __all__ = ["Client", "Host", "connect"]
 

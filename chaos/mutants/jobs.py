@@ -13,11 +13,11 @@ from quorate.core.machine.jobs import jobs as machine_jobs
 from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.core.machine.results import Result
-from quorate.hosts.agents import components
 from quorate.hosts.queues import maintenance, queue
 from quorate.hosts.queues.jobs import Jobs
 from quorate.hosts.queues.reports import PutOptions, Shown
 from quorate.hosts.queues.writes import Running, Writes
+from quorate.hosts.runtime import runtime
 
 
 def accepts_any_token(row: JobRow, token: int, verb: str) -> bool:
@@ -92,11 +92,11 @@ def finds_no_turn(delivery: str | None) -> None:
 MUTANTS: tuple[Mutant, ...] = (
     Mutant("job-unfenced", "jobs", ((JobRow, "accepts", accepts_any_token),)),
     Mutant("job-id-forgotten", "jobs", ((machine, "Jobs", PutsAgain),)),
-    Mutant("job-acknowledged-unsure", "jobs", ((components, "Jobs", PutsHopefully),)),
+    Mutant("job-acknowledged-unsure", "jobs", ((runtime, "Jobs", PutsHopefully),)),
     Mutant("take-never-runs-out", "jobs", ((maintenance, "Countdown", NeverRunsOut),)),
     Mutant("job-key-limit-exceeded", "jobs", ((machine, "Jobs", RaisesKeyLimit),)),
     Mutant("job-overtakes-retry", "jobs", ((job_queue.Queue, "update_holder", holds_no_key),)),
-    Mutant("job-deadline-dropped", "jobs", ((components, "Jobs", DropsDeadline),)),
-    Mutant("jobs-acknowledged-unsure", "jobs", ((components, "Jobs", PutsManyHopefully),)),
+    Mutant("job-deadline-dropped", "jobs", ((runtime, "Jobs", DropsDeadline),)),
+    Mutant("jobs-acknowledged-unsure", "jobs", ((runtime, "Jobs", PutsManyHopefully),)),
     Mutant("job-leaves-before-commit", "jobs", ((queue, "committing_turn", finds_no_turn),)),
 )

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.ai.reporter import Reporter
+    from quorate.hosts.ai.event_writer import Reporter
 
 ASKING: Final = "chat.approvals"
 ASKED: Final = "chat.approvals.step"

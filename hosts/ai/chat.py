@@ -30,20 +30,20 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.hosts.agents.api.agent import Agent, AgentServices
-from quorate.hosts.agents.runs.notes import with_note
+from quorate.hosts.agents.runs.result_notes import with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import current_run, patched, step
 from quorate.hosts.ai import durability, files
+from quorate.hosts.ai.approval_gate import AskFirst
 from quorate.hosts.ai.approvals import Approvals
-from quorate.hosts.ai.ask_first import AskFirst
+from quorate.hosts.ai.context_trimming import Shortener
 from quorate.hosts.ai.conversation import Conversation, Event, fitting, settings_event
 from quorate.hosts.ai.draft import Draft
-from quorate.hosts.ai.exporting import exported, imported, pages
+from quorate.hosts.ai.event_writer import Reporter
+from quorate.hosts.ai.export import exported, imported, pages
 from quorate.hosts.ai.replies import reply_reader
-from quorate.hosts.ai.reporter import Reporter
-from quorate.hosts.ai.room import Room
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
-from quorate.hosts.ai.shortening import Shortener
+from quorate.hosts.ai.state_quota import Room
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage

@@ -38,12 +38,12 @@ from quorate.core.group.guards.limit import Limit
 from quorate.core.retry import Retry, retry_of
 from quorate.hosts.agents.runs.steps import current_run, emit, last_step, sleep, step
 from quorate.hosts.ai.budget import guess, within
-from quorate.hosts.ai.endings import is_too_large, models_in, whole
-from quorate.hosts.ai.internals import (
+from quorate.hosts.ai.private_api import (
     KeyedDurability,
     unwrap_tool_call_result,
     wrap_tool_call_result,
 )
+from quorate.hosts.ai.stream_errors import is_too_large, models_in, whole
 from quorate.hosts.ai.toolsets import Gate, Layers, Toolset, is_from_library
 from quorate.hosts.model.durable import fitting_id
 

@@ -1,7 +1,7 @@
 """The typed events of a chat's answer, and the reader that decodes them.
 
-They are stored as JSON objects in the run's "events" channel; `reporter.py` writes them. `End` is
-not stored. It comes from the run itself, so it exists however the answer ended.
+They are stored as JSON objects in the run's "events" channel; `event_writer.py` writes them. `End`
+is not stored. It comes from the run itself, so it exists however the answer ended.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast, get_args
 from pydantic_core import from_json
 
 from quorate.core.errors import QuorateError, UsageError
-from quorate.hosts.agents.runs.notes import note_of, with_note
+from quorate.hosts.agents.runs.result_notes import note_of, with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.values import Reply, Usage

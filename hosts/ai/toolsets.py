@@ -16,7 +16,7 @@ from pydantic_ai import RunContext
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.toolsets import AbstractToolset, CombinedToolset, ToolsetTool, WrapperToolset
 
-from quorate.hosts.ai.internals import DurableToolsetBase
+from quorate.hosts.ai.private_api import DurableToolsetBase
 
 Toolset = AbstractToolset[Any]
 Tools = dict[str, ToolsetTool[Any]]

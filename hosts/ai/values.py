@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable
 from typing import Any, Literal, NamedTuple, Protocol
 
-from quorate.hosts.agents.runs.notes import Noted
+from quorate.hosts.agents.runs.result_notes import Noted
 
 Role = Literal["user", "assistant", "tool", "note"]
 

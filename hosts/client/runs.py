@@ -16,7 +16,7 @@ from quorate.core.pagination import LocalPages, Page, following
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
-from quorate.hosts.agents.runs.notes import read_result, with_note
+from quorate.hosts.agents.runs.result_notes import read_result, with_note
 from quorate.hosts.agents.runs.rows import check_channel
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.runs import (

@@ -11,7 +11,7 @@ from pydantic_ai.providers.openai import OpenAIProvider
 
 import quorate
 from quorate.ai import Chat
-from quorate.hosts.ai import endings
+from quorate.hosts.ai import stream_errors
 from tests.hosts.agents.runs.hosts import standing
 from tests.scenarios import run_real
 
@@ -85,5 +85,5 @@ def test_a_server_may_be_declared_to_send_no_finish_reason(tmp_path, monkeypatch
 
 
 def test_injected_bug_the_end_of_a_stream_is_not_checked(tmp_path, monkeypatch):
-    monkeypatch.setattr(endings, "is_cut_off", lambda *_: False)
+    monkeypatch.setattr(stream_errors, "is_cut_off", lambda *_: False)
     assert run_real(answer_after([1], "openai", tmp_path, monkeypatch)) == "Do "

@@ -20,11 +20,11 @@ MATCH_ERROR_TEXT = {
     "hosts/admin/rpc/runs.py": "compares two errors",
     "hosts/agents/api/pool.py": "looks for the worker's name, not for the wording",
     "hosts/ai/budget.py": "an error of this process",
-    "hosts/ai/endings.py": "errors of model providers",
+    "hosts/ai/stream_errors.py": "errors of model providers",
     "hosts/ai/events.py": "compares two errors",
     "hosts/model/call_user_code.py": "an error of asyncio",
     "hosts/settings/text_files.py": "an error of tomllib",
-    "hosts/sync/roots.py": "an error of this process",
+    "hosts/sync/client_and_host.py": "an error of this process",
 }
 """The files that may match the text of an error, each with the reason."""
 

@@ -321,7 +321,7 @@ HOMES: dict[str, tuple[str, ...]] = {
             "tests/hosts/cli/",
             "tests/live/",
             "tests/chaos/report/",
-            "hosts/ai/stand_in.py",
+            "hosts/ai/fake_provider.py",
         ),
         *("hosts/client/dial.py", "tests/hosts/client/"),
     ),

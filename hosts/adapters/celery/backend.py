@@ -25,7 +25,7 @@ import quorate
 from quorate import Else, If, Then, exists, finish_job, get, put, revision
 from quorate.hosts.adapters.celery.link import Link, insist, link_to, open_link, with_token
 from quorate.hosts.adapters.celery.options import backend_address
-from quorate.hosts.adapters.celery.private import BackendBase, LazyList
+from quorate.hosts.adapters.celery.private_api import BackendBase, LazyList
 from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY, Channel, job_ids
 from quorate.hosts.adapters.rows import TTL_S_MIN, transactions

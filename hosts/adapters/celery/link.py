@@ -23,7 +23,7 @@ from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 import quorate
 from quorate.hosts.adapters.rows import Rows
-from quorate.hosts.sync.handles import unwrap  # tidy-ok: runs coroutines on the client's loop
+from quorate.hosts.sync.wrappers import unwrap  # tidy-ok: runs coroutines on the client's loop
 from quorate.sync import Client, connect
 
 log = logging.getLogger("quorate.celery")

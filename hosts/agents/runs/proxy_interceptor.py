@@ -20,7 +20,7 @@ from quorate.hosts.agents.runs.call_scopes import (
     current_step,
 )
 from quorate.hosts.agents.runs.children import Child
-from quorate.hosts.agents.runs.notes import read_result
+from quorate.hosts.agents.runs.result_notes import read_result
 from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
 from quorate.hosts.model.durable import PROBE, manner_of

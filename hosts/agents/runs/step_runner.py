@@ -21,8 +21,8 @@ from quorate.core.typed import Reader
 from quorate.core.typed.results import check_result
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
 from quorate.hosts.agents.runs.children import Children
-from quorate.hosts.agents.runs.notes import note_of
 from quorate.hosts.agents.runs.output import RunOutput, StepOutput
+from quorate.hosts.agents.runs.result_notes import note_of
 from quorate.hosts.agents.runs.rows import NOT_RECORDED, STEPS, UNDO, StepRow, step_key
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX

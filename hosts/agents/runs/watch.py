@@ -15,7 +15,7 @@ from quorate.core import codec
 from quorate.core.errors import NotFound, QuorateError, StepsChanged, Unavailable, UsageError
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.counters import events_since
-from quorate.hosts.agents.runs.notes import with_note
+from quorate.hosts.agents.runs.result_notes import with_note
 from quorate.hosts.agents.runs.rows import (
     OVER,
     OWN,

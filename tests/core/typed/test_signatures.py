@@ -15,7 +15,7 @@ from quorate.core.errors import UsageError, WrongType
 from quorate.core.typed.results import answer_reader
 from quorate.hosts.model.envelope import isolated_call
 from quorate.hosts.model.signatures import signature_of
-from quorate.hosts.sync.facades import in_threads
+from quorate.hosts.sync.wrapping_rules import in_threads
 from tests.core.typed.cases import ACCOUNT, CARD
 from tests.core.typed.kinds import Account, Card, Colour, GoldCard, Payment
 

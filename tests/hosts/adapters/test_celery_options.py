@@ -12,7 +12,7 @@ from celery.app.defaults import DEFAULTS
 from kombu.transport import virtual
 
 import quorate.celery
-from quorate.hosts.adapters.celery import options, private
+from quorate.hosts.adapters.celery import options, private_api
 from tests.tidy.source import ROOT
 
 URL = "quorate://a:1"
@@ -67,18 +67,18 @@ def test_tls_is_used_or_refused(side, name):
 def test_an_untested_celery_is_refused(monkeypatch):
     monkeypatch.setattr("importlib.metadata.version", lambda _: "5.99.0")
     with pytest.raises(ImportError, match="private names of celery"):
-        runpy.run_path(private.__file__)
+        runpy.run_path(private_api.__file__)
 
 
 def test_one_module_has_the_private_names():
     own = set(), set()
     for path in (ROOT / "hosts/adapters/celery").glob("*.py"):
-        for node in ast.walk(ast.parse("" if path.name == "private.py" else path.read_text())):
+        for node in ast.walk(ast.parse("" if path.name == "private_api.py" else path.read_text())):
             if isinstance(node, ast.Attribute):
                 own[isinstance(node.ctx, ast.Load)].add(node.attr)
             elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                 own[0].add(node.name)
     defined, used = own
-    inherited = {*dir(private.BackendBase), *dir(virtual.Channel)}
+    inherited = {*dir(private_api.BackendBase), *dir(virtual.Channel)}
     foreign = (used - defined) | (defined & inherited)
     assert {name for name in foreign if re.match("_[a-z]", name)} == {"_asdict", "_replace"}

@@ -10,9 +10,9 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate.ai import Chat
-from quorate.hosts.ai import endings, shortening
+from quorate.hosts.ai import context_trimming, stream_errors
 from quorate.hosts.ai.conversation import Conversation, exchange
-from quorate.hosts.ai.room import Room
+from quorate.hosts.ai.state_quota import Room
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED, PAID, pay
 from tests.scenarios import run_scenario
@@ -81,7 +81,7 @@ def test_a_conversation_outgrows_the_window(rule):
 
 
 def test_injected_bug_a_full_window_is_not_recognised(monkeypatch):
-    monkeypatch.setattr(shortening, "is_too_large", lambda _: False)
+    monkeypatch.setattr(context_trimming, "is_too_large", lambda _: False)
     with pytest.raises(quorate.AgentError, match="context size"):
         run_scenario(outgrow("cut"))
 
@@ -290,4 +290,4 @@ def test_a_base_gives_the_same_conversation_as_the_events_it_replaces(seed):
     ],
 )
 def test_the_errors_that_mean_too_large(status, message, expected):
-    assert endings.is_too_large(ModelHTTPError(status, "m", {"message": message})) == expected
+    assert stream_errors.is_too_large(ModelHTTPError(status, "m", {"message": message})) == expected

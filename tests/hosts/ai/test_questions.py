@@ -12,7 +12,7 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate.ai import Chat
-from quorate.hosts.ai import endings, files
+from quorate.hosts.ai import files, stream_errors
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED
 from tests.hosts.ai.test_chat import Till, texts
@@ -170,7 +170,7 @@ def test_a_loaded_tool_call_without_a_result_gets_one():
 @pytest.mark.parametrize("reason", ["error", "stop", "length"])
 def test_a_stream_whose_finish_reason_is_error_was_cut_off(reason):
     response = {"state": "complete", "provider_details": {"finish_reason": reason}}
-    assert endings.is_cut_off(response, None) == (reason == "error")
+    assert stream_errors.is_cut_off(response, None) == (reason == "error")
 
 
 def test_dependencies_belong_to_one_question_and_survive_a_failover():

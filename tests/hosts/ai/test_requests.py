@@ -18,10 +18,10 @@ from pydantic_ai.models.wrapper import WrapperModel
 
 import quorate
 from quorate.ai import Chat, Reply, events_of
-from quorate.hosts.agents.runs import notes
+from quorate.hosts.agents.runs import result_notes
 from quorate.hosts.agents.runs.replay import body
 from quorate.hosts.agents.runs.rows import StepRow
-from quorate.hosts.ai import internals
+from quorate.hosts.ai import private_api
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PARROT, pay, streamed
@@ -63,7 +63,7 @@ def test_each_fallback_model_sends_its_own_headers_and_the_key(monkeypatch):
     first, key, last = headers_sent(model)
     assert list(key) == ["Idempotency-Key"]
     assert (first, last) == (key | {"A": "1"}, key | {"B": "2"})
-    monkeypatch.delattr(internals.KeyedSettings, "__ror__")  # an injected bug
+    monkeypatch.delattr(private_api.KeyedSettings, "__ror__")  # an injected bug
     assert "A" not in headers_sent(model)[0]
 
 
@@ -151,7 +151,7 @@ class Advice(Chat):
 
 
 async def pad(reply: Reply) -> Reply:
-    return notes.with_note(reply._replace(output="x" * 1_100_000), reply.finish_reason)
+    return result_notes.with_note(reply._replace(output="x" * 1_100_000), reply.finish_reason)
 
 
 def is_pair(answer):
@@ -211,4 +211,4 @@ def test_a_step_that_drops_the_finish_reason_is_caught(monkeypatch):
 def test_an_untested_release_of_pydantic_ai_is_refused(monkeypatch):
     monkeypatch.setattr(metadata, "version", lambda _: "2.999.0")
     with pytest.raises(ImportError, match=r"pydantic-ai-slim.*not 2\.999"):
-        importlib.reload(internals)
+        importlib.reload(private_api)

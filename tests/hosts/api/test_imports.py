@@ -13,7 +13,7 @@ import argparse, sys
 argparse.ArgumentParser().format_help()  # from Python 3.14 on, this alone imports inspect
 unavoidable = set(sys.modules)
 from quorate.hosts.api import table
-from quorate.hosts.cli import ask, main, parser
+from quorate.hosts.cli import dispatch, main, parser
 
 parser.parse(["queue", "list"])
 print(*(one for one in table.RESOURCES if f"quorate.hosts.api.{one}" in sys.modules))

@@ -14,7 +14,7 @@ from importlib import import_module
 from typing import TypeVar, is_typeddict
 
 import quorate
-from quorate.hosts.sync.facades import TAKE_WORK, is_facade
+from quorate.hosts.sync.wrapping_rules import TAKE_WORK, is_facade
 from tests.readme.test_names import INSIDE
 from tests.tidy.source import ROOT
 

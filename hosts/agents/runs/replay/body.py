@@ -21,13 +21,13 @@ from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.runs.call_scopes import BodyScope
-from quorate.hosts.agents.runs.notes import note_of, read_result, with_note
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.patches import Patches
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import outside_context
 from quorate.hosts.agents.runs.replay.sequencer import TIMEOUT_MIN_S, Sequencer
+from quorate.hosts.agents.runs.result_notes import note_of, read_result, with_note
 from quorate.hosts.agents.runs.rows import (
     ENDING,
     WARNING,

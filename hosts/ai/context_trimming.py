@@ -32,8 +32,8 @@ from quorate.core.errors import LimitExceeded
 from quorate.hosts.ai import durability, files
 from quorate.hosts.ai.budget import never_fits
 from quorate.hosts.ai.conversation import SUMMARY_PREFIX, Conversation, Event, clip, clip_call
-from quorate.hosts.ai.endings import is_refused, is_too_large
 from quorate.hosts.ai.settings import Settings
+from quorate.hosts.ai.stream_errors import is_refused, is_too_large
 
 SUMMARISE: Final = (
     "Summarise this conversation for the assistant who goes on with it. Keep names, figures, "

@@ -23,8 +23,8 @@ from quorate.core import platform
 from quorate.core.context_manager_errors import needs_plain_with
 from quorate.core.errors import Stopped, UsageError
 from quorate.hosts.sync.bridge import Bridge
-from quorate.hosts.sync.handles import Handle, methods_of
 from quorate.hosts.sync.threads import uses_eventlet, uses_gevent
+from quorate.hosts.sync.wrappers import Handle, methods_of
 
 _made: WeakSet[Client] = WeakSet()
 _running: set[Client] = set()

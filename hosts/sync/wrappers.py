@@ -28,7 +28,7 @@ from quorate.hosts.agents.messaging.proxy import knows
 from quorate.hosts.queues import sigterm
 from quorate.hosts.queues.queue import Queue
 from quorate.hosts.sync.bridge import Block, Bridge
-from quorate.hosts.sync.facades import TAKE_WORK, in_threads, is_facade
+from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade
 from quorate.hosts.topics.topic import TopicWatch
 
 Again = Callable[[], "Handle"]
