@@ -333,7 +333,7 @@ def _with_uploads(command: Sequence[Any]) -> None:
     if type(references) not in (list, tuple) or type(inner) not in (list, tuple) or not inner:
         raise UsageError("uploads must be a list that is attached to a command")
     _int("number of uploads", len(references), 0, limits.COMMAND_UPLOADS_MAX)
-    if not all(type(one) is bytes and is_reference(one) for one in references):
+    if not all(type(reference) is bytes and is_reference(reference) for reference in references):
         raise UsageError("an upload must be named by its reference")
     op = inner[0]
     if type(op) is not int or op in _NEVER_ONCE or op == ops.WITH_UPLOADS or op not in CHECKS:

@@ -294,7 +294,10 @@ def start_ttls(command: Sequence[Any], now_ms: int) -> Command:
     if op in (ops.ONCE, ops.WITH_UPLOADS):
         return (*command[:-1], start_ttls(command[-1], now_ms))
     if op == ops.TXN:
-        return (*command[:2], *([start_ttls(one, now_ms) for one in way] for way in command[2:]))
+        return (
+            *command[:2],
+            *([start_ttls(operation, now_ms) for operation in way] for way in command[2:]),
+        )
     if has_ttl(command):
         return (*command[:4], (command[4][0], now_ms), *command[5:])
     return tuple(command)
@@ -305,7 +308,7 @@ def start_ttls(command: Sequence[Any], now_ms: int) -> Command:
 
 def is_new(command: Sequence[Any]) -> bool:
     """Return whether a valid command needs request IDs or `count`, which version 3 lacks."""
-    counts = command[0] == ops.TXN and any(one[2] == "count" for one in command[1])
+    counts = command[0] == ops.TXN and any(comparison[2] == "count" for comparison in command[1])
     return counts or command[0] == ops.ONCE
 
 

@@ -26,12 +26,12 @@ def holds(record: KvRecord | None, target: str, operator: str, operand: Any) -> 
     elif target == "exists":
         present = record is not None
     else:
-        kept = record or _ABSENT
+        current = record or _ABSENT
         present = {
-            "version": kept.version,
-            "create": kept.create_revision,
-            "mod": kept.mod_revision,
-            "lease": kept.lease,
+            "version": current.version,
+            "create": current.create_revision,
+            "mod": current.mod_revision,
+            "lease": current.lease,
         }[target]
     return compared(present, operator, operand)
 

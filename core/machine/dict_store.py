@@ -51,10 +51,10 @@ class DictStore:
             keys = self._sorted[table] = sorted(rows)
         low = bisect_left(keys, start)
         high = len(keys) if stop is None else bisect_left(keys, stop)
-        found = keys[low:high]
+        in_range = keys[low:high]
         if reverse:
-            found.reverse()
-        return [(key, rows[key]) for key in found[:limit]]
+            in_range.reverse()
+        return [(key, rows[key]) for key in in_range[:limit]]
 
     def copy(self) -> DictStore:
         """Return an independent copy of the current state."""

@@ -30,10 +30,10 @@ class RollingDigest:
 
     __slots__ = ("_kept", "value")
 
-    def __init__(self, value: bytes, kept: bytes) -> None:
+    def __init__(self, value: bytes, saved: bytes) -> None:
         self.value = value
-        at = range(0, len(kept), DIGEST_BYTES)
-        digests = (kept[start : start + DIGEST_BYTES] for start in at)
+        at = range(0, len(saved), DIGEST_BYTES)
+        digests = (saved[start : start + DIGEST_BYTES] for start in at)
         self._kept = deque(digests, maxlen=DIGESTS_KEPT_ENTRIES)
 
     def update(self, index: int, term: int, parts: list[bytes]) -> None:

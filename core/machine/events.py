@@ -264,15 +264,15 @@ class EventLog:
             )
         if from_revision > self.revision:
             return [], from_revision
-        found: list[Event] = []
+        page: list[Event] = []
         size_bytes = 0
         for event in _events(self._records_from(from_revision), from_revision):
-            full = len(found) >= limit or size_bytes >= EVENTS_PAGE_BYTES
-            if full and event.revision != found[-1].revision:
-                return found, found[-1].revision + 1
-            found.append(event)
+            full = len(page) >= limit or size_bytes >= EVENTS_PAGE_BYTES
+            if full and event.revision != page[-1].revision:
+                return page, page[-1].revision + 1
+            page.append(event)
             size_bytes += len(event.value or b"")
-        return found, self.revision + 1
+        return page, self.revision + 1
 
     def check_cursor(self, cursor: int) -> None:
         """Raise `Compacted` if the reader at `cursor` saw changes that a restore has undone."""

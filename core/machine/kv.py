@@ -309,8 +309,8 @@ class KvSpace:
         low = stored_key(ns, start)
         high = ns.encode() + b"\1" if stop is None else stored_key(ns, stop)
         skip = len(ns.encode()) + 1
-        found = self._fx.scan(KV, low, high, reverse=reverse, limit=limit)
-        return [record_of(stored[skip:].decode(), data) for stored, data in found]
+        rows = self._fx.scan(KV, low, high, reverse=reverse, limit=limit)
+        return [record_of(stored[skip:].decode(), data) for stored, data in rows]
 
     def range_prefix(
         self, ns: str, prefix: str, start: str, limit: int, *, reverse: bool = False
@@ -319,8 +319,8 @@ class KvSpace:
         base = stored_key(ns, prefix)
         skip = len(ns.encode()) + 1
         low = max(base, stored_key(ns, start))
-        found = self._fx.scan(KV, low, prefix_stop(base), reverse=reverse, limit=limit)
-        return [record_of(stored[skip:].decode(), data) for stored, data in found]
+        rows = self._fx.scan(KV, low, prefix_stop(base), reverse=reverse, limit=limit)
+        return [record_of(stored[skip:].decode(), data) for stored, data in rows]
 
     def range_below(self, ns: str, prefix: str, stop: str | None, limit: int) -> list[KvRecord]:
         """Return the records that begin with `prefix` and are below `stop`, highest first."""
@@ -330,5 +330,5 @@ class KvSpace:
         if high is not None and high <= low:
             return []
         skip = len(ns.encode()) + 1
-        found = self._fx.scan(KV, low, high, reverse=True, limit=limit)
-        return [record_of(stored[skip:].decode(), data) for stored, data in found]
+        rows = self._fx.scan(KV, low, high, reverse=True, limit=limit)
+        return [record_of(stored[skip:].decode(), data) for stored, data in rows]

@@ -55,11 +55,11 @@ def is_reference(data: bytes) -> bool:
 
 def references_in(data: bytes) -> list[bytes]:
     """Return the references that occur anywhere in `data`."""
-    found, at = list[bytes](), data.find(MAGIC)
+    references, at = list[bytes](), data.find(MAGIC)
     while 0 <= at <= len(data) - REFERENCE_BYTES:
-        found.append(data[at : at + REFERENCE_BYTES])
+        references.append(data[at : at + REFERENCE_BYTES])
         at = data.find(MAGIC, at + len(MAGIC))
-    return found
+    return references
 
 
 def has_references(rows: Iterable[bytes | None]) -> bool:
@@ -122,8 +122,8 @@ class LargeValues:
         return self.handlers[inner[0]]([sequence, *inner])
 
     def _is_complete(self, reference: bytes) -> bool:
-        found = self._upload(reference[_ID])
-        return found is not None and found.received == found.chunks == len(chunk_keys(reference))
+        state = self._upload(reference[_ID])
+        return state is not None and state.received == state.chunks == len(chunk_keys(reference))
 
     # --- holding and collecting -------------------------------------------------------------------
 
@@ -160,13 +160,13 @@ class LargeValues:
         stop = _DUE + (now_ms + 1).to_bytes(8)
         for row, _ in fx.scan(LARGE, _DUE, stop, limit=limits.COLLECTED_CHUNKS_MAX):
             upload = row[-limits.UPLOAD_ID_BYTES :]
-            found = self._upload(upload)
-            assert found is not None  # an upload and its index row are written together
-            for position in range(found.chunks):
+            state = self._upload(upload)
+            assert state is not None  # an upload and its index row are written together
+            for position in range(state.chunks):
                 fx.delete(LARGE, _chunk_key(upload, position))
             fx.delete(LARGE, _HEAD + upload)
             fx.delete(LARGE, row)
-            self.count, deleted = self.count - 1, deleted + found.chunks
+            self.count, deleted = self.count - 1, deleted + state.chunks
             if deleted >= limits.COLLECTED_CHUNKS_MAX:
                 break
 

@@ -93,7 +93,7 @@ class LeaseClock:
         running = self._running
         running.pop(lease, None)
         if len(self._heap) > 2 * len(running) + ENDED_DEADLINES_MAX:
-            self._heap = [(one.deadline, id_, one.generation) for id_, one in running.items()]
+            self._heap = [(entry.deadline, id_, entry.generation) for id_, entry in running.items()]
             heapify(self._heap)
 
     def keepalive(self, lease: int, now: float) -> bool:

@@ -320,7 +320,7 @@ class Queues:
         line = self.get(name)
         if line is None:
             return None
-        if any(one[:2] == (lease, owner) for one in holding(line.claimants())):
+        if any(claimant[:2] == (lease, owner) for claimant in holding(line.claimants())):
             return line.token
         return 0 if line.waits(lease, owner) else None
 

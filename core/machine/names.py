@@ -127,7 +127,7 @@ class Names:
         if matcher is not None and matcher.piece and not (prefix or matcher.literal_prefix):
             names = islice(self._index.matching(matcher, prefix, after), limit)
             return [record for record in map(self.get, names) if record is not None]
-        found: list[Registration] = []
+        registrations: list[Registration] = []
         literal = prefix
         if matcher is not None and matcher.literal_prefix.startswith(prefix):
             literal = matcher.literal_prefix
@@ -135,16 +135,16 @@ class Names:
         stop = prefix_stop(start)
         if after:
             start = max(start, after.encode() + b"\0")
-        while len(found) < limit:
+        while len(registrations) < limit:
             page = self._fx.scan(NAMES, start, stop, limit=NAMES_PAGE_RECORDS)
             for key, data in page:
                 name = key.decode()
                 if name.startswith(prefix) and (matcher is None or matcher.matches(name)):
-                    found.append(Registration(name, *codec.loads(data)))
+                    registrations.append(Registration(name, *codec.loads(data)))
             if len(page) < NAMES_PAGE_RECORDS:
                 break
             start = page[-1][0] + b"\0"
-        return found[:limit]
+        return registrations[:limit]
 
     def count_prefix(self, prefix: str) -> int:
         """How many names begin with `prefix`."""

@@ -29,10 +29,10 @@ class Pattern:
         at = len(self.literal_prefix)
         end = len(text) - len(self._suffix)
         for middle in self._middles:
-            found = text.find(middle, at, end)
-            if found < 0:
+            position = text.find(middle, at, end)
+            if position < 0:
                 return False
-            at = found + len(middle)
+            at = position + len(middle)
         return at <= end
 
 

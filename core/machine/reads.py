@@ -156,8 +156,8 @@ class MachineReads(AgentReads):
     def kv_many(self, keys: list[str], ns: str) -> list[KvRecord]:
         """Return the records of those keys that exist. Raises `LimitExceeded`."""
         check_key_count(len(keys))
-        found = (row for key in keys if (row := self._kv.record(ns, key)) is not None)
-        rows, more = cut(found, len(keys), shown=lambda row: row[:2])
+        records = (row for key in keys if (row := self._kv.record(ns, key)) is not None)
+        rows, more = cut(records, len(keys), shown=lambda row: row[:2])
         if more:
             raise LimitExceeded(
                 f"the values of these {len(keys)} keys exceed {PAGE_BYTES_MAX} bytes: "
@@ -299,8 +299,8 @@ class MachineReads(AgentReads):
 
     def request_answer(self, request: bytes) -> Any | None:
         """Return the answer that is stored under a request ID, or None if the ID is unknown."""
-        found = self._request_ids.find(request)
-        return None if found is None else codec.loads(found)[3]
+        recorded = self._request_ids.find(request)
+        return None if recorded is None else codec.loads(recorded)[3]
 
     @property
     def requests_size_bytes(self) -> int:

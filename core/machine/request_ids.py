@@ -37,17 +37,17 @@ SCOPE_KEY_BYTES: Final = 12
 
 
 class RequestIds:
-    """The stored request IDs. `kept` is the result of `meta()` when the state was last saved.
+    """The stored request IDs. `saved` is the result of `meta()` when the state was last saved.
 
     `version` returns the command version of the group.
     """
 
     __slots__ = ("_fx", "_sizes_bytes", "_version", "generation", "handlers")
 
-    def __init__(self, fx: WriteBatch, kept: Sequence[int], version: Callable[[], int]) -> None:
+    def __init__(self, fx: WriteBatch, saved: Sequence[int], version: Callable[[], int]) -> None:
         self._fx = fx
         self._version = version
-        self.generation, *sizes_bytes = kept or (0, 0, 0, 0)
+        self.generation, *sizes_bytes = saved or (0, 0, 0, 0)
         self._sizes_bytes = sizes_bytes
         """The sizes of the current generation, the previous one, and all older ones."""
         self.handlers: dict[int, Callable[[list[Any]], Result]] = {}
@@ -94,12 +94,12 @@ class RequestIds:
         """
         sequence, _, request, shape, inner = command
         fx = self._fx
-        found = self.find(request)
-        if found is not None:
-            shape_then, index, term, answer = codec.loads(found)[:4]
+        recorded = self.find(request)
+        if recorded is not None:
+            shape_then, index, term, answer = codec.loads(recorded)[:4]
             if shape_then != shape:
                 return REQUEST_REUSED
-            fx.carried_bytes = len(found)
+            fx.carried_bytes = len(recorded)
             return [fx.revision, index, term, answer]
         if self.size_bytes >= REQUESTS_BYTES_MAX:
             return REQUESTS_FULL
@@ -114,9 +114,9 @@ class RequestIds:
         if answer[0] == FAILED and answer[1] in NOT_NOW:
             return answer
         here = self._row(0, request)
-        kept = codec.dumps([shape, fx.index, fx.term, answer, *scopes])
-        fx.put(REQUESTS, here, kept)
-        self._charge(0, _size_bytes(here, kept), *scopes)
+        encoded = codec.dumps([shape, fx.index, fx.term, answer, *scopes])
+        fx.put(REQUESTS, here, encoded)
+        self._charge(0, _size_bytes(here, encoded), *scopes)
         return [fx.revision, fx.index, fx.term, answer]
 
     def forget(self, command: list[Any]) -> Result:
@@ -138,9 +138,9 @@ class RequestIds:
         fx = self._fx
         if self._sizes_bytes[2]:
             stop = (self.generation - 1).to_bytes(4, "big")
-            for key, kept in fx.scan(REQUESTS, b"", stop, limit=REQUESTS_SWEPT_ROWS):
+            for key, encoded in fx.scan(REQUESTS, b"", stop, limit=REQUESTS_SWEPT_ROWS):
                 fx.delete(REQUESTS, key)
-                self._sizes_bytes[2] -= _size_bytes(key, kept)
+                self._sizes_bytes[2] -= _size_bytes(key, encoded)
         return [fx.revision, self.generation, self._sizes_bytes[2] > 0]
 
 
@@ -161,5 +161,5 @@ def scope_of(command: Sequence[Any]) -> str:
     return "\0" + command[2].rpartition("*")[0] if command[1] == TOPICS else command[1]
 
 
-def _size_bytes(key: bytes, kept: bytes) -> int:
-    return len(key) + len(kept) + REQUEST_OVERHEAD_BYTES
+def _size_bytes(key: bytes, encoded: bytes) -> int:
+    return len(key) + len(encoded) + REQUEST_OVERHEAD_BYTES

@@ -110,14 +110,14 @@ class Sessions:
         self.horizon = horizon
         self._gone: list[int] = []
         self._stored: dict[int, bytes] = {}
-        found: list[Session] = []
+        loaded: list[Session] = []
         for key, data in store.scan(SESSIONS):
             session = Session(int.from_bytes(key, "big"), *_HEADER.unpack_from(data))
             session.dirty = False
             self._stored[session.id] = data[_HEADER.size :]
-            found.append(session)
-        found.sort(key=lambda session: session.last_used)
-        self._all = OrderedDict((session.id, session) for session in found)
+            loaded.append(session)
+        loaded.sort(key=lambda session: session.last_used)
+        self._all = OrderedDict((session.id, session) for session in loaded)
 
     def __len__(self) -> int:
         return len(self._all)

@@ -92,9 +92,9 @@ class TimestampedRecords:
             return MALFORMED
         if expected != -1:
             present = self._kv.record_or_tombstone(ns, key)
-            found = [0, 0] if present is None else [present.version, present.mod_revision]
-            if not (_has_no_value(present) if expected == NO_VALUE else expected == found[0]):
-                return failed("compare_failed", found)
+            actual = [0, 0] if present is None else [present.version, present.mod_revision]
+            if not (_has_no_value(present) if expected == NO_VALUE else expected == actual[0]):
+                return failed("compare_failed", actual)
         if ns == TOLD and value is not None:
             fx.agent_told = (*fx.agent_told, key)
         revision = fx.next_revision()
@@ -114,14 +114,20 @@ class TimestampedRecords:
         revision, count = fx.revision, self._kv.count
         floors = {ns: self._tombstones.version_floor(ns) for ns in {c[2] for c in commands}}
         rows, events, answers = list[bytes](), list[Any](), list[Result]()
-        for stored, (_, _, ns, key, value, given, _) in zip(keys, commands, strict=True):
+        for stored, (_, _, ns, key, value, proposed, _) in zip(keys, commands, strict=True):
             revision += 1
             if (row := present[stored]) is None:
                 if fx.get(TOMBSTONES, stored) is not None:
                     return None
-                create, version, lease, stamp, count = revision, floors[ns], 0, given, count + 1
+                create, version, lease, stamp, count = (
+                    revision,
+                    floors[ns],
+                    0,
+                    proposed,
+                    count + 1,
+                )
             else:
-                create, version, lease, stamp = _stamp_over(row, given)
+                create, version, lease, stamp = _stamp_over(row, proposed)
             if lease or ns == TOLD or value is None:
                 return None
             version += 1

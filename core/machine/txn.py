@@ -74,15 +74,15 @@ class Transactions:
         return count
 
     def _lease_refusal(self, branch: list[list[Any]]) -> Result | None:
-        wanted: dict[int, int] = {}
+        keys_by_lease: dict[int, int] = {}
         for operation in branch:
             if operation[0] != ops.PUT or not (lease := operation[4]):
                 continue
             if type(lease) is int and lease != TTL_LEASE:
-                wanted[lease] = wanted.get(lease, 0) + 1
+                keys_by_lease[lease] = keys_by_lease.get(lease, 0) + 1
             elif refused := self._kv.put_refusal(operation[1], operation[2], lease):
                 return refused
-        for lease, more in wanted.items():
+        for lease, more in keys_by_lease.items():
             refused = self._kv.lease_refusal(lease, more)
             if refused is not None:
                 return refused
@@ -111,15 +111,15 @@ class Transactions:
 
     def _range(self, operation: list[Any]) -> Result:
         _, ns, start, stop, keys_max = operation
-        found: list[list[Any]] = []
+        rows: list[list[Any]] = []
         for page in self._kv.pages(ns, start, stop):
-            for record in page[: keys_max - len(found)]:
+            for record in page[: keys_max - len(rows)]:
                 if not self._fits(len(record.key) + len(record.value) + 64):
                     return TOO_LARGE
-                found.append(list(record))
-            if len(found) == keys_max:
+                rows.append(list(record))
+            if len(rows) == keys_max:
                 break
-        return found
+        return rows
 
     def _fits(self, size_bytes: int) -> bool:
         fx = self._fx

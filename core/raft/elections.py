@@ -186,8 +186,8 @@ class ElectionRules(FollowerRules):
 
     def _answer(self, peer: str, reply: Message) -> None:
         """Send a vote reply with this host's term, folder and doubt."""
-        said = {"term": self.term, "folder": self.journal.folder_id}
-        self.outbox.post(peer, {**reply, **said, "doubt": bool(self.journal.doubt)})
+        fields = {"term": self.term, "folder": self.journal.folder_id}
+        self.outbox.post(peer, {**reply, **fields, "doubt": bool(self.journal.doubt)})
 
     def _on_pre_vote_reply(self, peer: str, message: Message) -> None:
         if message.get("doubt") and self.leader is None:

@@ -106,7 +106,7 @@ class Journal(PySyncObjJournal):
             raise InvariantBroken(
                 f"entries {first}..{last} are outside {self.base_index + 1}..{self.last_index}"
             )
-        found: list[Entry] = []
+        entries: list[Entry] = []
         size, rows_max = 0, _FIRST_ROWS
         while first <= last:
             part = (
@@ -115,14 +115,14 @@ class Journal(PySyncObjJournal):
                 else self._from_disk(first, min(last, first + rows_max - 1))
             )
             for entry in part:
-                if found and bytes_max is not None and size + len(entry[0]) > bytes_max:
-                    return found
-                found.append(entry)
+                if entries and bytes_max is not None and size + len(entry[0]) > bytes_max:
+                    return entries
+                entries.append(entry)
                 size += len(entry[0])
-            first = found[-1][1] + 1
+            first = entries[-1][1] + 1
             if bytes_max is not None:
-                rows_max = max(1, min(_ROWS_MAX, (bytes_max - size) * len(found) // (size + 1)))
-        return found
+                rows_max = max(1, min(_ROWS_MAX, (bytes_max - size) * len(entries) // (size + 1)))
+        return entries
 
     def _from_disk(self, first: int, last: int) -> list[Entry]:
         end = min(last, self._cache.first - 1)
@@ -390,20 +390,20 @@ class Journal(PySyncObjJournal):
         self.bytes_since_base = self._engine.size_bytes("log") + self._staging.bytes_for("log")
 
     def _recover(self, mark: str) -> None:
-        found = recover(self._engine)
-        self.base_index, self.base_term, self.generation = found.base
-        self._term, self._vote, self.doubt = found.term, found.vote, found.doubt
-        self._term_starts, self._terms = found.term_starts, found.terms
-        self._configurations = found.configurations
-        self.last_index = self.durable_last = found.last_index
-        self._commit = max(min(found.commit, found.chained_to), self.base_index)
+        recovered = recover(self._engine)
+        self.base_index, self.base_term, self.generation = recovered.base
+        self._term, self._vote, self.doubt = recovered.term, recovered.vote, recovered.doubt
+        self._term_starts, self._terms = recovered.term_starts, recovered.terms
+        self._configurations = recovered.configurations
+        self.last_index = self.durable_last = recovered.last_index
+        self._commit = max(min(recovered.commit, recovered.chained_to), self.base_index)
         self._cache.restart(self.last_index + 1)
-        if found.chained_to < found.last_index:
-            self.truncate_from(found.chained_to + 1)
+        if recovered.chained_to < recovered.last_index:
+            self.truncate_from(recovered.chained_to + 1)
         self._term = max(self._term, self.last_term)
-        if mark and mark != found.mark:
+        if mark and mark != recovered.mark:
             self._staging.change("meta", b"mark", codec.dumps(mark))
-            if found.mark:
+            if recovered.mark:
                 self.set_doubt("this data folder is a copy, and may be older than what it replaced")
         self._measure()
 

@@ -54,7 +54,7 @@ def recover(engine: LogEngine) -> RecoveredJournal:
     term, vote, commit = (0, None, 0) if hard is None else _load(hard, 3)
     runs = [(KEY.unpack(k)[0], KEY.unpack(v)[0]) for k, v in engine.scan("terms", b"", None)]
     newest = engine.last("log")
-    found = RecoveredJournal(
+    recovered = RecoveredJournal(
         base=(index, base_term, generation),
         term=term,
         vote=vote,
@@ -70,27 +70,27 @@ def recover(engine: LogEngine) -> RecoveredJournal:
         doubt="" if doubt is None else str(codec.loads(doubt)),
         mark="" if mark is None else str(codec.loads(mark)),
     )
-    _follow_chain(engine, found, dict(runs))
-    return found
+    _follow_chain(engine, recovered, dict(runs))
+    return recovered
 
 
-def _follow_chain(engine: LogEngine, found: RecoveredJournal, starts: dict[int, int]) -> None:
+def _follow_chain(engine: LogEngine, recovered: RecoveredJournal, starts: dict[int, int]) -> None:
     """Verify the chain of the newest entries, and record any break and the highest commit index."""
-    base_index, base_term, _ = found.base
-    first = max(base_index + 1, found.last_index - _VERIFY_TAIL_ENTRIES + 1)
+    base_index, base_term, _ = recovered.base
+    first = max(base_index + 1, recovered.last_index - _VERIFY_TAIL_ENTRIES + 1)
     expected, previous = first, base_term if first == base_index + 1 else None
     chained = True
     for key, value in engine.scan("log", KEY.pack(first), None):
         index, (term, before, commit) = KEY.unpack(key)[0], HEAD.unpack_from(value)
-        found.commit = max(found.commit, commit)
+        recovered.commit = max(recovered.commit, commit)
         chained = chained and index == expected and previous in (None, before) and term >= before
         chained = chained and starts.get(index, before) == term
         if chained:
             expected, previous = index + 1, term
-    found.chained_to = expected - 1
-    if found.chained_to < min(found.last_index, found.commit):
+    recovered.chained_to = expected - 1
+    if recovered.chained_to < min(recovered.last_index, recovered.commit):
         raise CorruptStorage(
-            f"the journal breaks at entry {expected}, yet entries up to {found.commit} were "
+            f"the journal breaks at entry {expected}, yet entries up to {recovered.commit} were "
             f"committed on this disk: {REPLACE}"
         )
 

@@ -49,9 +49,9 @@ def source_sha256() -> str | None:
 
 def require_audited_engine() -> None:
     """Raise `InvariantBroken` unless the installed PySyncObj is the audited one, byte for byte."""
-    found = source_sha256()
-    if pysyncobj.version.VERSION != AUDITED_VERSION or found not in (AUDITED_SHA256, None):
-        source = "without its source" if found is None else f"sha256 {found[:16]}..."
+    checksum = source_sha256()
+    if pysyncobj.version.VERSION != AUDITED_VERSION or checksum not in (AUDITED_SHA256, None):
+        source = "without its source" if checksum is None else f"sha256 {checksum[:16]}..."
         raise InvariantBroken(
             f"PySyncObj {pysyncobj.version.VERSION} ({source}) is not the audited "
             f"engine {AUDITED_VERSION} (sha256 {AUDITED_SHA256[:16]}...); install "

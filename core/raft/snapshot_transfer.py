@@ -191,12 +191,12 @@ class SnapshotReceiver:
             self._answer(snapshot, "receiving", message["offset"])
             return
         try:
-            wanted = self._take(snapshot, message["offset"], message["data"])
+            next_offset = self._take(snapshot, message["offset"], message["data"])
         except (UsageError, StorageFull):
             self._prepared(snapshot, None, None)
             return
-        self._answer(snapshot, "receiving", wanted)
-        if wanted == snapshot.size:
+        self._answer(snapshot, "receiving", next_offset)
+        if next_offset == snapshot.size:
             self._preparing = snapshot.id
             self._state.prepare(
                 snapshot, lambda generation, error: self._prepared(snapshot, generation, error)
@@ -205,10 +205,10 @@ class SnapshotReceiver:
     def _take(self, snapshot: Snapshot, offset: int, data: bytes) -> int:
         """Write the bytes if they are at the expected offset, and return the next offset needed."""
         if self._receiving != snapshot.id:
-            wanted = self._state.begin_receive(snapshot)
+            next_offset = self._state.begin_receive(snapshot)
             self._receiving = snapshot.id
-            if wanted != offset:
-                return wanted
+            if next_offset != offset:
+                return next_offset
         return self._state.write(snapshot.id, offset, data)
 
     @staticmethod

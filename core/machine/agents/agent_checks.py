@@ -184,11 +184,11 @@ def _own(command: Sequence[Any]) -> None:
 
 
 def _pair(command: Sequence[Any]) -> None:
-    _, _, one, other, on = command
-    name(one)
+    _, _, agent, other, on = command
+    name(agent)
     name(other)
-    if one == other:
-        raise UsageError(f"agent {one[:40]!r} cannot link to or monitor itself")
+    if agent == other:
+        raise UsageError(f"agent {agent[:40]!r} cannot link to or monitor itself")
     _flag("on", on)
 
 

@@ -90,18 +90,18 @@ class AgentReads:
         stop = prefix_stop(start)
         if after:
             start = max(start, after.encode() + b"\0")
-        found: list[AgentRecord] = []
+        records: list[AgentRecord] = []
         while True:
-            size = min(NAMES_PAGE_RECORDS, limit - len(found)) if pattern is None else 0
+            size = min(NAMES_PAGE_RECORDS, limit - len(records)) if pattern is None else 0
             page = self._fx.scan(AGENTS, start, stop, limit=size or NAMES_PAGE_RECORDS)
             for key, data in page:
                 name = key.decode()
                 if name.startswith(prefix) and matcher.matches(name):
-                    found.append(decode(name, data))
-                    if len(found) >= limit:
-                        return found[:limit]
+                    records.append(decode(name, data))
+                    if len(records) >= limit:
+                        return records[:limit]
             if len(page) < (size or NAMES_PAGE_RECORDS):
-                return found
+                return records
             start = page[-1][0] + b"\0"
 
     def agents_count(self, prefix: str = "") -> int:
@@ -114,10 +114,10 @@ class AgentReads:
         self, lease: int, *, after: str = "", limit: int = READ_RECORDS
     ) -> list[AgentRecord]:
         """Return the agents after `after` that are placed on the lease, even if it has ended."""
-        found = (
+        records = (
             self._agent_rows.get(name) for name in self._agent_rows.placed(lease, after, limit)
         )
-        return [record for record in found if record is not None]
+        return [record for record in records if record is not None]
 
     def agents_unplaced(self, *, after: str = "", limit: int = READ_RECORDS) -> list[AgentRecord]:
         """Return the unplaced agents after `after`."""

@@ -217,8 +217,8 @@ class AgentRows:
             self._fx.put(AGENT_ROWS, key, value)
 
     def reminders(self, life: int) -> list[Reminder]:
-        found = self.rows(life, REMINDER, b"", None)
-        return [Reminder(rest.decode(), *codec.loads(data)) for rest, data in found]
+        rows = self.rows(life, REMINDER, b"", None)
+        return [Reminder(rest.decode(), *codec.loads(data)) for rest, data in rows]
 
     def rows(
         self, life: int, tag: bytes, after: bytes, limit: int | None

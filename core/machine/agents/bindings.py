@@ -146,12 +146,12 @@ class Agents:
 
         The stop cascades through links, and through owned agents unless they continue as orphans.
         """
-        wanted = {owner for owner in owners if owner.startswith(AGENT_PREFIX)}
-        if not wanted:
+        agent_owners = {owner for owner in owners if owner.startswith(AGENT_PREFIX)}
+        if not agent_owners:
             return None
         lives, seen = [present.life], {present.life}
         doomed = agent_owner(present.name)
-        if doomed in wanted:
+        if doomed in agent_owners:
             return failed("owner_dead", doomed)
         for life in lives:  # the list grows during the loop
             for tag in (CHILD, LINK):
@@ -162,12 +162,12 @@ class Agents:
                         continue
                     if tag == CHILD and record.orphan == "continue":
                         continue
-                    if agent_owner(name) in wanted:
+                    if agent_owner(name) in agent_owners:
                         return failed("owner_dead", agent_owner(name))
                     seen.add(record.life)
                     lives.append(record.life)
             if len(lives) > AGENT_ROWS_MAX:
-                return failed("owner_dead", min(wanted))  # too many to check, so reject
+                return failed("owner_dead", min(agent_owners))  # too many to check, so reject
         return None
 
 

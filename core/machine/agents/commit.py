@@ -84,8 +84,8 @@ class AgentCommit:
         for ns, key, value, stamp in writes:
             result += write(revision, ns, key, value, stamp)
         if writes and writes[-1][0] == TOLD:  # messages are always the last writes
-            told = [key for ns, key, value, _ in writes if ns == TOLD and value is not None]
-            fx.agent_told = (*fx.agent_told, *told)
+            message_keys = [key for ns, key, value, _ in writes if ns == TOLD and value is not None]
+            fx.agent_told = (*fx.agent_told, *message_keys)
         if planned is not None and not self._mark(name, life, planned) and not writes:
             fx.event("agent.marked", name, b"", epoch, lease)
         return result

@@ -149,8 +149,8 @@ class AgentOwners:
         low = after.encode()
         if not owner.startswith(AGENT_PREFIX):
             lease = int(owner[_SKIP:])
-            found = self._attachments.attached_of(lease, attached.AGENT_OWNER, low, limit)
-            return [name.decode() for name in found]
+            attachments = self._attachments.attached_of(lease, attached.AGENT_OWNER, low, limit)
+            return [name.decode() for name in attachments]
         life = self._rows.life_of(owner[_SKIP:])
         if not life:
             return []
@@ -300,7 +300,11 @@ class AgentDeaths:
     def _adopted(self, record: AgentRecord, above: tuple[str, ...]) -> tuple[str, ...]:
         """Give the agent to those of `above` that exist, have room and are not the agent itself."""
         itself = agent_owner(record.name)
-        takers = tuple(one for one in above if one != itself and self._owners.takes(one))
+        takers = tuple(
+            candidate
+            for candidate in above
+            if candidate != itself and self._owners.takes(candidate)
+        )
         for taker in takers:
             self._owners.tie(taker, record.name.encode(), record.life)
         return takers
@@ -329,37 +333,37 @@ class AgentLinks:
         """[revision, whether that changed anything]"""
         _, _, a, b, on = command
         rows = self._rows
-        one, other = rows.get(a), rows.get(b)
-        if one is None or other is None:
+        agent, other = rows.get(a), rows.get(b)
+        if agent is None or other is None:
             return NOT_FOUND if on else [self._fx.revision, False]
-        if on == (rows.row(one.life, LINK, b.encode()) is not None):
+        if on == (rows.row(agent.life, LINK, b.encode()) is not None):
             return [self._fx.revision, False]
-        return self._change(one, LINK, other, LINK, "linked" if on else "unlinked", on=on)
+        return self._change(agent, LINK, other, LINK, "linked" if on else "unlinked", on=on)
 
     def monitor(self, command: list[Any]) -> Result:
         """[revision, whether that changed anything]"""
         _, _, watcher, target, on = command
         fx, rows = self._fx, self._rows
-        one, other = rows.get(watcher), rows.get(target)
-        if one is None:
+        agent, other = rows.get(watcher), rows.get(target)
+        if agent is None:
             return NOT_FOUND if on else [fx.revision, False]
         if other is None:
             if not on:
                 return [fx.revision, False]
-            if rows.room(one.life) < 1:
+            if rows.room(agent.life) < 1:
                 return AGENT_FULL
             revision = fx.next_revision()
-            self._deaths.tell(watcher, one.life, target, GONE_REASON)
-            self._event(one, "monitored", target)
+            self._deaths.tell(watcher, agent.life, target, GONE_REASON)
+            self._event(agent, "monitored", target)
             return [revision, True]
-        if on == (rows.row(one.life, WATCHED, target.encode()) is not None):
+        if on == (rows.row(agent.life, WATCHED, target.encode()) is not None):
             return [fx.revision, False]
         what = "monitored" if on else "unmonitored"
-        return self._change(one, WATCHED, other, WATCHER, what, on=on)
+        return self._change(agent, WATCHED, other, WATCHER, what, on=on)
 
     def _change(
         self,
-        one: AgentRecord,
+        agent: AgentRecord,
         tag: bytes,
         other: AgentRecord,
         other_tag: bytes,
@@ -368,20 +372,20 @@ class AgentLinks:
         on: bool,
     ) -> Result:
         rows = self._rows
-        if on and min(rows.room(one.life), rows.room(other.life)) < 1:
+        if on and min(rows.room(agent.life), rows.room(other.life)) < 1:
             return AGENT_FULL
         revision = self._fx.next_revision()
-        sides = ((one, tag, other), (other, other_tag, one))
+        sides = ((agent, tag, other), (other, other_tag, agent))
         for side, its_tag, facing in sides:
             if on:
                 rows.add(side.life, its_tag, facing.name.encode(), number(facing.life))
             else:
                 rows.remove(side.life, its_tag, facing.name.encode())
-        self._event(one, what, other.name)
+        self._event(agent, what, other.name)
         return [revision, True]
 
-    def _event(self, one: AgentRecord, what: str, name: str) -> None:
-        self._fx.event(f"agent.{what}", one.name, b"", one.epoch, one.lease, name.encode())
+    def _event(self, agent: AgentRecord, what: str, name: str) -> None:
+        self._fx.event(f"agent.{what}", agent.name, b"", agent.epoch, agent.lease, name.encode())
 
     # --- reads ------------------------------------------------------------------------------------
 
