@@ -112,7 +112,7 @@ def _name(case: object) -> str:
 
 
 @pytest.mark.parametrize(("rule", "path", "text"), MUTANTS, ids=_name)
-def test_a_injected_violation_is_found(rule: Rule, path: str, text: str) -> None:
+def test_an_injected_violation_is_found(rule: Rule, path: str, text: str) -> None:
     assert rule(Source(path, DOCSTRING + text)), f"{rule.__name__} missed it in {path}"
 
 
@@ -132,7 +132,7 @@ def test_every_rule_has_a_injected_violation() -> None:
     assert injected == {*rules.PYTHON_RULES, *rules.TEXT_RULES}
 
 
-def test_a_injected_circle_is_found() -> None:
+def test_an_injected_circle_is_found() -> None:
     """Also one that only the type checker would walk, and one through a function."""
     typed = "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    from quorate.hosts.c import C"
     circle = [

@@ -106,5 +106,5 @@ def test_a_clean_history_holds(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_a_injected_violation_is_found(name: str) -> None:
+def test_an_injected_violation_is_found(name: str) -> None:
     assert "broken" in evaluated(name, bad=True)

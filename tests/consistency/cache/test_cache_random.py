@@ -167,7 +167,7 @@ def two_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("plant", [lost_invalidation, read_from_here, two_at_once])
-def test_a_injected_fault_is_found(plant: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_injected_fault_is_found(plant: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)
     _, broken = lives(range(15))
     assert broken

@@ -190,7 +190,7 @@ def test_three_thousand_operations_of_eight_clients_are_searched_quickly() -> No
     assert 3000 / seconds > 20_000
 
 
-def test_a_injected_stale_read_among_a_thousand_is_refuted_within_a_second() -> None:
+def test_an_injected_stale_read_among_a_thousand_is_refuted_within_a_second() -> None:
     history = stale_read(run(12, Plan(1000, 5, unknown_percent=1), registers()), Random(2))
     assert history is not None
     start = time.process_time()

@@ -211,6 +211,6 @@ def test_the_machine_keeps_its_promise(holds: Promise) -> None:
 @pytest.mark.parametrize(
     ("faulty", "holds"), MUTANTS, ids=lambda injected: getattr(injected, "__name__", "")
 )
-def test_a_injected_fault_is_caught(faulty: type[Machine], holds: Promise) -> None:
+def test_an_injected_fault_is_caught(faulty: type[Machine], holds: Promise) -> None:
     with pytest.raises(AssertionError):
         holds(faulty)

@@ -194,7 +194,7 @@ MUTANTS: tuple[tuple[type[Machine], Callable[[type[Machine], int], None]], ...] 
 @pytest.mark.parametrize(
     ("faulty", "holds"), MUTANTS, ids=lambda injected: getattr(injected, "__name__", "")
 )
-def test_a_injected_fault_is_caught(
+def test_an_injected_fault_is_caught(
     faulty: type[Machine], holds: Callable[[type[Machine], int], None]
 ) -> None:
     for seed in range(SEEDS):

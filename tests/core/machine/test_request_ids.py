@@ -156,7 +156,7 @@ def test_a_request_counts_once_through_restarts(seed: int) -> None:
 
 
 @pytest.mark.parametrize("plant", [ForgottenBySnapshots, KeptAfterTheEffect])
-def test_a_injected_fault_is_found(plant: type[Machine]) -> None:
+def test_an_injected_fault_is_found(plant: type[Machine]) -> None:
     with pytest.raises(AssertionError):
         for seed in range(5):
             check_once(seed, plant)

@@ -130,7 +130,7 @@ def test_values_at_the_limit_come_to_the_same(short, size):
     ],
     ids=["copies-applied", "versions-forgotten", "out-of-order", "stamped-out-of-order"],
 )
-def test_a_injected_difference_is_found(short, monkeypatch, plant):
+def test_an_injected_difference_is_found(short, monkeypatch, plant):
     monkeypatch.setattr(*plant)
     with pytest.raises(AssertionError):
         compare(short, 5)

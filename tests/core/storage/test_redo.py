@@ -142,7 +142,7 @@ MUTANTS = {
 
 
 @pytest.mark.parametrize("plant", MUTANTS)
-def test_a_injected_fault_is_found(plant, tmp_path, monkeypatch):
+def test_an_injected_fault_is_found(plant, tmp_path, monkeypatch):
     MUTANTS[plant](monkeypatch.setattr)
     with pytest.raises((AssertionError, CorruptStorage, ValueError)):
         power_losses(0, tmp_path)

@@ -189,7 +189,7 @@ SCENARIOS: list[tuple[Mutant, Callable[[], object]]] = [
 
 
 @pytest.mark.parametrize(("plant", "scenario"), SCENARIOS, ids=lambda v: getattr(v, "__name__", ""))
-def test_a_injected_fault_is_found(
+def test_an_injected_fault_is_found(
     plant: Mutant, scenario: Callable[[], object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hosts, "MAX_WAIT_S", 1.0)

@@ -179,7 +179,7 @@ def test_nothing_leaks_into_the_next_turn():
         ("hosts.agents.runs.local_runs.capture", through_everything, r"lost in \['step'"),
     ],
 )
-def test_a_injected_fault_is_found(monkeypatch, left_out, scenario, found):
+def test_an_injected_fault_is_found(monkeypatch, left_out, scenario, found):
     monkeypatch.setattr(f"quorate.{left_out}", lambda *_: None)
     with pytest.raises(AssertionError, match=found):
         run_scenario(scenario())
