@@ -146,6 +146,8 @@ async def trim(keys: Keys, home: str, prefix: str, choose: Choose, *, undo: bool
         await keys.call("put", note, names)
         notes[note] = names
     rows = [row.key for group in doomed for row in group.rows if row.key not in gaps]
+    if undo:  # it writes no marks, so the existing ones must stay
+        rows = [key for key in rows if not key.endswith(GAP)]
     await keys.delete([*(group.prefix + RECORD for group in doomed if group.stored), *rows])
     if notes:
         # Read again, because a deleted checkpoint may have got a child since the first read.

@@ -429,7 +429,10 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         await self.aprune([thread_id], strategy="delete")
 
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
-        """Delete all but the latest checkpoint of each namespace, or with `"delete"`, all."""
+        """Delete all but the latest checkpoint of each namespace, or with `"delete"`, all.
+
+        The subgraph states and delta ancestors from which those checkpoints replay also stay.
+        """
         self._keys.block(self._prune(thread_ids, strategy))
 
     async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:

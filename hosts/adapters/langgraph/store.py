@@ -133,14 +133,14 @@ class QuorateStore(BaseStore):
         raise NotCommitted(f"other writers kept creating and deleting item {op.key!r:.60}")
 
     async def _search(self, op: SearchOp) -> list[SearchItem]:
-        end = op.offset + op.limit
+        end, conditions = op.offset + op.limit, _with_lists(op.filter or {})
         found: list[Record] = []
 
         def newest() -> list[Record]:
             return sorted(found, key=lambda row: row.value["updated_at"], reverse=True)[:end]
 
         async for record in self._keys.scan(_prefix(op.namespace_prefix)):
-            if all(_matches(record.value["value"].get(k), v) for k, v in (op.filter or {}).items()):
+            if all(_matches(record.value["value"].get(k), v) for k, v in conditions.items()):
                 found.append(record)
                 if len(found) > 2 * end:
                     found = newest()
@@ -207,7 +207,14 @@ def _matches(found: Any, wanted: Any) -> bool:
         if not fields:
             return isinstance(found, dict)
         return all(_holds(found, name, operand) for name, operand in fields.items())
-    return found == (list(cast("tuple[Any]", wanted)) if isinstance(wanted, tuple) else wanted)
+    return found == wanted
+
+
+def _with_lists(value: Any) -> Any:
+    """Replace tuples with lists at any depth, as storing a value does."""
+    if isinstance(value, dict):
+        return {name: _with_lists(item) for name, item in cast("dict[str, Any]", value).items()}
+    return list(map(_with_lists, cast(Any, value))) if isinstance(value, list | tuple) else value
 
 
 def _holds(found: Any, name: str, operand: Any) -> bool:

@@ -202,11 +202,37 @@ def test_any_write_renews_the_ttl(run, write):
         for _ in range(3):
             await asyncio.sleep(6)  # tidy-ok: virtual time
             await saver.aput_writes(config, [write], "task")
+        assert await saver.aget_tuple(thread()), "expired"
         assert await values_of(saver, thread()) == {"n": 1}
         await asyncio.sleep(12)  # tidy-ok: virtual time
         assert await saver.aget_tuple(thread()) is None
 
     run(scenario)
+
+
+def test_injected_bug_that_keeps_replaced_writes_is_found(run, monkeypatch):
+    put_writes = checkpoints.Checkpoints.put_writes
+
+    async def under_new_keys(self, home, prefix, writes, may_wait):
+        prefix += checkpoints.digest(repr(writes).encode()).hex()
+        await put_writes(self, home, prefix, writes, may_wait)
+
+    monkeypatch.setattr(checkpoints.Checkpoints, "put_writes", under_new_keys)
+    with pytest.raises(AssertionError, match="== 1"):
+        test_a_replaced_write_takes_no_space(run)
+
+
+def test_injected_bug_that_renews_only_at_checkpoints_is_found(run, monkeypatch):
+    put_writes = checkpoints.Checkpoints.put_writes
+
+    async def without_renewal(self, *args, **kwargs):
+        with monkeypatch.context() as patch:
+            patch.setattr(self, "renewal", lambda prefix: [])
+            await put_writes(self, *args, **kwargs)
+
+    monkeypatch.setattr(checkpoints.Checkpoints, "put_writes", without_renewal)
+    with pytest.raises(AssertionError, match="expired"):
+        test_any_write_renews_the_ttl(run, ("x", 1))
 
 
 def test_any_string_names_a_thread_or_a_namespace(run):
@@ -430,6 +456,17 @@ def test_the_store_agrees_with_the_one_in_memory(run):
             assert await ours.asearch(prefix, filter=wanted, limit=2, offset=1) == found[0][1:3]
             assert await ours.alist_namespaces(**path) == await model.alist_namespaces(**path)
         assert await ours.alist_namespaces(offset=3) == await model.alist_namespaces(offset=3)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("value", [(1, 2), [(1, 2)], ({"a": [(1,)]},)])
+def test_a_filter_with_tuples_finds_the_value_that_was_put(run, value):
+    async def scenario(host):
+        store = QuorateStore(host)
+        await store.aput(("a",), "k", {"v": value})
+        for condition, count in ((value, 1), ({"$eq": value}, 1), ({"$ne": value}, 0)):
+            assert len(await store.asearch(("a",), filter={"v": condition})) == count
 
     run(scenario)
 

@@ -204,6 +204,23 @@ def test_a_deleted_subgraph_state_raises_in_any_saver_and_in_a_copy(run, is_mark
     run(scenario)
 
 
+def test_deleting_a_run_keeps_the_gap_after_it(run):
+    async def scenario(host):
+        writer, root, inner = QuorateSaver(host, keep=None), thread(), [thread(checkpoint_ns="sub")]
+        for run_id, size in (("first", 1), ("second", 1), ("third", 4)):
+            root = await save(writer, root, {}, run_id=run_id)
+            parents = {"": root["configurable"]["checkpoint_id"]}
+            for _ in range(size):
+                inner.append(await save(writer, inner[-1], {}, parents=parents, run_id=run_id))
+        await writer.aprune(["t"])
+        await writer.adelete_for_runs(["second"])
+        for pruned in inner[3:6]:
+            with pytest.raises(quorate.NotFound):
+                await writer.aget_tuple(pruned)
+
+    run(scenario)
+
+
 def test_a_fork_whose_delta_history_is_gone_is_not_stored(run):
     async def scenario(host):
         builder, new = chain(says("a"), state=DeltaState), QuorateSaver(host, keep=1)
