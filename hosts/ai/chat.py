@@ -33,19 +33,20 @@ from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.result_notes import with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import current_run, patched, step
+from quorate.hosts.agents.runs.watch import find_run
 from quorate.hosts.ai import durability, files
 from quorate.hosts.ai.approval_gate import AskFirst
 from quorate.hosts.ai.approvals import Approvals
 from quorate.hosts.ai.context_trimming import Shortener
 from quorate.hosts.ai.conversation import Conversation, Event, fitting, settings_event
-from quorate.hosts.ai.draft import Draft
+from quorate.hosts.ai.draft import Draft, has_unknown_outcome
 from quorate.hosts.ai.event_writer import Reporter
 from quorate.hosts.ai.export import exported, imported, pages
 from quorate.hosts.ai.replies import reply_reader
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.state_quota import Room
 from quorate.hosts.ai.tools import AGAIN, CALL_S
-from quorate.hosts.ai.transcript import PATIENT, Transcript, in_turn
+from quorate.hosts.ai.transcript import DRAFT, PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
 from quorate.hosts.model.durable import DurableOptions, durable, fitting_id, request_id
 from quorate.hosts.model.hooks import options, shared
@@ -264,6 +265,10 @@ class Chat(Agent):
         chars, files_bytes = files.chars_of(prompt), sum(map(len, parts.values()))
         conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
         settings = settings_of(self, conversation.settings)
+        if find_run(self._activation.host.context.group, _this_run())[1].retries:
+            # The model may be why it failed. Other settings would change the recorded steps.
+            latest = settings_of(self, (await self._transcript.read()).settings)
+            settings = replace(settings, model=latest.model, model_settings=latest.model_settings)
         if parts:
             await step("files", self._store_parts, parts, retry=PATIENT)
 
@@ -442,6 +447,27 @@ class Chat(Agent):
         """
         for one in reversed(await self._line()):
             await self._services.all_runs.get(one.run).cancel()
+
+    async def can_continue(self, run: str) -> bool:
+        """Check an answer before `run.retry()`, which uses the answer's original context.
+
+        Args:
+            run: The ID of the answer's run.
+
+        Returns:
+            Whether its tool calls still end the conversation, or it has been continued already.
+
+        Raises:
+            Refused: The outcome of a tool call is unknown, so a retry could repeat its effect.
+        """
+        pending, draft = await self._pending_runs(), await self.state.get(DRAFT)
+        if run in pending or run == (await self._transcript.read()).last_run:
+            return True
+        if draft is None or draft[0] != run:  # a question, cut, load or fork moves it to the log
+            return False
+        if has_unknown_outcome(draft[1]):
+            raise Refused("an unfinished tool call may have taken effect: send a new message")
+        return not pending
 
     # --- tool approvals ---------------------------------------------------------------------------
 

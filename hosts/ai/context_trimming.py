@@ -39,6 +39,8 @@ SUMMARISE: Final = (
     "Summarise this conversation for the assistant who goes on with it. Keep names, figures, "
     "decisions and open questions. Use at most {} characters."
 )
+ANSWER_SETTINGS: Final = ("tool_choice", "stop_sequences", "max_tokens", "_thinking")
+"""Suffixes of the settings that a summary omits. A thinking budget depends on `max_tokens`."""
 SUMMARY_REQUESTS_MAX: Final = 16
 """For the pieces of a text that does not fit one request. Older pieces are left out."""
 CLIPPED_CHARS_MIN: Final = 100
@@ -109,10 +111,12 @@ class Shortener(AbstractCapability[Any]):
     async def _ask(self, text: str, chars_max: int | None) -> str:
         settings, usage = self._settings, RunUsage()
         wanted = settings.context_chars_max // 20
-        model_settings: Any = dict(settings.model_settings or {})
-        model_settings.pop("tool_choice", None)  # the writer has no tools
+        inherited = settings.model_settings or {}
+        model_settings: Any = {
+            name: value for name, value in inherited.items() if not name.endswith(ANSWER_SETTINGS)
+        }
         if chars_max:  # the window or the budget is small, and the output counts towards it
-            tokens_max = model_settings.get("max_tokens") or 4000
+            tokens_max = inherited.get("max_tokens") or 4000
             model_settings["max_tokens"] = min(chars_max // 2, tokens_max)
         writer = pydantic_ai.Agent(
             self._model,

@@ -26,7 +26,7 @@ from pydantic_ai.messages import (
 )
 from pydantic_ai.models import ModelRequestContext
 
-from quorate.hosts.ai.conversation import Event
+from quorate.hosts.ai.conversation import Event, messages_of
 from quorate.hosts.ai.durability import Durability, is_cancelled, tool_result
 from quorate.hosts.ai.toolsets import custom_wrappers
 
@@ -140,6 +140,13 @@ class Draft(AbstractCapability[Any]):
                 )
             messages.append(ModelRequest(returns, run_id=last.run_id))
         return {**self._event_of(messages), "unfinished": True}
+
+
+def has_unknown_outcome(draft: Event) -> bool:
+    """Return whether a tool of this draft has started and not returned."""
+    parts = (part for part in messages_of(draft)[-1].parts if isinstance(part, ToolReturnPart))
+    known = (NOT_RUN.content, WITHHELD.content)  # a clipped note counts as unknown
+    return any(part.outcome == "interrupted" and part.content not in known for part in parts)
 
 
 def _returned(result: Any) -> _Result:

@@ -3,6 +3,8 @@
 import asyncio
 
 import pytest
+from pydantic_ai import ModelHTTPError
+from pydantic_ai.models.wrapper import WrapperModel
 
 import quorate
 from quorate.ai import Chat, ChatApp
@@ -17,13 +19,18 @@ FAILURES = []
 
 
 async def pay(cents: int) -> str:
-    if FAILURES:
-        raise FAILURES.pop()
     return "paid"
 
 
+class FailingModel(WrapperModel):
+    def request_stream(self, *args, **kwargs):
+        if FAILURES:
+            raise FAILURES.pop()
+        return super().request_stream(*args, **kwargs)
+
+
 class Shop(Chat):
-    model = "test"
+    model = FailingModel("test")
     tools = (pay,)
     ask_first = ("pay",)
 
@@ -51,12 +58,16 @@ def test_two_clients_serve_one_conversation(tmp_path, kind):
             async with quorate.connect(host.admin_address, timeout=MAX_WAIT_S) as client:
                 two = browser(client)
                 (id_,) = two.approvals(await two.resume(**{"Last-Event-ID": asked[0][0]}))
-                FAILURES[:] = [RuntimeError("the bank is down")] if kind is Vercel else []
+                FAILURES[:] = [ModelHTTPError(402, "model")] if kind is Vercel else []
                 rest = await two.post(two.body(question, decide=[(id_, {"approved": True})]))
                 if kind is Vercel:
                     assert two.error(rest)
                     rest = await two.post(two.body(question) | {"trigger": "regenerate-message"})
                 assert two.text(rest) == '{"pay":"paid"}'
                 assert "paid" in str(await two.history()) and await two.resume() is None
+                two.id = "stopped"
+                assert two.approvals(await two.post(two.body(question)))
+                assert (await two.http.delete("/stopped/stream")).status_code == 204
+                assert await two.resume() is None
 
     asyncio.run(scenario())

@@ -6,6 +6,7 @@ the browser gets names its run, so any web process can serve any request.
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import json
 import re
@@ -42,7 +43,6 @@ from quorate.core.errors import (
 from quorate.hosts.admin.problems import status_of
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.chat import Chat
-from quorate.hosts.ai.events import ToolCall, events_of
 from quorate.hosts.ai.values import Question
 from quorate.hosts.ai.web.protocol import Content, Decision, Json, Posted, Protocol, field_of
 from quorate.hosts.ai.web.response import END, AnswerResponse, Mark, digest, hash_of, public_text
@@ -55,6 +55,7 @@ _VALUE_START: Final = re.compile(r'[,\[{](?:\s*+"[^"]*+"(?:\s*+:\s*+"[^"]*+")?)?
 CHAT_ID_CHARS_MAX: Final = 100
 ATTEMPTS_MAX: Final = 5
 """The number of attempts for a call to the cluster, which is enough to outlast a failover."""
+STOP_WAIT_S: Final = 10.0
 KEPT: Final = "kept:"
 PENDING: Final = "pending:"
 """Prefixes of the message IDs that the server hands out. Such a message is never asked again."""
@@ -136,8 +137,12 @@ class ChatApp:
 
     async def _stop(self, request: Request) -> Response:
         chat = await self._chat(request, request.path_params["id"])
-        if await _pending(chat):
+        if pending := await _pending(chat):
             await chat.interrupt()
+            # Until a run has ended, `regenerate()` would take it for a running answer.
+            runs = [_runs_of(chat).get(question.run) for question in pending]
+            with suppress(TimeoutError):
+                await asyncio.wait_for(asyncio.gather(*runs, return_exceptions=True), STOP_WAIT_S)
         return Response(status_code=204)
 
     async def _messages(self, request: Request) -> Response:
@@ -210,7 +215,7 @@ class ChatApp:
         attempt = 0
         if posted.regenerate and (earlier := await runs.list(f"{name}-*")):
             attempt, run = max((int(run.id.rpartition("-")[2]), run) for run in earlier)
-            if run.status not in ("failed", "cancelled") or await _retry_after_tools(chat, run):
+            if run.status not in ("failed", "cancelled") or await _continue_if_tools_ran(chat, run):
                 return run
             attempt += 1
         text = content[0] if len(content) == 1 and isinstance(content[0], str) else content
@@ -327,16 +332,16 @@ async def _pending(chat: Chat) -> list[Question] | None:
         return await proxy.pending()
 
 
-async def _retry_after_tools(chat: Chat, run: Run[Any]) -> bool:
+async def _continue_if_tools_ran(chat: Chat, run: Run[Any]) -> bool:
     """Continue an ended answer if it has called a tool, and return whether it has."""
     steps = [progress.step async for progress in run.watch()]
-    calls = [event async for event in events_of(run) if isinstance(event, ToolCall)]
-    if not calls and not any("/call/" in step for step in steps):  # a private tool has no events
+    can_continue = False
+    with suppress(UsageError):  # a host of an earlier release lacks the method
+        can_continue = await chat.can_continue(run.id)
+    if not can_continue:
+        if any("/call/" in step for step in steps):
+            raise Refused("this answer can no longer be continued: send a new message")
         return False
-    # A retried answer keeps its context and does not queue again, so it must be the newest.
-    async for later in _runs_of(chat).list(agent=chat.name, since=run.describe()["started"]):
-        if later.id != run.id and later.describe()["method"] == "say":
-            raise Refused("a later question has been asked: send a new message")
     # If the last response itself failed the answer, replaying it would only fail again.
     is_rejected = run.status == "failed" and steps[-1].split("/")[1:-1] == ["model"]
     with suppress(Refused):  # a concurrent request has retried it

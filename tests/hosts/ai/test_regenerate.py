@@ -18,7 +18,7 @@ from tests.scenarios import run_scenario
 AGAIN = {"trigger": "regenerate-message"}
 
 
-def regenerated(*faults, question_between=False):
+def regenerated(*faults, change=None):
     fault = None
 
     async def respond(messages, info):
@@ -51,8 +51,8 @@ def regenerated(*faults, question_between=False):
                 assert ending in [event["type"] for _, event in await posting]
                 body = body | AGAIN
             fault = None
-            if question_between:
-                await chat.say("Another")
+            if change:
+                await change(chat)
                 assert (await a.http.post("/", json=body)).status_code == 409
                 return
             for frames in (*await asyncio.gather(a.post(body), c.post(body)), await a.post(body)):
@@ -68,15 +68,92 @@ def test_a_regenerated_answer_repeats_no_tool(faults):
     regenerated(*faults.split())
 
 
-def test_an_answer_is_not_continued_after_a_later_question():
-    regenerated("error", question_between=True)
+CHANGES = {
+    "question": lambda chat: chat.say("Another"),
+    "cut": lambda chat: chat.cut(0),
+    "load": lambda chat: chat.load([{"note": "Forget it.", "covers": 1, "summary": ""}]),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_an_answer_is_not_continued_after_the_conversation_has_changed(change):
+    regenerated("error", change=CHANGES[change])
+
+
+def test_continuing_after_a_cut_is_noticed(monkeypatch):
+    async def can_continue(self, run):
+        return True
+
+    monkeypatch.setattr(Chat, "can_continue", can_continue)
+    with pytest.raises(AssertionError, match="409"):
+        regenerated("error", change=CHANGES["cut"])
+
+
+def regenerate_after_stop(tool_s, *, raises=False, **settings):
+    """Stop an answer after 2 s, and return the response to an immediate `regenerate()`."""
+    responses = []
+
+    async def charge() -> str:
+        PAID.append(5)
+        await pause(tool_s)
+        if raises:
+            raise ConnectionError
+        return "charged"
+
+    async def respond(messages, info):
+        if isinstance(messages[-1].parts[-1], UserPromptPart):
+            yield {0: DeltaToolCall("charge", "{}")}
+        else:
+            await pause(5)
+            yield "Done."
+
+    class Shop(Chat):
+        model = FunctionModel(stream_function=respond)
+        tools = (charge,)
+
+    async def scenario():
+        async with served(Vercel, Shop) as (_, chat, browser):
+            a = browser()
+            body = a.body(a.message("Buy"))
+            posting = asyncio.ensure_future(a.post(body))
+            await pause(2)
+            await chat.configure(**settings)
+            await a.http.delete("/one/stream")
+            responses.append(await a.http.post("/", json=body | AGAIN))
+            await posting
+
+    run_scenario(scenario())
+    assert PAID == [5], "paid twice"
+    return responses[0]
+
+
+@pytest.mark.parametrize(("tool_s", "raises"), [(5, False), (0, True)])
+def test_a_call_with_an_unknown_outcome_is_not_repeated(tool_s, raises, monkeypatch):
+    assert regenerate_after_stop(tool_s, raises=raises).status_code == 409
+    PAID.clear()
+    monkeypatch.setattr("quorate.hosts.ai.chat.has_unknown_outcome", lambda draft: False)
+    with pytest.raises(AssertionError, match="paid twice"):
+        regenerate_after_stop(tool_s, raises=raises)
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_an_answer_continues_straight_after_a_stop(has_bug, monkeypatch):
+    if has_bug:
+        monkeypatch.setattr(app, "STOP_WAIT_S", 0)
+    assert ("Done." in regenerate_after_stop(0).text) != has_bug
+
+
+def test_a_continued_answer_uses_the_configured_model():
+    text = regenerate_after_stop(0, model="test").text
+    assert '"finishReason":"stop"' in text
+    assert "Done." not in text
 
 
 def test_asking_again_is_noticed(monkeypatch):
     async def never(chat, run):
         return False
 
-    monkeypatch.setattr(app, "_retry_after_tools", never)
+    monkeypatch.setattr(app, "_continue_if_tools_ran", never)
     with pytest.raises(AssertionError, match="paid twice"):
         regenerated("error")
 

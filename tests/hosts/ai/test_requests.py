@@ -84,6 +84,12 @@ def test_a_summary_has_the_chats_model_settings():
     assert all(request["temperature"] == 0 for request in ASKED)
 
 
+def test_the_limits_of_answers_do_not_truncate_a_summary():
+    limits = {"max_tokens": 30, "stop_sequences": ["."], "anthropic_thinking": {"budget_tokens": 9}}
+    headers_sent(recording(), 2, model_settings=limits, context_chars_max=100)
+    assert [len(limits.keys() & request.keys()) for request in ASKED] == [3, 0, 3]
+
+
 @pytest.mark.parametrize("has_bug", [False, True])
 def test_a_replay_adds_no_spans(has_bug, monkeypatch):
     if has_bug:
