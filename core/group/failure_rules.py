@@ -1,8 +1,7 @@
 """Tables of every way in which a call can fail, with the error and the retry rule for each.
 
-`REFUSALS` covers the driver's `Refusal` values, `ENGINE_OUTCOMES` the base engine's FAIL_REASON
-names (PySyncObj 0.3.17), and `ENDINGS` the failures on this host. The state machine's failure codes
-are in `results.FAILURES`. Tests check that every enum value has a row.
+`REFUSALS` covers the driver's `Refusal` values, and `ENDINGS` the failures on this host. The state
+machine's failure codes are in `results.FAILURES`. Tests check that every enum value has a row.
 
 Unanswered commands are resent under the same (session, sequence), so several copies of a command
 can be in flight. A refusal, and `Row.certain`, applies to one copy only. The whole call is
@@ -74,28 +73,7 @@ REFUSALS: Mapping[str, Row] = {
     "STOPPED": Row(Stopped, True, Retry.NEVER, "the host is stopped or stopping"),
     "DENIED": Row(NotCommitted, True, Retry.NEVER, "the leader denied the command"),
 }
-"""By `core.raft.refusals.Refusal` name."""
-
-ENGINE_OUTCOMES: Mapping[str, Row | None] = {
-    "SUCCESS": None,
-    "QUEUE_FULL": REFUSALS["QUEUE_FULL"],
-    "MISSING_LEADER": REFUSALS["NO_LEADER"],
-    "DISCARDED": Row(
-        NotCommitted,
-        True,
-        Retry.AT_ONCE,
-        "the command's log entry was overwritten by another leader",
-    ),
-    "NOT_LEADER": REFUSALS["NOT_LEADER"],
-    "LEADER_CHANGED": Row(
-        OutcomeUnknown, False, Retry.AT_ONCE, "the leader changed while the command was in flight"
-    ),
-    "REQUEST_DENIED": REFUSALS["DENIED"],
-    "UNKNOWN_OUTCOME": Row(
-        OutcomeUnknown, False, Retry.AT_ONCE, "the engine does not know the command's outcome"
-    ),
-}
-"""By PySyncObj FAIL_REASON name; None is success."""
+"""By `raft.reject_reasons.Refusal` name."""
 
 
 class Ending(Enum):

@@ -1,6 +1,6 @@
 """Everything that the chat needs from Pydantic AI beyond its public API.
 
-Before you allow another release, also check the module names in `runs/replay/callers.py`.
+Before you allow another release, also check the module names in `stack_inspection.py`.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from quorate.hosts.model.activation_protocol import Holder
 from quorate.hosts.model.message import Message
 
 Mark = list[Any]
-"""An action of a commit other than a write: see `core.machine.agent_commit`."""
+"""An action of a commit other than a write: see `machine.agents.commit`."""
 
 
 class Writes(Protocol):

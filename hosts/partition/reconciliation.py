@@ -50,7 +50,7 @@ class Diverged(NamedTuple):
 
 
 class ExchangeLike(Protocol):
-    """The fields of `consistency.merkle.session.Report` that a reconciliation report uses."""
+    """The fields of `merkle.initiator.Report` that a reconciliation report uses."""
 
     @property
     def peer(self) -> str: ...

@@ -187,10 +187,10 @@ async def test_an_old_member_refuses_an_unknown_request_as_unsupported(trees, tm
     [
         ("NO_METHOD", "consistency/store/forward.py"),
         ("MALFORMED", "consistency/store/forward.py"),
-        ("NO_CALL", "hosts/client/queues.py"),
+        ("NO_CALL", "hosts/client/jobs.py"),
         ("NO_QUEUE_OPTION", "hosts/queues/checks.py"),
         ("NO_READ", "hosts/client/transport.py"),
-        ("NO_COMMAND", "core/group/large_values.py"),
+        ("NO_COMMAND", "core/group/large.py"),
         ("NO_MESSAGE_OPTION", "hosts/agents/messaging/options.py"),
     ],
 )

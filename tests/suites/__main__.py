@@ -152,8 +152,7 @@ def main():
     names = options.suite or list(SUITES)
     if "celery" in names and not shutil.which("redis-server"):
         parser.error("Celery's tests need redis-server on PATH")
-    if not PACKAGES.exists():
-        pip("install", "--target", PACKAGES, "-r", HERE / "requirements.txt")
+    pip("install", "--upgrade", "--target", PACKAGES, "-r", HERE / "requirements.txt")
     verdicts = [compare(name, options.test) for name in names]
     return 0 if all(verdicts) else 1
 
