@@ -70,6 +70,11 @@ class Plan:
     """Whether to include peers that take half a minute to start."""
 
     @property
+    def window(self) -> dict[str, float]:
+        """The warm-up and the duration of a load."""
+        return {"warmup_s": self.warmup_s, "seconds": self.seconds}
+
+    @property
     def brief(self) -> dict[str, float]:
         """The window and warm-up of a short load, as command fields."""
         return {"seconds": self.brief_s, "warmup_s": min(self.warmup_s, self.brief_s / 2)}

@@ -43,9 +43,8 @@ async def ask(context: Context) -> None:
     """Every case, `repetitions` times."""
     loads: dict[tuple[str, str], list[Load]] = {}
     cpu: dict[tuple[str, str], list[float]] = {}
-    plan = context.plan
-    window = {"warmup_s": plan.warmup_s, "seconds": plan.seconds}
-    for _ in range(plan.repetitions):
+    window = context.plan.window
+    for _ in range(context.plan.repetitions):
         for kind in context.patient_with(context.agent_systems):
             async with context.unless_lost(kind), context.running(kind) as system:
                 made = await system.make("echo")

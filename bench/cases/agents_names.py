@@ -66,21 +66,8 @@ async def _one(context: Context, system: AgentSystem) -> dict[str, Any]:
 
 async def _spawn(system: AgentSystem, count: int, *, wakes: bool) -> float:
     """Return the seconds until every host has started its share, or called it if `wakes`."""
-    hosts, began = system.hosts, 0
-    work: list[dict[str, int]] = []
-    for n in range(len(hosts)):
-        share = count // len(hosts) + (n < count % len(hosts))
-        work.append({"first": began, "count": share})
-        began += share
-    answers = await system.each(
-        "spawn",
-        dict(zip(hosts, work, strict=True)),
-        prefix="sleeper",
-        wakes=wakes,
-        in_flight=STARTS_IN_FLIGHT,
-        timeout_s=SPAWN_WITHIN_S,
-    )
-    return max(float(answer["seconds"]) for answer in answers)
+    fields = {"prefix": "sleeper", "wakes": wakes, "in_flight": STARTS_IN_FLIGHT}
+    return await system.create_items("spawn", 0, count, timeout_s=SPAWN_WITHIN_S, **fields)
 
 
 def _bytes(

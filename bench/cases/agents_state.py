@@ -47,9 +47,8 @@ async def ask_cases(context: Context, question: str, cases: tuple[Case, ...]) ->
     """Run each case on every system that supports it, and store the rows under `question`."""
     loads: dict[tuple[str, str], list[Load]] = {}
     cpu: dict[tuple[str, str], list[float]] = {}
-    plan = context.plan
-    window = {"warmup_s": plan.warmup_s, "seconds": plan.seconds}
-    for _ in range(plan.repetitions):
+    window = context.plan.window
+    for _ in range(context.plan.repetitions):
         for kind in context.patient_with(context.agent_systems):
             here = [case for case in cases if case.op in kind.ops]
             if all(case.op == "ask" for case in here):  # `agents_calls` has those

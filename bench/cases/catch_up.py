@@ -13,7 +13,7 @@ import time
 from typing import Any
 
 from quorate.bench.cases.base import Context
-from quorate.bench.load.closed_loop import Load
+from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems import RaftGroup
 from quorate.bench.systems.base import Work
 
@@ -82,9 +82,6 @@ async def _traffic(group: RaftGroup, leader: str) -> Load:
             row = await group.children[leader].call(
                 "load", timeout_s=60.0, **Work("put", 1, "leader", 1.0, 0.0).fields()
             )
-            part = Load.from_json(row)
-            whole.ops += part.ops
-            whole.errors += part.errors
-            whole.latency = whole.latency.merge(part.latency)
+            whole = together([whole, Load.from_json(row)])
     except asyncio.CancelledError:
         return whole

@@ -14,7 +14,9 @@ from quorate.bench.cases.levels import MANY
 from quorate.bench.cases.probes import BY_NAME, closed, probe_group
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.report.figures import median
-from quorate.bench.systems.probe_group import ProbeGroup
+from quorate.bench.systems.delays import DelayedLinks
+from quorate.bench.systems.store_group import ProbeGroup
+from quorate.chaos.live.cluster.links import OPEN, Condition
 
 
 class Case(NamedTuple):
@@ -48,10 +50,9 @@ async def ask(context: Context) -> None:
     loads: Loads = {}
     behind: Behind = {}
     for _ in range(context.plan.repetitions):
-        async with probe_group(context, delayed=True) as group:
-            assert group.delays is not None
+        async with probe_group(context, links=DelayedLinks) as group:
             for delay_ms in context.plan.delays_ms:
-                await group.delays.become(delay_ms)
+                await group.set_links(Condition("slow", latency_ms=delay_ms) if delay_ms else OPEN)
                 for case in CASES:
                     key = delay_ms, case
                     load = await _one(context, group, case)

@@ -37,12 +37,7 @@ async def _one(group: RaftGroup, pause_s: float) -> float:
     await asyncio.sleep(pause_s)
     began = time.monotonic_ns()
     group.children[leader].kill_nowait()
-    answers = await asyncio.gather(
-        *(
-            group.children[host].call("first_write", within_s=WITHIN_S, timeout_s=WITHIN_S + 5)
-            for host in survivors
-        )
-    )
+    answers = await group.all("first_write", survivors, within_s=WITHIN_S, timeout_s=WITHIN_S + 5)
     await group.kill_host(leader)
     await group.start_host(leader)
     await group.wait_caught_up(leader, CATCH_UP_S)

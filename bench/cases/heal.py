@@ -14,6 +14,8 @@ from functools import partial
 from quorate.bench.cases.base import Context
 from quorate.bench.report.figures import summary
 from quorate.bench.systems.store_group import StoreGroup
+from quorate.chaos.live.cluster.relay import RelayLinks
+from quorate.chaos.process.child import COMMAND_S
 
 KEYS = 2_000
 VALUE_BYTES = 100
@@ -24,19 +26,15 @@ WRITES = 1_000
 async def ask(context: Context) -> None:
     """Partition and heal repeatedly, isolating a different host each time."""
     times_s: list[float] = []
-    async with context.running(partial(StoreGroup, relayed=True)) as group:
+    async with context.running(partial(StoreGroup, links=RelayLinks)) as group:
         assert group.links is not None
         await group.open(KEYS, VALUE_BYTES)
         for n in range(context.plan.heals):
             minority = group.hosts[n % len(group.hosts)]
             await group.links.partition({minority})
             until = time.monotonic() + context.plan.cut_s
-            await asyncio.gather(
-                *(
-                    group.children[host].call("values", first=at * WRITES // 2, count=WRITES)
-                    for at, host in enumerate(group.hosts)
-                )
-            )
+            ranges = {host: {"first": at * WRITES // 2} for at, host in enumerate(group.hosts)}
+            await group.each("values", ranges, count=WRITES, timeout_s=COMMAND_S)
             await asyncio.sleep(max(0.0, until - time.monotonic()))
             before = await group.positions()
             healed_ns = time.monotonic_ns()

@@ -7,14 +7,13 @@ the machine's monotonic clock.
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 from quorate.bench.cases.base import Context
 from quorate.bench.cases.levels import KEYS, VALUE_BYTES
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.load.histogram import merged
-from quorate.bench.systems.processes import LOAD_GRACE_S
+from quorate.bench.systems.processes import load_timeout_s
 from quorate.bench.systems.store_group import StoreGroup
 
 PROBE_EVERY = 20
@@ -30,18 +29,13 @@ async def ask(context: Context) -> None:
         async with context.running(StoreGroup) as group:
             await group.open(KEYS, VALUE_BYTES)
             await group.all("lag_watch", warmup_s=plan.warmup_s)
-            rows = await asyncio.gather(
-                *(
-                    group.children[host].call(
-                        "lag_load",
-                        timeout_s=plan.warmup_s + plan.seconds + LOAD_GRACE_S,
-                        per_s=plan.lag_per_s / len(group.hosts),
-                        probe_every=PROBE_EVERY,
-                        warmup_s=plan.warmup_s,
-                        seconds=plan.seconds,
-                    )
-                    for host in group.hosts
-                )
+            rows = await group.all(
+                "lag_load",
+                group.hosts,
+                timeout_s=load_timeout_s(plan.window),
+                per_s=plan.lag_per_s / len(group.hosts),
+                probe_every=PROBE_EVERY,
+                **plan.window,
             )
             written.append(together([Load.from_json(row) for row in rows]))
             missed += sum(row["missed"] for row in rows)

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from quorate.bench.cases.agents_calls import cpu_us, row
 from quorate.bench.cases.base import Context
-from quorate.bench.load.closed_loop import Load, summary_of, together
+from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.report.figures import median
-from quorate.bench.systems.processes import HOSTS, LOAD_GRACE_S
+from quorate.bench.systems.processes import HOSTS, run_load
 from quorate.bench.systems.store_group import StoreGroup
 from quorate.chaos.process.child import Child, kill_all, python_command
 
@@ -109,16 +110,12 @@ async def ask(context: Context) -> None:
 
 
 async def _one(context: Context, group: StoreGroup, case: Case) -> tuple[Load, dict[str, float]]:
-    plan = context.plan
-    window = {"seconds": plan.seconds, "warmup_s": plan.warmup_s}
-    if case.in_flight in LADDER:
-        window = plan.brief
+    window = context.plan.brief if case.in_flight in LADDER else context.plan.window
     work = {"op": case.op, "level": case.level, "in_flight": case.in_flight, **window}
     before = group.cpu()
     load = await group.load_levels(work, case.hosts)
     used_s = group.cpu() - before
-    share = window["seconds"] / sum(window.values())
-    extra = {"cpu_us_per_op": used_s * share * 1e6 / load.ops if load.ops else float("nan")}
+    extra = {"cpu_us_per_op": cpu_us(used_s, load, window)}
     if case.op == "put" and case.level != "strong":
         extra["behind_s"] = await group.even()
         await group.all("flush")
@@ -134,24 +131,12 @@ async def _alone(context: Context, folder: Path, alone: Alone) -> Load:
             command = python_command("quorate.bench.peers.lmdb_alone", settings)
             log = folder / f"{host}.stderr"
             children.append(await Child.start(f"lmdb {host}", command, log=log))
-        plan = context.plan
-        one_client = alone.beside.startswith("one client")
-        rows = await asyncio.gather(
-            *(
-                child.call(
-                    "load",
-                    timeout_s=plan.warmup_s + plan.seconds + LOAD_GRACE_S,
-                    op=alone.op,
-                    per_commit=alone.per_commit,
-                    keys=KEYS,
-                    value_bytes=VALUE_BYTES,
-                    warmup_s=plan.warmup_s,
-                    seconds=plan.seconds,
-                )
-                for child in (children[:1] if one_client else children)
-            )
+        loaded = children[:1] if alone.beside.startswith("one client") else children
+        work = {"op": alone.op, "per_commit": alone.per_commit, **context.plan.window}
+        loads = (
+            run_load(child, "load", keys=KEYS, value_bytes=VALUE_BYTES, **work) for child in loaded
         )
-        return together([Load.from_json(row) for row in rows])
+        return together(await asyncio.gather(*loads))
     finally:
         await kill_all(children)
 
@@ -174,8 +159,3 @@ def _publish(
             for (system, name), found in loads.items()
         ],
     }
-
-
-def row(system: str, name: str, loads: list[Load]) -> dict[str, Any]:
-    """One line of the result; latencies in microseconds."""
-    return {"system": system, "case": name, **summary_of(loads)}

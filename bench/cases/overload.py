@@ -11,8 +11,10 @@ from typing import Any, ClassVar
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.report.lookup import divided
-from quorate.bench.systems.probe_group import ProbeGroup
+from quorate.bench.systems.delays import DelayedLinks
 from quorate.bench.systems.processes import load_timeout_s
+from quorate.bench.systems.store_group import ProbeGroup
+from quorate.chaos.live.cluster.links import Condition
 
 IN_FLIGHT = {"kv.put": 256, "agent call": 16}
 """The calls in each closed loop: enough to leave no idle time, and far from missing a deadline."""
@@ -27,7 +29,7 @@ class OverloadGroup(ProbeGroup):
     command_set: ClassVar[str] = "overload:OverloadCommands"
 
     def __init__(self) -> None:
-        super().__init__(delayed=True)
+        super().__init__(links=DelayedLinks)
 
 
 async def ask(context: Context) -> None:
@@ -50,8 +52,7 @@ async def ask(context: Context) -> None:
 async def _load(context: Context, operation: str, warmup_s: float, **fields: float) -> Any:
     """Run one load from a follower of a new cluster, so that it inherits no backlog."""
     async with context.running(OverloadGroup) as group:
-        assert group.delays is not None
-        await group.delays.limit_bandwidth(LINK_KB_PER_S)
+        await group.set_links(Condition("narrow", rate_kb_s=LINK_KB_PER_S))
         leader = await group.leader()
         caller, agent_host = (host for host in group.hosts if host != leader)
         seconds = max(context.plan.seconds, WINDOW_RATIO * context.plan.overload_warmup_s)

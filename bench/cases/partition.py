@@ -14,7 +14,8 @@ from typing import Any
 from quorate.bench.cases.base import Context
 from quorate.bench.cases.probes import at_all, probe_group
 from quorate.bench.load.trials import Trial, together
-from quorate.bench.systems.probe_group import ProbeGroup
+from quorate.bench.systems.store_group import ProbeGroup
+from quorate.chaos.live.cluster.relay import RelayLinks
 
 CALLS_PER_S = 20.0
 """Of each kind, on each host."""
@@ -29,7 +30,7 @@ async def ask(context: Context) -> None:
     """Repeatedly partition the hosts, make calls, and heal."""
     plan = context.plan
     trials: Trials = {}
-    async with probe_group(context, relayed=True) as group:
+    async with probe_group(context, links=RelayLinks) as group:
         for n in range(plan.cuts):
             cut, minority = await next_minority(group, n)
             async with partitioned(group, minority):

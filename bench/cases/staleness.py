@@ -17,8 +17,8 @@ from quorate.bench.cases.base import Context
 from quorate.bench.cases.probes import probe_group
 from quorate.bench.load.ages import Ages, Read, Written, ages
 from quorate.bench.report.figures import median
-from quorate.bench.systems.probe_group import ProbeGroup
 from quorate.bench.systems.processes import LOAD_GRACE_S
+from quorate.bench.systems.store_group import ProbeGroup
 
 READS_PER_S = 500.0
 """On each of the two reading hosts."""

@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import asdict, dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.bench.cases import partition
@@ -23,8 +24,8 @@ from quorate.bench.load.ages import Ages, Read, Written, ages
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.load.trials import Trial, together
 from quorate.bench.report.lookup import divided
-from quorate.bench.systems.probe_group import ProbeGroup
-from quorate.bench.systems.store_group import COVER_WITHIN_S
+from quorate.bench.systems.store_group import COVER_WITHIN_S, ProbeGroup
+from quorate.chaos.live.cluster.relay import RelayLinks
 
 PARTITIONS = 2
 """The leader is in the minority of the first partition, and in the majority of the second."""
@@ -116,8 +117,7 @@ async def ask(settings: Settings, context: Context) -> None:
         keys=settings.keys,
         value_bytes=settings.value_bytes,
         hosts=tuple(string.ascii_lowercase[: settings.hosts]),
-        relayed=True,
-        relay_delay_s=settings.delay_ms / 1000,
+        links=partial(RelayLinks, delay_s=settings.delay_ms / 1000),
     ) as group:
         await group.all("fill_strong")
         run = _Run(settings, group)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from array import array
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -142,6 +142,14 @@ async def closed_loop(
         failures[-1] if failures else "",
         next(numbers),
     )
+
+
+async def answer_load(
+    operation: Callable[[int], Awaitable[object]], command: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Run the closed loop that a command of the harness describes, and return the answer."""
+    settings = {name: command[name] for name in ("in_flight", "warmup_s", "seconds")}
+    return (await closed_loop(operation, **settings)).to_json()
 
 
 async def overhead_ns(in_flight: int, seconds: float = 0.3) -> float:

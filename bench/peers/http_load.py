@@ -15,7 +15,7 @@ from typing import Any
 
 import aiohttp
 
-from quorate.bench.load.closed_loop import closed_loop
+from quorate.bench.load.closed_loop import answer_load
 from quorate.bench.peers.dialects import DIALECTS, Request
 from quorate.chaos.process.worker import Command, serve
 from quorate.hosts.cli.loop import run as run_loop
@@ -53,13 +53,7 @@ async def load(command: Command) -> dict[str, Any]:
     """Run a closed loop of `op` ("put" or "get") in `dialect`, spread over `urls`."""
     in_flight: int = command["in_flight"]
     async with session(min(in_flight, CONNECTIONS_MAX)) as http:
-        done = await closed_loop(
-            operation(command, http),
-            in_flight=in_flight,
-            warmup_s=command["warmup_s"],
-            seconds=command["seconds"],
-        )
-    return done.to_json()
+        return await answer_load(operation(command, http), command)
 
 
 def operation(command: Command, http: aiohttp.ClientSession) -> Callable[[int], Awaitable[object]]:

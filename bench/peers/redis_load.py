@@ -17,7 +17,7 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
-from quorate.bench.load.closed_loop import closed_loop
+from quorate.bench.load.closed_loop import answer_load
 from quorate.bench.peers.resp import Connection, RespError, connect
 from quorate.chaos.process.worker import Command, serve
 from quorate.hosts.cli.loop import run as run_loop
@@ -88,16 +88,10 @@ async def load(command: Command) -> dict[str, Any]:
         if command["op"] == "job":
             await connections[0].send(b"DEL", JOBS)
             await connections[0].send(b"XGROUP", b"CREATE", JOBS, GROUP, b"$", b"MKSTREAM")
-        done = await closed_loop(
-            operation(command, connections),
-            in_flight=in_flight,
-            warmup_s=command["warmup_s"],
-            seconds=command["seconds"],
-        )
+        return await answer_load(operation(command, connections), command)
     finally:
         for connection in connections:
             connection.close()
-    return done.to_json()
 
 
 def operation(

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from abc import abstractmethod
+from pathlib import Path
 from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load, together
+from quorate.bench.systems import peer_python
 from quorate.bench.systems.processes import Processes, load_timeout_s, shares
 from quorate.bench.workers.usage import cpu_s, memory_mb
 
@@ -100,3 +102,19 @@ class AgentSystem(Processes):
         """Processor seconds of all hosts so far."""
         found = [await self.processes(host) for host in self.hosts]
         return sum(cpu_s(pid) for pids in found for pid in pids)
+
+
+class PythonPeer(AgentSystem):
+    """A system that is installed in a virtual environment of its own."""
+
+    peer: ClassVar[peer_python.Peer]
+
+    @classmethod
+    def check(cls) -> None:
+        peer_python.interpreter(cls.peer)
+
+    async def _start_peer(self, host: str, *arguments: str, **options: Any) -> None:
+        """Start `bench/peers/<name>_worker.py` in that environment."""
+        worker = Path(__file__).parent.parent / "peers" / f"{self.peer.name}_worker.py"
+        command = [str(peer_python.interpreter(self.peer)), str(worker), *arguments]
+        await self._start_worker(host, command, **options)

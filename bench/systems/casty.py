@@ -8,22 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import json
-from pathlib import Path
 from typing import Any
 
 from quorate.bench.systems import peer_python
-from quorate.bench.systems.agent_system import AgentSystem
+from quorate.bench.systems.agent_system import PythonPeer
 
-PEER = peer_python.Peer("casty", ("casty==0.30.2", "uvloop>=0.21,<1"), ("3.13", "3.12"))
-WORKER = Path(__file__).parent.parent / "peers" / "casty_worker.py"
 START_TIMEOUT_S = 30.0
 
 
-class Casty(AgentSystem):
+class Casty(PythonPeer):
     """Three nodes."""
 
     name = "casty"
     durable = "states in the memory of a majority of three nodes; stored: and in SQLite"
+    peer = peer_python.Peer("casty", ("casty==0.30.2", "uvloop>=0.21,<1"), ("3.13", "3.12"))
     synced = False
     ops = ("ask", "strong", "stored")
     drains = True
@@ -36,12 +34,8 @@ class Casty(AgentSystem):
         self._addresses: dict[str, str] = {}
 
     @classmethod
-    def check(cls) -> None:
-        peer_python.interpreter(PEER)
-
-    @classmethod
     def agent_configuration(cls) -> dict[str, Any]:
-        python = peer_python.interpreter(PEER)
+        python = peer_python.interpreter(cls.peer)
         return {
             "version": f"{peer_python.installed_version(python, 'casty')} (Rust core), "
             f"{peer_python.python_version(python)}, "
@@ -67,8 +61,7 @@ class Casty(AgentSystem):
             "peers": self._addresses,
             "store": f"sqlite://{store}?mode=rwc",
         }
-        command = [str(peer_python.interpreter(PEER)), str(WORKER), json.dumps(settings)]
-        await self._start_worker(host, command, timeout_s=START_TIMEOUT_S)
+        await self._start_peer(host, json.dumps(settings), timeout_s=START_TIMEOUT_S)
 
     async def _ready(self) -> None:
         hosts = tuple(self.children)

@@ -16,8 +16,8 @@ from typing import Any
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems import peer_python
 from quorate.bench.systems.base import Missing, System, Work
+from quorate.bench.systems.http_group import AdminGroup
 from quorate.bench.systems.processes import HOSTS
-from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.systems.redis import PRIMARY, Redis
 from quorate.core.version import VERSION
 
@@ -62,9 +62,7 @@ class Celery(_Application, Redis):
 
     @classmethod
     def configuration(cls) -> dict[str, Any]:
-        python = peer_python.interpreter(PEER)
-        found = peer_python.installed_version(python, "celery")
-        return {"version": f"{found}, {peer_python.python_version(python)}", **SETUP}
+        return {"version": peer_python.versions(PEER), **SETUP}
 
     async def _start(self) -> None:
         await super()._start()
@@ -72,16 +70,12 @@ class Celery(_Application, Redis):
         await self._start_application(str(peer_python.interpreter(PEER)), url)
 
 
-class CeleryOnQuorate(_Application, RaftGroup):
+class CeleryOnQuorate(_Application, AdminGroup):
     """The same application on three quorate hosts, which it reaches through clients."""
 
     name = "celery-quorate"
     variant = True
     only_for = ("celery",)
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._admins: dict[str, str] = {}
 
     @classmethod
     def check(cls) -> None:
@@ -94,12 +88,8 @@ class CeleryOnQuorate(_Application, RaftGroup):
     def configuration(cls) -> dict[str, Any]:
         return {"version": f"{VERSION}, Celery {version('celery')}", **SETUP}
 
-    def more_settings(self, host: str) -> dict[str, Any]:
-        return {"admin": self._admins[host]}
-
     async def _start(self) -> None:
-        self._admins = self._free_addresses()
         await super()._start()
         # As with Redis, all processes connect to the server that accepts the writes.
-        url = f"quorate://{self._admins[await self.leader()]}"
+        url = f"quorate://{self.admins[await self.leader()]}"
         await self._start_application(sys.executable, url)

@@ -60,7 +60,7 @@ def etcd_version() -> str:
     out = subprocess.run(
         ["etcd", "--version"], check=True, capture_output=True, text=True, timeout=10
     ).stdout
-    return out.splitlines()[0].removeprefix("etcd Version: ")
+    return out.partition("\n")[0].removeprefix("etcd Version: ")
 
 
 class Etcd(System):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load
-from quorate.bench.systems.processes import HOSTS, run_load, shares
+from quorate.bench.systems.processes import HOSTS, run_load
 from quorate.bench.systems.raft_group import START_TIMEOUT_S
 from quorate.bench.systems.store_group import StoreGroup
 from quorate.bench.workers.growth import ASKED
@@ -52,12 +52,7 @@ class GrowthGroup(StoreGroup):
 
     async def fill(self, thing: str, first: int, count: int, **fields: Any) -> float:
         """Create `count` items, shared among the voters. Return the elapsed seconds."""
-        work: dict[str, dict[str, Any]] = {}
-        for host, share in zip(self.hosts, shares(count, len(self.hosts)), strict=True):
-            work[host] = {"first": first, "count": share}
-            first += share
-        rows = await self.each("put_in", work, thing=thing, **fields)
-        return max(float(row["seconds"]) for row in rows)
+        return await self.create_items("put_in", first, count, thing=thing, **fields)
 
     async def passive(self, within_s: float) -> int:
         """Wait until idle agents are passivated, and return how many are still in memory."""

@@ -14,8 +14,8 @@ from quorate.bench.systems.processes import HOSTS, run_load
 from quorate.bench.systems.raft_group import RaftGroup
 
 
-class HttpGroup(RaftGroup):
-    """A group that takes both embedded and HTTP loads."""
+class AdminGroup(RaftGroup):
+    """A group whose hosts serve the admin API."""
 
     def __init__(self, hosts: tuple[str, ...] = HOSTS) -> None:
         super().__init__(hosts)
@@ -26,6 +26,13 @@ class HttpGroup(RaftGroup):
 
     async def _start(self) -> None:
         self.admins = self._free_addresses()
+        await super()._start()
+
+
+class HttpGroup(AdminGroup):
+    """A group that takes both embedded and HTTP loads."""
+
+    async def _start(self) -> None:
         await super()._start()
         await self._start_client("http_load")
 

@@ -5,35 +5,33 @@ from __future__ import annotations
 import asyncio
 import json
 from dataclasses import replace
-from pathlib import Path
 from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems import peer_python, postgres
-from quorate.bench.systems.agent_system import AgentSystem
+from quorate.bench.systems.agent_system import PythonPeer
 from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.workers.usage import cpu_s
 
-PEER = peer_python.Peer(
-    "langgraph",
-    (
-        "langgraph==1.3.6",
-        "langgraph-checkpoint-postgres==3.3.0",
-        "langgraph-checkpoint-sqlite==3.2.0",
-        *("psycopg[binary]", "uvloop>=0.21,<1"),
-        # quorate's own dependencies
-        *("pysyncobj==0.3.17", "lmdb>=3,<4", "cbor2>=6.1.1,<7", "msgspec>=0.20,<1"),
-        *("aiohttp>=3.14.3,<4", "prometheus-client", "psutil", "cronsim>=2.6,<3", "tzdata"),
-    ),
-    ("3.11", "3.12", "3.13", "3.14"),
-)
-WORKER = Path(__file__).parent.parent / "peers" / "langgraph_worker.py"
 START_TIMEOUT_S = 120.0
 
 
-class LangGraph(AgentSystem):
+class LangGraph(PythonPeer):
     """The code shared by all checkpointers."""
 
+    peer = peer_python.Peer(
+        "langgraph",
+        (
+            "langgraph==1.3.6",
+            "langgraph-checkpoint-postgres==3.3.0",
+            "langgraph-checkpoint-sqlite==3.2.0",
+            *("psycopg[binary]", "uvloop>=0.21,<1"),
+            # quorate's own dependencies
+            *("pysyncobj==0.3.17", "lmdb>=3,<4", "cbor2>=6.1.1,<7", "msgspec>=0.20,<1"),
+            *("aiohttp>=3.14.3,<4", "prometheus-client", "psutil", "cronsim>=2.6,<3", "tzdata"),
+        ),
+        ("3.11", "3.12", "3.13", "3.14"),
+    )
     synced = True
     slow = True
     ops = ("graph",)
@@ -45,21 +43,14 @@ class LangGraph(AgentSystem):
         self._runs_graphs = "graph"
 
     @classmethod
-    def check(cls) -> None:
-        peer_python.interpreter(PEER)
-
-    @classmethod
     def agent_configuration(cls) -> dict[str, Any]:
-        python = peer_python.interpreter(PEER)
         return {
-            "version": f"{peer_python.installed_version(python, 'langgraph')}, "
-            f"{peer_python.python_version(python)}",
+            "version": peer_python.versions(cls.peer),
             "load": 'ainvoke(durability="sync") in one process',
         }
 
     async def _start_process(self, name: str, **settings: Any) -> None:
-        command = [str(peer_python.interpreter(PEER)), str(WORKER), json.dumps(settings)]
-        await self._start_worker(name, command, timeout_s=START_TIMEOUT_S)
+        await self._start_peer(name, json.dumps(settings), timeout_s=START_TIMEOUT_S)
 
     async def load_graphs(self, threads: int, seconds: float, *, blocking: bool = False) -> Load:
         """Run this many graphs at a time. With `blocking`, a client uses the synchronous API."""
@@ -125,35 +116,14 @@ class LangGraphSqlite(LangGraph):
         await self._start_process("graph", sqlite=str(self.folder / "langgraph.sqlite"))
 
 
-class LangGraphPostgres(LangGraph):
+class LangGraphPostgres(postgres.OnPostgres, LangGraph):
     """`AsyncPostgresSaver`, with a pool of connections."""
 
     name = "langgraph-postgres"
     title = "PostgreSQL, one server"
-    durable = postgres.DURABLE
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._server = postgres.Postgres()
-
-    @classmethod
-    def check(cls) -> None:
-        postgres.postgres_folder()
-        super().check()
-
-    @classmethod
-    def agent_configuration(cls) -> dict[str, Any]:
-        return {**super().agent_configuration(), "database": postgres.description()}
 
     async def _start(self) -> None:
-        await self._start_process("graph", postgres=await self._server.start(self.folder))
-
-    async def cpu(self) -> float:
-        return await super().cpu() + self._server.cpu_s()
-
-    async def stop(self) -> None:
-        await super().stop()
-        await self._server.stop()
+        await self._start_process("graph", postgres=await self._start_database())
 
 
 KINDS = (LangGraphEmbedded, LangGraphClient, LangGraphPostgres, LangGraphSqlite)

@@ -9,20 +9,16 @@ from __future__ import annotations
 import platform
 import shutil
 import subprocess
-from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
-from functools import partial
 from typing import Any, Literal
 
 from quorate.bench import machine
-from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, Missing, langgraph, peer_python, postgres
-from quorate.bench.systems import casty as casty_system
+from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, Missing, peer_python, postgres
 from quorate.bench.systems import celery as celery_system
-from quorate.bench.systems import dbos as dbos_system
-from quorate.bench.systems import ray as ray_system
+from quorate.bench.systems.agent_system import PythonPeer
+from quorate.bench.systems.etcd import etcd_version
 
 State = Literal["here", "first run", "missing"]
-LOOK_TIMEOUT_S = 10.0
 OURS = "quorate"
 ETCD_HOW = (
     "apt-get install etcd-server (3.4 from Debian); a current one: "
@@ -47,7 +43,7 @@ def peers() -> list[Found]:
     for name, kind in {**SYSTEMS, **AGENT_SYSTEMS}.items():
         if name == OURS:
             continue
-        found.append(_LAZY[name]() if name in _LAZY else _checked(name, kind))
+        found.append(_probe(name, kind))
         if name == "etcd":
             found.append(_etcd_driver())
     found.append(Found("py-lmdb", "here", machine.library_version("lmdb") or "unknown"))
@@ -89,12 +85,9 @@ def _etcd() -> Found:
     if path is None:
         return Found("etcd", "missing", how=ETCD_HOW)
     try:
-        told = subprocess.run(
-            [path, "--version"], check=True, capture_output=True, text=True, timeout=LOOK_TIMEOUT_S
-        ).stdout
+        return Found("etcd", "here", etcd_version())
     except (OSError, subprocess.SubprocessError) as error:
         return Found("etcd", "missing", how=f"{path} does not run: {error}")
-    return Found("etcd", "here", told.partition("\n")[0].removeprefix("etcd Version: "))
 
 
 def _etcd_driver() -> Found:
@@ -119,29 +112,24 @@ def _in_python_of_its_own(peer: peer_python.Peer) -> Found:
     return Found(peer.name, "first run", how=how)
 
 
-def _on_a_database(name: str, peer: peer_python.Peer) -> Found:
+def _probe(name: str, kind: type[object]) -> Found:
+    if name == "etcd":
+        return _etcd()
+    if name == "celery":
+        return _celery()
+    if not issubclass(kind, PythonPeer):
+        return _checked(name, kind)
     try:
-        if name.endswith("-postgres"):
+        if issubclass(kind, postgres.OnPostgres):
             postgres.postgres_folder()
     except Missing as missing:
         return Found(name, "missing", how=str(missing))
-    return replace(_in_python_of_its_own(peer), name=name)
+    return replace(_in_python_of_its_own(kind.peer), name=name)
 
 
 def _celery() -> Found:
     redis = _checked("celery", SYSTEMS["redis"])
     return redis if redis.state == "missing" else _in_python_of_its_own(celery_system.PEER)
-
-
-_LAZY: dict[str, Callable[[], Found]] = {
-    "etcd": _etcd,
-    "casty": lambda: _in_python_of_its_own(casty_system.PEER),
-    "celery": _celery,
-    "ray": lambda: _in_python_of_its_own(ray_system.PEER),
-    "dbos-sqlite": lambda: _on_a_database("dbos-sqlite", dbos_system.PEER),
-    "dbos-postgres": lambda: _on_a_database("dbos-postgres", dbos_system.PEER),
-    **{kind.name: partial(_on_a_database, kind.name, langgraph.PEER) for kind in langgraph.KINDS},
-}
 
 
 def heading() -> str:

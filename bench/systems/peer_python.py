@@ -74,6 +74,12 @@ def installed_version(python: Path, package: str) -> str:
     return _asked(python, f"from importlib.metadata import version; print(version({package!r}))")
 
 
+def versions(peer: Peer) -> str:
+    """Return the versions of the peer and of its Python, for a report."""
+    python = interpreter(peer)
+    return f"{installed_version(python, peer.name)}, {python_version(python)}"
+
+
 def python_version(python: Path) -> str:
     return _asked(python, "import platform; print('CPython', platform.python_version())")
 

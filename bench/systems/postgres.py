@@ -11,34 +11,45 @@ import subprocess
 import tempfile
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import psutil
 
+from quorate.bench.systems.agent_system import PythonPeer
 from quorate.bench.systems.base import Missing
 from quorate.chaos.process.child import Child
 from quorate.chaos.process.errors import ChildFailed
 
-DURABLE = "synced to the log of one PostgreSQL server, not replicated"
 START_TIMEOUT_S = 120.0
 STOP_WITHIN_S = 10.0
 POLL_S = 0.1
 
 
-class Postgres:
-    """One server. `stop` also removes its data."""
+class OnPostgres(PythonPeer):
+    """Adds a server to the peer that follows it among the base classes. `stop` removes its data."""
 
-    def __init__(self) -> None:
-        self._server: Child | None = None
-        self._data: Path | None = None
+    durable = "synced to the log of one PostgreSQL server, not replicated"
+    _server: Child | None = None
+    _data: Path | None = None
 
-    async def start(self, folder: Path) -> str:
-        """Start the server on the disk of `folder`, and return its URL."""
-        data = _beside_the_run(folder)
+    @classmethod
+    def check(cls) -> None:
+        postgres_folder()
+        super().check()
+
+    @classmethod
+    def agent_configuration(cls) -> dict[str, Any]:
+        version = _output([str(postgres_folder() / "postgres"), "--version"]).strip()
+        return {**super().agent_configuration(), "database": f"{version}, over a Unix socket"}
+
+    async def _start_database(self) -> str:
+        """Start the server on the measured disk, and return its URL."""
+        data = _beside_the_run(self.folder)
         self._data, programs, user = data, postgres_folder(), _as_owner_of(data)
         make = [*user, str(programs / "initdb"), "-D", str(data), "-U", "bench", "-E", "UTF8"]
         await asyncio.to_thread(_output, make)
         serve = [*user, str(programs / "postgres"), "-D", str(data), "-k", str(data), "-h", ""]
-        log = folder / "postgres.stderr"
+        log = self.folder / "postgres.stderr"
         self._server = await Child.spawn("postgres", serve, log=log, protocol=False)
         async with asyncio.timeout(START_TIMEOUT_S):
             while not _serves(data):
@@ -46,10 +57,10 @@ class Postgres:
                 await asyncio.sleep(POLL_S)
         return f"postgresql://bench@/postgres?host={data}"
 
-    def cpu_s(self) -> float:
-        """Return the processor seconds of the server's processes so far."""
+    async def cpu(self) -> float:
+        """Return the processor seconds of the hosts and the server so far."""
         assert self._server is not None
-        server, used_s = psutil.Process(self._server.pid), 0.0
+        server, used_s = psutil.Process(self._server.pid), await super().cpu()
         for process in (*server.children(), server):
             with suppress(psutil.NoSuchProcess):  # its time is then in the server's child times
                 times = process.cpu_times()
@@ -57,17 +68,12 @@ class Postgres:
         return used_s
 
     async def stop(self) -> None:
+        await super().stop()
         server, self._server = self._server, None
         if server is not None:  # only the server can stop its children, which have their own groups
             await server.terminate(STOP_WITHIN_S, signal.SIGQUIT)
         if self._data is not None:
             shutil.rmtree(self._data, ignore_errors=True)
-
-
-def description() -> str:
-    """Describe the server for a report."""
-    version = _output([str(postgres_folder() / "postgres"), "--version"]).strip()
-    return f"{version}, over a Unix socket"
 
 
 def postgres_folder() -> Path:

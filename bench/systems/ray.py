@@ -8,24 +8,22 @@ stops all of Ray.
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any
 
 from quorate.bench.systems import peer_python
-from quorate.bench.systems.agent_system import AgentSystem
+from quorate.bench.systems.agent_system import PythonPeer
 
-PEER = peer_python.Peer("ray", ("ray==2.60.0", "uvloop>=0.21,<1"), ("3.11", "3.12", "3.13"))
-WORKER = Path(__file__).parent.parent / "peers" / "ray_worker.py"
 START_TIMEOUT_S = 120.0
 STOP_WITHIN_S = 30.0
 DRIVER = "driver"
 
 
-class Ray(AgentSystem):
+class Ray(PythonPeer):
     """Three nodes."""
 
     name = "ray"
     durable = "an actor's state is in its process alone"
+    peer = peer_python.Peer("ray", ("ray==2.60.0", "uvloop>=0.21,<1"), ("3.11", "3.12", "3.13"))
     synced = False
     slow = True
     agents_per_host = 4
@@ -39,15 +37,9 @@ class Ray(AgentSystem):
     }
 
     @classmethod
-    def check(cls) -> None:
-        peer_python.interpreter(PEER)
-
-    @classmethod
     def agent_configuration(cls) -> dict[str, Any]:
-        python = peer_python.interpreter(PEER)
         return {
-            "version": f"{peer_python.installed_version(python, 'ray')}, "
-            f"{peer_python.python_version(python)}",
+            "version": peer_python.versions(cls.peer),
             "hosts": "a head and two nodes on 127.0.0.1 (ray.cluster_utils.Cluster), no dashboard",
             "load": "in an async actor on each node, await handle.method.remote(); our generator",
             "agents": f"a process each, plain methods: {cls.agents_per_host} on each node "
@@ -56,9 +48,10 @@ class Ray(AgentSystem):
 
     async def _start(self) -> None:
         settings = {"folder": str(self.folder), "hosts": self.hosts}
-        command = [str(peer_python.interpreter(PEER)), str(WORKER), json.dumps(settings)]
         # If the harness dies, the driver must live long enough to stop Ray's nodes.
-        await self._start_worker(DRIVER, command, timeout_s=START_TIMEOUT_S, kill_orphan=False)
+        await self._start_peer(
+            DRIVER, json.dumps(settings), timeout_s=START_TIMEOUT_S, kill_orphan=False
+        )
 
     async def call(self, host: str, do: str, **fields: Any) -> Any:
         fields.setdefault("timeout_s", self.command_timeout_s)

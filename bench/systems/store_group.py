@@ -7,40 +7,44 @@ relays.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Mapping
 from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems.processes import HOSTS
 from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.workers.usage import cpu_s
-from quorate.chaos.live.cluster.relay import RelayLinks
+from quorate.chaos.live.cluster.links import Condition, Links
 from quorate.chaos.process.errors import ChildFailed
 
 COVER_WITHIN_S = 60.0
+LinkFactory = Callable[[Mapping[str, str]], Links]
 
 
 class StoreGroup(RaftGroup):
-    """Hosts with stores. With `relayed`, their links can be partitioned and delayed."""
+    """Hosts with stores. `links` creates the relays or proxies between their addresses."""
 
     command_set: ClassVar[str] = "stores:StoreCommands"
 
-    def __init__(
-        self, hosts: tuple[str, ...] = HOSTS, *, relayed: bool = False, relay_delay_s: float = 0.0
-    ) -> None:
+    def __init__(self, hosts: tuple[str, ...] = HOSTS, *, links: LinkFactory | None = None) -> None:
         super().__init__(hosts)
-        self.links: RelayLinks | None = None
-        self._relayed = relayed
-        self._relay_delay_s = relay_delay_s
+        self.links: Links | None = None
+        self._create_links = links
 
     async def _start(self) -> None:
-        if self._relayed:
+        if self._create_links is not None:
             self.peers = self._free_addresses()
-            self.links = RelayLinks(self.peers, delay_s=self._relay_delay_s)
+            self.links = self._create_links(self.peers)
             await self.links.open()
         await super()._start()
 
     def more_settings(self, host: str) -> dict[str, Any]:
         return {} if self.links is None else {"dial": self.links.dial(host)}
+
+    async def set_links(self, condition: Condition) -> None:
+        """Put every link into the same condition."""
+        assert self.links is not None
+        await self.links.apply(dict.fromkeys(self.links.pairs, condition))
 
     async def stop(self) -> None:
         await super().stop()
@@ -112,3 +116,9 @@ class StoreGroup(RaftGroup):
     def cpu(self) -> float:
         """Processor seconds of all hosts so far."""
         return sum(cpu_s(pid) for pid in self.pids().values())
+
+
+class ProbeGroup(StoreGroup):
+    """Hosts that also time individual calls."""
+
+    command_set: ClassVar[str] = "probes:ProbeCommands"

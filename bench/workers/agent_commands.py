@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar
 
 from quorate.bench.load.bursts import bursts, cost_ns
-from quorate.bench.load.closed_loop import Load, closed_loop
+from quorate.bench.load.closed_loop import Load, answer_load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.watch import Watch
 from quorate.chaos.process.worker import Command
@@ -76,13 +76,7 @@ class AgentCommands(ABC):
         def mixed(n: int) -> Awaitable[Any]:
             return calls[n % count](n)
 
-        load = await closed_loop(
-            calls[0] if count == 1 else mixed,
-            in_flight=command["in_flight"],
-            warmup_s=command["warmup_s"],
-            seconds=command["seconds"],
-        )
-        return load.to_json()
+        return await answer_load(calls[0] if count == 1 else mixed, command)
 
     async def spawn(self, command: Command) -> dict[str, float]:
         """Start `count` named agents from `first`, `in_flight` at a time.

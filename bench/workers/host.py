@@ -8,14 +8,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import cProfile
-import json
 import os
 import time
 from collections.abc import Awaitable
 from typing import Any, ClassVar
 
 import quorate
-from quorate.bench.load.closed_loop import closed_loop
+from quorate.bench.load.closed_loop import answer_load, closed_loop
 from quorate.chaos.process.worker import Command
 
 FLOOD_MAX_S = 600.0
@@ -36,7 +35,6 @@ class HostCommands:
         "transfer",
         "fill",
         "flood",
-        "profile",
         "totals",
         "count_calls",
     )
@@ -95,13 +93,7 @@ class HostCommands:
             def operation(n: int) -> Awaitable[object]:
                 return kv.get(keys[n % count], timeout=CALL_TIMEOUT_S)
 
-        load = await closed_loop(
-            operation,
-            in_flight=command["in_flight"],
-            warmup_s=command["warmup_s"],
-            seconds=command["seconds"],
-        )
-        return load.to_json()
+        return await answer_load(operation, command)
 
     async def flood(self, command: Command) -> dict[str, Any]:
         """Keep writing in the background, and return once the load has covered `keys` keys."""
@@ -172,7 +164,3 @@ class HostCommands:
         began = time.monotonic_ns()
         await asyncio.gather(*(write() for _ in range(in_flight)))
         return {"seconds": (time.monotonic_ns() - began) / 1e9}
-
-    async def profile(self, command: Command) -> Any:
-        """Return the statistics of every component, for investigating a result."""
-        return json.loads(json.dumps(self.host.statistics(), default=str))

@@ -17,7 +17,7 @@ from typing import Any, ClassVar
 
 import quorate
 from quorate.bench.load.bursts import bursts, cost_ns
-from quorate.bench.load.closed_loop import Load, closed_loop
+from quorate.bench.load.closed_loop import Load, answer_load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.paced import paced
 from quorate.bench.workers.host import HostCommands
@@ -130,12 +130,8 @@ class StoreCommands(HostCommands):
             if command["in_flight"] == 0:
                 return (await bursts(read, keys, **window)).to_json()
             count = len(keys)
-            load = await closed_loop(
-                lambda n: read(keys[n % count]), in_flight=command["in_flight"], **window
-            )
-            return load.to_json()
-        load = await closed_loop(self._writing(level), in_flight=command["in_flight"], **window)
-        return load.to_json()
+            return await answer_load(lambda n: read(keys[n % count]), command)
+        return await answer_load(self._writing(level), command)
 
     async def generator(self, command: Command) -> float:
         """What the burst generator costs for each call, in nanoseconds."""

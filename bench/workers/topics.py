@@ -12,7 +12,7 @@ import time
 from collections.abc import Awaitable
 from typing import Any, ClassVar
 
-from quorate.bench.load.closed_loop import closed_loop
+from quorate.bench.load.closed_loop import answer_load
 from quorate.bench.workers.host import HostCommands
 from quorate.chaos.process.worker import Command
 
@@ -24,10 +24,6 @@ JOBS_PER_WORKER = 64
 
 async def _nothing(given: bytes) -> None:
     return None
-
-
-def _window(command: Command) -> dict[str, Any]:
-    return {name: command[name] for name in ("in_flight", "warmup_s", "seconds")}
 
 
 class TopicCommands(HostCommands):
@@ -49,7 +45,7 @@ class TopicCommands(HostCommands):
             )
 
         await publish(0)
-        return (await closed_loop(publish, **_window(command))).to_json()
+        return await answer_load(publish, command)
 
     async def start_worker(self, command: Command) -> None:
         """Start this host's worker for the queue that all hosts share, unless it is running."""
@@ -65,7 +61,7 @@ class TopicCommands(HostCommands):
         async def job(n: int) -> None:
             await (await queue.put(value, timeout=CALL_TIMEOUT_S))
 
-        return (await closed_loop(job, **_window(command))).to_json()
+        return await answer_load(job, command)
 
     async def placed(self, command: Command) -> float:
         """Wait until every message on this host has its position, and return the seconds."""

@@ -37,6 +37,6 @@ def test_a_step_stands_beside_a_write_if_that_was_measured() -> None:
 def test_a_missing_dbos_is_named_where_it_would_be_asked(
     question: str, named: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(dbos, "PEER", dataclasses.replace(dbos.PEER, pythons=("3.0",)))
+    monkeypatch.setattr(dbos.Dbos, "peer", dataclasses.replace(dbos.Dbos.peer, pythons=("3.0",)))
     assert main(["run", "--only", question, "--systems", "dbos-sqlite", "--seconds", "0.01"]) == 0
     assert ("dbos-sqlite: skipped: dbos needs Python" in capsys.readouterr().out) == named
