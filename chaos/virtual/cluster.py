@@ -203,15 +203,7 @@ class SharedMachine(Machine):
 
 
 class _World(World):
-    def add_machine(self, host_id: str, **how: Any) -> Machine:
-        return SharedMachine(
-            host_id,
-            queue=self.queue,
-            entry_point=self.entry_point,
-            seed=self.seed,
-            notification=self,
-            **how,
-        )
+    machine_class = SharedMachine
 
 
 def run(scenario: Coroutine[Any, Any, T]) -> T:

@@ -34,6 +34,8 @@ class World:
     Pass `queue` to share time with another world. `settings` are passed to every host.
     """
 
+    machine_class: type[Machine] = Machine
+
     def __init__(
         self,
         seed: object,
@@ -68,7 +70,7 @@ class World:
 
     def add_machine(self, host_id: str, **how: Any) -> Machine:
         """Create a stopped machine."""
-        return Machine(
+        return self.machine_class(
             host_id,
             queue=self.queue,
             entry_point=self.entry_point,

@@ -50,7 +50,6 @@ class RootsStep:
         whole.applied = applied if before is None else _meet(before, applied)
         steps: list[Step] = []
         for store in nodes:
-            whole.stores_differing += 1
             theirs = messages.digests_of(nodes, store, len(whole.partitions))
             steps += self._differing(whole, store, theirs)
         new = [name for name in others if name not in whole.others and name not in self._stores]

@@ -54,7 +54,6 @@ class Round:
     keys_gone: int = 0
     keys_too_large: int = 0
     buckets_differing: int = 0
-    stores_differing: int = 0
     scanned_bytes: int = 0
     """Read by `bucket` so far."""
 

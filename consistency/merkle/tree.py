@@ -155,15 +155,10 @@ class BucketTree:
         self._unsaved[page] = 0
 
     def take_unsaved(self) -> list[int]:
-        """Return the pages changed since the last call. If saving fails, call `unsaved_again`."""
+        """Return the pages changed since the last call."""
         pages = [page for page in range(PAGES) if self._unsaved[page]]
         self._unsaved = bytearray(PAGES)
         return pages
-
-    def unsaved_again(self, pages: Iterable[int]) -> None:
-        """Mark pages as unsaved again."""
-        for page in pages:
-            self._unsaved[page] = 1
 
     # --- internals --------------------------------------------------------------------------------
 

@@ -26,7 +26,7 @@ from quorate.consistency.replica.outgoing import HURRY_S, message
 from quorate.consistency.replica.redo_log import LOG_TABLES
 from quorate.consistency.replica.routes import Routes
 from quorate.consistency.replica.states import KeyState, Vector
-from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Ring, bucket_of
+from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Ring
 from quorate.core.errors import ConfigError, Unavailable
 
 NOBODY: frozenset[int] = frozenset()
@@ -105,9 +105,6 @@ class StoreReplica(ReplicaParts):
 
     def partition_of(self, store: str, key: str) -> int:
         return self.key_states.store(store).point(key) >> 24
-
-    def bucket_of(self, store: str, key: str) -> int:
-        return bucket_of(self.key_states.store(store).point(key))
 
     def owners(self, store: str, key: str) -> tuple[str, ...]:
         """The hosts that own a key; this host alone while no ring is known."""

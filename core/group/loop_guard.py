@@ -98,7 +98,7 @@ class OwnLoop:
         if not self._loop.is_running():
             self._check_in_detail()
         done: Future[T] = Future()
-        self._loop.call_soon_threadsafe(_do, act, done)
+        self._loop.call_soon_threadsafe(complete, done, act)
         try:
             return done.result(TAKEN_WITHIN_S)
         except TimeoutError:
@@ -134,7 +134,8 @@ def _fail(future: asyncio.Future[Any], error: Exception) -> None:
         future.set_exception(error)
 
 
-def _do(act: Callable[[], T], done: Future[T]) -> None:
+def complete(done: Future[T], act: Callable[[], T]) -> None:
+    """Give a future the result or error of `act`, unless it was cancelled."""
     if done.set_running_or_notify_cancel():
         try:
             done.set_result(act())

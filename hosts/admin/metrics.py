@@ -108,20 +108,12 @@ async def scrape(http: web.Request, call: Call, request: Scrape) -> web.Response
     return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST, "Vary": SCRAPER})
 
 
-def exposition(
-    host: Host,
-    counts: Counts = dict[str, Any],
-    names: str | None = None,
-    stalled: Mapping[str, Any] | None = None,
-) -> bytes:
-    """Render the metrics.
+def exposition(host: Host, names: str | None = None) -> bytes:
+    """Render the metrics, without those of the admin API and of stalled work.
 
-    For `names`, see `Scrape`; None adds only the former names of counters that lacked `_total`. For
-    `stalled`, see `StalledWork.find`.
+    For `names`, see `Scrape`; None adds only the former names of counters that lacked `_total`.
     """
-    return generate_latest(
-        _Collector(host, {**host.statistics(), "admin": counts()}, names, stalled)
-    )
+    return generate_latest(_Collector(host, {**host.statistics(), "admin": {}}, names, None))
 
 
 async def _queue_exposition(queues: Mapping[str, Any], host: str, names: str | None) -> bytes:

@@ -62,7 +62,6 @@ class HeartbeatThread:
         self._told_at = float("-inf")
         self._stood_s = 0.0
         self._closed = False
-        self.standstills_total = 0
 
     def on_standing(self, stood_s: float) -> None:
         """Record that the loop has been stalled for `stood_s`. Called in the watchdog's thread."""
@@ -70,7 +69,6 @@ class HeartbeatThread:
         if self._closed or not BEGIN_S <= stood_s <= self._max_s:
             return
         if self._thread is None or not self._thread.is_alive():
-            self.standstills_total += 1
             self._thread = threading.Thread(target=self._run, name="quorate heartbeat", daemon=True)
             self._thread.start()
 

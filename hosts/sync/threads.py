@@ -22,6 +22,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Final, TypeVar
 
+from quorate.core.group.loop_guard import complete
 from quorate.core.platform import thread_exists
 from quorate.hosts.model.call_user_code import use_executor
 
@@ -167,7 +168,7 @@ def _keep_alive(hub: Any) -> Any:
 
 def _in_greenlet(hub: Any, call: Callable[[], T]) -> Future[T]:
     work: Future[T] = Future()
-    hub.loop.run_callback_threadsafe(sys.modules["gevent"].spawn, _complete, work, call)
+    hub.loop.run_callback_threadsafe(sys.modules["gevent"].spawn, complete, work, call)
     return work
 
 
@@ -183,7 +184,7 @@ def _in_os_thread(call: Callable[[], T]) -> Future[T]:
 
     def run() -> None:
         try:
-            _complete(work, call_and_leave)
+            complete(work, call_and_leave)
         finally:
             import_module("gevent").get_hub().destroy()  # a hub holds descriptors
 
@@ -197,11 +198,3 @@ def _wait_for_leaving_threads() -> None:
     until = time.monotonic() + LEAVE_S
     while any(map(thread_exists, _leaving.copy())) and time.monotonic() < until:
         import_module("gevent.monkey").get_original("time", "sleep")(0.001)
-
-
-def _complete(work: Future[T], call: Callable[[], T]) -> None:
-    if work.set_running_or_notify_cancel():
-        try:
-            work.set_result(call())
-        except BaseException as error:
-            work.set_exception(error)

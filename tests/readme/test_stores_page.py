@@ -7,8 +7,8 @@ import re
 
 import pytest
 
-from quorate.consistency.promises import LEVELS, MIXED, levels_table, mixed_table
 from quorate.consistency.store.levels import UPDATE_LEVELS
+from tests.readme.store_guarantees import LEVELS, MIXED, levels_table, mixed_table
 from tests.tidy.source import ROOT
 
 PAGE = (ROOT / "docs" / "stores.md").read_text(encoding="utf-8")

@@ -99,7 +99,6 @@ class ToxiproxyApi:
     def __init__(self, address: str, *, deadline_s: float = DEADLINE_S) -> None:
         self.address = address
         self.deadline_s = deadline_s
-        self.calls_made = 0
         self._session: aiohttp.ClientSession | None = None
 
     async def close(self) -> None:
@@ -141,20 +140,9 @@ class ToxiproxyApi:
         answer = await self._call("POST", "/populate", bodies)
         return tuple(_proxy(body) for body in answer["proxies"])
 
-    async def update_proxy(
-        self,
-        name: str,
-        *,
-        enabled: bool | None = None,
-        listen: str | None = None,
-        upstream: str | None = None,
-    ) -> Proxy:
-        """Update the given fields. Disabling a proxy closes its connections and refuses new
-        ones.
-        """
-        given = {"enabled": enabled, "listen": listen, "upstream": upstream}
-        body = {key: value for key, value in given.items() if value is not None}
-        return _proxy(await self._call("PATCH", f"/proxies/{_safe(name)}", body))
+    async def update_proxy(self, name: str, *, enabled: bool) -> Proxy:
+        """Enable or disable a proxy. Disabling closes its connections and refuses new ones."""
+        return _proxy(await self._call("PATCH", f"/proxies/{_safe(name)}", {"enabled": enabled}))
 
     async def delete_proxy(self, name: str) -> None:
         await self._call("DELETE", f"/proxies/{_safe(name)}")
@@ -165,29 +153,9 @@ class ToxiproxyApi:
         found = cast("list[Any]", await self._call("GET", f"/proxies/{_safe(proxy)}/toxics"))
         return tuple(_toxic(body) for body in found)
 
-    async def toxic(self, proxy: str, name: str) -> Toxic:
-        return _toxic(await self._call("GET", f"/proxies/{_safe(proxy)}/toxics/{_safe(name)}"))
-
     async def add_toxic(self, proxy: str, toxic: Toxic) -> Toxic:
         path = f"/proxies/{_safe(proxy)}/toxics"
         return _toxic(await self._call("POST", path, toxic.body()))
-
-    async def update_toxic(
-        self,
-        proxy: str,
-        name: str,
-        *,
-        attributes: Mapping[str, int] | None = None,
-        toxicity: float | None = None,
-    ) -> Toxic:
-        """Change attributes and toxicity; the rest of a toxic cannot be changed."""
-        body: dict[str, Any] = {}
-        if attributes is not None:
-            body["attributes"] = dict(attributes)
-        if toxicity is not None:
-            body["toxicity"] = toxicity
-        path = f"/proxies/{_safe(proxy)}/toxics/{_safe(name)}"
-        return _toxic(await self._call("PATCH", path, body))
 
     async def remove_toxic(self, proxy: str, name: str) -> None:
         await self._call("DELETE", f"/proxies/{_safe(proxy)}/toxics/{_safe(name)}")
@@ -200,7 +168,6 @@ class ToxiproxyApi:
                 timeout=aiohttp.ClientTimeout(total=self.deadline_s),
                 headers={"User-Agent": AGENT},
             )
-        self.calls_made += 1
         url = f"http://{self.address}{path}"
         try:
             async with self._session.request(method, url, json=body) as answer:

@@ -95,7 +95,6 @@ class Record:
     turns: list[TurnRow] = field(default_factory=list[TurnRow])
     acts: list[Act] = field(default_factory=list[Act])
     effects: list[Effect] = field(default_factory=list[Effect])
-    refused_effects: int = 0
     activated: list[Activated] = field(default_factory=list[Activated])
     restored: list[tuple[str, int, int, int]] = field(
         default_factory=list[tuple[str, int, int, int]]

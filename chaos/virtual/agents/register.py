@@ -44,7 +44,6 @@ class OutsideRegister:
 
     def _accept(self, turn: TurnRow, token: int) -> bool:
         if token < self._highest.get(turn.name, 0):
-            self._record.refused_effects += 1
             return False
         self._highest[turn.name] = token
         self._record.effects.append(Effect(self._queue.now, turn.name, token, turn))

@@ -72,7 +72,6 @@ class Call:
     holders: tuple[str, ...] = ()
     achieved_durable: bool = False
     seen: Seen | None = None
-    served_by: str = ""
     on_owner: bool = True
     """Whether the calling host owned the key when the call began."""
     degraded: bool = False

@@ -86,8 +86,7 @@ def test_pages_are_kept_when_changed_and_come_back_equal() -> None:
     assert tree.take_unsaved() == [1, 0xFF]
     assert tree.take_unsaved() == []
     tree.toggle(0x0203, 8)
-    tree.unsaved_again([0xFF])
-    assert tree.take_unsaved() == [2, 0xFF]
+    assert tree.take_unsaved() == [2]
     again = BucketTree()
     for page in range(256):
         data = tree.page(page)

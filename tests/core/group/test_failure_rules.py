@@ -17,9 +17,30 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group import failure_rules
-from quorate.core.group.failure_rules import ENDINGS, ENGINE_OUTCOMES, REFUSALS, Ending
+from quorate.core.group.failure_rules import ENDINGS, REFUSALS, Ending, Retry, Row
 from quorate.core.machine import results
 from quorate.core.raft.reject_reasons import FROM_FAIL_REASON, Refusal
+
+ENGINE_OUTCOMES: dict[str, Row | None] = {
+    "SUCCESS": None,
+    "QUEUE_FULL": REFUSALS["QUEUE_FULL"],
+    "MISSING_LEADER": REFUSALS["NO_LEADER"],
+    "DISCARDED": Row(
+        NotCommitted,
+        True,
+        Retry.AT_ONCE,
+        "the command's log entry was overwritten by another leader",
+    ),
+    "NOT_LEADER": REFUSALS["NOT_LEADER"],
+    "LEADER_CHANGED": Row(
+        OutcomeUnknown, False, Retry.AT_ONCE, "the leader changed while the command was in flight"
+    ),
+    "REQUEST_DENIED": REFUSALS["DENIED"],
+    "UNKNOWN_OUTCOME": Row(
+        OutcomeUnknown, False, Retry.AT_ONCE, "the engine does not know the command's outcome"
+    ),
+}
+"""By PySyncObj FAIL_REASON name; None is success."""
 
 CERTAIN = {"QUEUE_FULL", "MISSING_LEADER", "REQUEST_DENIED", "NOT_LEADER", "DISCARDED"}
 """The engine's outcomes that certainly mean "not applied" (S9)."""
