@@ -132,7 +132,7 @@ class JobFetcher:
 
     async def _run(self) -> None:
         try:
-            while self._unsent or self._wanted() or self._is_listed:
+            while self._unsent or self._idle_slots() or self._is_listed:
                 if self._unsent:
                     await self._send_reports()
                 elif not self._waiting and not self._confirming:
@@ -141,7 +141,7 @@ class JobFetcher:
                     self._accept(turn)
                 elif turn is None or self._unsent:
                     continue
-                elif self._capacity and not self._is_listed and not self._count():
+                elif self._capacity and not self._is_listed and not self._jobs_to_ask():
                     # A listed feed first asks for no jobs, so that others need not wait for it.
                     self._capacity.blocked[self.wake] = None
                 else:
@@ -177,7 +177,7 @@ class JobFetcher:
         if self._confirmed is not None:
             self._confirmed.set_result(None)
 
-    def _wanted(self) -> int:
+    def _idle_slots(self) -> int:
         """Return how many workers want a job. Send them away if they may not start any."""
         if self._terms.process and not self._workers.is_open():
             for waiter in self._waiting:
@@ -186,9 +186,9 @@ class JobFetcher:
             self._waiting.clear()
         return min(len(self._waiting), job_commands.JOBS_MAX)
 
-    def _count(self) -> int:
+    def _jobs_to_ask(self) -> int:
         """Return how many jobs to ask for."""
-        count = self._wanted()
+        count = self._idle_slots()
         return min(count, self._capacity.room_for(self.wake)) if self._capacity else count
 
     async def _wait_turn(self) -> Turn | None:
@@ -226,8 +226,8 @@ class JobFetcher:
         if self._confirming is not None:  # a transaction has finished the job of the last offer
             self._confirming.cancel()
         self._confirming = self._loop.call_later(CONFIRM_S, self.post, report, coming)
-        self._wanted()
-        self._hand_out(jobs, coming)
+        self._idle_slots()
+        self._hand_out(jobs, coming, self._loop.time() - self._terms.ttl_ms / 3000)
 
     def _renew_waiter(self) -> None:
         """Change the waiter's ID, so that a late request under the last one releases no offer."""
@@ -265,7 +265,7 @@ class JobFetcher:
 
     async def _exchange(self, sent: list[tuple[Report, IsolationSlot]], mode: int) -> None:
         # A worker's next job starts only after its last report, so that a crash cannot blame both.
-        workers, count = self._workers, 0 if sent and self._unsent else self._count()
+        workers, count = self._workers, 0 if sent and self._unsent else self._jobs_to_ask()
         take = self._terms._replace(count=count, taker=workers.new_id(), mode=mode)
         if self._confirming is not None:
             self._confirming.cancel()
@@ -275,6 +275,7 @@ class JobFetcher:
         if (capacity := self._capacity) and count:
             capacity.requested += count
             capacity.blocked.pop(self.wake, None)
+        sent_at = self._loop.time()
         try:
             jobs = await workers.exchange(self._queue, [report for report, _ in sent], take)
         except BaseException:
@@ -288,14 +289,17 @@ class JobFetcher:
                 capacity.requested -= count
                 capacity.wake_next()
         self._is_listed = len(jobs) < count
-        self._hand_out(jobs, coming)
+        self._hand_out(jobs, coming, sent_at)
 
-    def _hand_out(self, jobs: list[Shown], coming: IsolationSlot | None) -> None:
+    def _hand_out(self, jobs: list[Shown], coming: IsolationSlot | None, since: float) -> None:
         """Wake the workers of ordinary jobs first, so that a suspect sees them but not `coming`."""
         pairs = list(zip((one for one in self._waiting if not one.done()), jobs, strict=False))
         if self._capacity:  # a put offers jobs without knowing what other queues have delivered
             del pairs[self._capacity.free :]
-            self._capacity.holders.update(self._waiting[waiter] for waiter, _ in pairs)
+            for waiter, job in pairs:
+                self._capacity.holders.add(self._waiting[waiter])
+                # The take began no earlier than `since`. The last third of its ttl is a margin.
+                job["held_until"] = since + self._terms.ttl_ms * 2 / 3000
         for waiter, job in pairs:
             del self._waiting[waiter]
             if not job.get("deaths"):

@@ -109,7 +109,7 @@ class Limits(NamedTuple):
     capacity: Capacity | None = None
 
 
-class JobStage(Stage):
+class ReportingStage(Stage):
     """An adapter's stage. Its function takes the `Job`, and returns the report to send."""
 
 
@@ -263,7 +263,7 @@ class Worker:
     ) -> tuple[How, list[asyncio.Future[None]]]:
         """Make one attempt. Return its report, and a future for each thread that still runs."""
         try:
-            value = job if type(stage) is JobStage else stage.read(job.value)
+            value = job if type(stage) is ReportingStage else stage.read(job.value)
         except Exception as error:  # a worker with newer code may be able to read it
             return self._decline(job, error), []
         loop = self._loop
@@ -387,7 +387,7 @@ def _interrupted(job: Job[Any], stage: Stage, work: asyncio.Future[Any]) -> How:
 
 
 def _result(job: Job[Any], stage: Stage, result: Any) -> How:
-    if type(stage) is JobStage:
+    if type(stage) is ReportingStage:
         verb, result = result
         if verb != "finish":
             return verb, result

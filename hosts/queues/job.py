@@ -94,6 +94,7 @@ class Job(Awaitable[Any], Generic[T]):
         self._data: bytes = shown["data"]
         self._taken = False
         self._has_lost_worker = "deaths" in shown
+        self._held_until: float = shown.get("held_until", 0.0)
         self._was_read = "status" in shown
         self.id: str = shown["id"]
         self.status: str = shown.get("status", "waiting")
@@ -259,16 +260,6 @@ class Job(Awaitable[Any], Generic[T]):
 def existed_before_put(job: Job[Any]) -> bool:
     """Return whether the put that returned a job found it stored, instead of adding it."""
     return job._was_read  # pyright: ignore[reportPrivateUsage]
-
-
-def was_delivered(job: Job[Any]) -> bool:
-    """Return whether an earlier worker failed or declined a job, or died while it had the job."""
-    return bool(job.errors) or job._has_lost_worker  # pyright: ignore[reportPrivateUsage]
-
-
-async def send_report(job: Job[Any], how: tuple[Verb, Any]) -> None:
-    """Send any report for a job of `take()`."""
-    await (job.done(how[1]) if how[0] == "finish" else job._settle(*how, {}))  # pyright: ignore[reportPrivateUsage]
 
 
 def unloaded_value(job: Job[Any]) -> str:

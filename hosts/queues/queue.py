@@ -550,11 +550,6 @@ async def _load_taken(home: QueueRef, shown: Shown) -> Shown:
         raise
 
 
-async def work_for_adapter(queue: Queue[T], stage: Stage, concurrency: int, limits: Limits) -> None:
-    """Like `Queue.work`, but accepts a `JobStage` and a shared capacity."""
-    await queue._work([(0, stage)] * concurrency, limits)  # pyright: ignore[reportPrivateUsage]
-
-
 async def take_for_http(
     queue: Queue[T], ttl: float | None, *, confirm: bool, wait: bool = True
 ) -> Job[T] | None:

@@ -97,6 +97,10 @@ def make_app(url: str, folder: Path) -> Celery:
         note(name)
         os.kill(os.getpid(), signal.SIGKILL)
 
+    @task(name="early", acks_late=False, track_started=True, shared=False)
+    def early(name: str, dies: bool = False) -> None:
+        (die if dies else note)(name)
+
     return app
 
 

@@ -29,11 +29,9 @@ from celery.contrib.testing.worker import start_worker
 import quorate.sync
 from quorate.hosts.adapters.celery import link
 from quorate.hosts.adapters.celery.link import parse
-from quorate.hosts.adapters.celery.read_ahead import ReadAhead
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY
 from quorate.hosts.client.connection import Link
 from quorate.hosts.client.dial import REFUSALS
-from quorate.hosts.client.key_watch import KeyWatch
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
 
@@ -132,6 +130,7 @@ def test_a_pool_of_greenlets(site: Site, pool: str) -> None:
     with site.worker(pool, pool, "--without-mingle") as worker:
         test_retries_chains_groups_and_chords(site, pool)
         assert site.task("sees_loop", queue=pool).delay().get(WAIT_S) is False
+        site.task("early", f"early-{pool}", queue=pool).delay().get(WAIT_S)
         worker.terminate()
         assert worker.wait(WAIT_S) == 0
 
@@ -246,43 +245,19 @@ def test_a_result_ends_a_wait_without_polling_and_expires(site: Site) -> None:
     until(lambda: brief.get_task_meta("brief", cache=False)["status"] == "PENDING")
 
 
-def test_results_that_are_ready_are_read_together(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    backend, read, reads = site.app.backend, quorate.KV.range, []
-    monkeypatch.setattr(backend, "_ahead", ahead := ReadAhead())
-    results = [site.task("add", n, 0, queue="ahead").delay() for n in range(8)]
-    for n, result in enumerate(results):
-        backend.store_result(result.id, n, "SUCCESS" if n else "STARTED")
-    assert results[1].get(WAIT_S) == 1
-    until(lambda: not ahead._is_reading)
-    monkeypatch.setattr(quorate.KV, "range", lambda *a, **k: reads.append(a) or read(*a, **k))
-    seen: list[Any] = []
-    assert [result.get(WAIT_S, on_message=seen.append) for result in results[3:]] == [3, 4, 5, 6, 7]
-    assert (len(seen), reads) == (5, [])
-
-    backend.store_result(results[0].id, "later", "SUCCESS")
-    assert results[0].get(WAIT_S) == "later"
-    backend.forget(results[2].id)
-    with pytest.raises(exceptions.TimeoutError):
-        results[2].get(0.01)
-    site.task("add", 0, 0, queue="ahead").delay()
-    assert not ahead._expected
-
-
 @pytest.mark.parametrize("has_bug", [False, True])
 def test_waiting_for_the_last_task_is_one_call(
     site: Site, monkeypatch: pytest.MonkeyPatch, has_bug: bool
 ) -> None:
     backend, make, calls = site.app.backend, Link.make, []
-    monkeypatch.setattr("quorate.hosts.adapters.celery.read_ahead.RECENT_S", WAIT_S)
+    monkeypatch.setattr("quorate.hosts.adapters.celery.backend.RECENT_S", WAIT_S)
     monkeypatch.setattr(
         "quorate.hosts.adapters.celery.backend.INTERVAL_S", 1 if has_bug else WAIT_S
     )
-    if has_bug:  # the watch starts when the caller waits, which can be after the result
-        monkeypatch.setattr(ReadAhead, "watch_of", lambda _, key: KeyWatch(backend._link.kv, [key]))
     result = site.task("add", 1, 1, queue="ahead").delay()
     backend.store_result(result.id, 2, "SUCCESS")
+    if has_bug:  # the watch starts when the caller waits, which can be after the result
+        backend.on_task_call(None, result.id)
     monkeypatch.setattr(Link, "make", lambda *a, **k: calls.append(a[1]) or make(*a, **k))
     assert result.get(WAIT_S) == 2
     assert [name for name in calls if name != "pulse"] == ["group.watch_keys"] + [
@@ -337,7 +312,7 @@ def test_a_job_is_done_when_its_result_is_but_not_before_its_task(site: Site, qu
 def test_a_task_is_four_calls(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(link, "FINISHED_BATCH_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.queues.fetcher.CONFIRM_S", WAIT_S)
-    monkeypatch.setattr("quorate.hosts.adapters.celery.read_ahead.RECENT_S", WAIT_S)
+    monkeypatch.setattr("quorate.hosts.adapters.celery.backend.RECENT_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.backend.INTERVAL_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.queues.handler_runner.OFFER_TTL_MAX_S", 600)
     app, make, calls = make_app(f"{site.url}&ttl=600", site.folder), Link.make, []
@@ -461,6 +436,29 @@ def test_no_task_is_lost_when_a_worker_is_killed(site: Site) -> None:
     (site.folder / "go").touch()
     site.app.control.add_consumer("killed", destination=["threads@test"])
     assert [result.get(WAIT_S) for result in results] == ["k0", "k1", "k2", "k3"]
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_an_early_task_does_not_start_after_its_job_is_lost(site: Site, pool: str) -> None:
+    name = f"lost-{pool}"
+    jobs = site.cluster.queue(f"shop.{name}")
+    for _ in range(2):
+        site.task("hold", f"{name}.busy", f"{name}.gate", queue=name).delay()
+    lost = site.task("early", name, queue=name).delay()
+    with site.worker(name, pool, "--without-mingle"):
+        until(lambda: site.runs(f"{name}.busy") == 2)
+        assert jobs.purge(status="running") == 3  # as after a pause, the worker does not know
+        (site.folder / f"{name}.gate").touch()
+        until(lambda: "does not start here" in (site.folder / f"{name}.log").read_text())
+        site.task("early", f"{name}.next", queue=name).delay().get(WAIT_S)
+    assert (site.runs(name), lost.state) == (0, "PENDING")
+
+
+def test_an_early_task_is_acknowledged_before_it_starts(site: Site) -> None:
+    site.task("early", "early", True, queue="early").delay()
+    with site.worker("early", "solo", "--without-mingle") as worker:
+        assert worker.wait(WAIT_S) == -signal.SIGKILL
+    assert (site.runs("early"), site.figures("early")["depth"]) == (1, 0)
 
 
 def test_each_task_runs_once_when_the_leader_is_killed(site: Site, three_hosts: ThreeHosts) -> None:

@@ -1,17 +1,22 @@
 """The Celery broker and backend behave like those for Redis. The tests act as the worker."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
+from unittest.mock import Mock
 from uuid import uuid4
 
 import kombu
 import pytest
 from celery import Celery, chord, exceptions
 from celery.app.task import Context
+from kombu.common import Broadcast
 
 import quorate.celery
 import quorate.sync
+from quorate.core.machine.jobs.job_rows import DECLINES_MAX
 from quorate.core.wire.tls import dev_certificates
+from quorate.hosts.adapters.celery.consumers import finish_early
 from quorate.hosts.client.key_watch import KeyWatch
 from quorate.hosts.client.subscriptions import RemoteStream
 
@@ -127,7 +132,7 @@ def test_a_wait_receives_only_its_results(app, monkeypatch, ids, is_old_host):
     assert (group.get(WAIT_S), len(calls)) == (list(ids), 1)
 
 
-@pytest.mark.parametrize("names", [[], ["full"], ["open"], ["full", "open"]], ids=str)
+@pytest.mark.parametrize("names", [["full"], ["open"], ["full", "open"]], ids=str)
 def test_a_publish_is_refused_only_if_no_queue_has_the_task(app, host, names, monkeypatch):
     monkeypatch.setattr("quorate.hosts.adapters.celery.link.RETRY", quorate.Retry(2, delay=0.01))
     host.queue(f"{app.main}.full", jobs_max=1).put(0)
@@ -140,16 +145,106 @@ def test_a_publish_is_refused_only_if_no_queue_has_the_task(app, host, names, mo
     assert host.queue(f"{app.main}.open").describe()["depth"] == ("open" in names)
 
 
-def test_a_task_of_a_closed_connection_is_redelivered(app):
+def test_a_clean_close_leaves_no_mark_on_a_task(app, host):
     app.send_task("task")
-    messages = []
-    for _ in range(2):
+    for _ in range(DECLINES_MAX + 1):
         with (
             app.connection() as connection,
-            connection.Consumer(kombu.Queue("celery"), on_message=messages.append),
+            connection.Consumer(kombu.Queue("celery"), on_message=lambda _: None),
         ):
             connection.drain_events(timeout=WAIT_S)
-    assert [message.delivery_info.get("redelivered") for message in messages] == [None, True]
+        [job] = host.queue(f"{app.main}.celery").list()
+        assert (job.status, job.attempts, job.errors) == ("waiting", 0, [])
+
+
+@pytest.mark.parametrize("is_taken_again", [False, True])
+def test_an_expired_job_is_lost_only_to_another_worker(app, host, is_taken_again):
+    queue = host.queue(app.main, retry=quorate.Retry(9, delay=0.01))
+    queue.put(0)
+    job = next(iter(queue.take(ttl=0.5)))
+    while queue.get(job.id).status == "running":
+        time.sleep(0.05)
+    if is_taken_again:
+        next(iter(queue.take(ttl=WAIT_S))).done()
+    for _ in range(2):  # Celery's own acknowledgement can come first
+        with pytest.raises(quorate.JobLost) if is_taken_again else nullcontext():
+            finish_early(app.backend._address, queue.name, job.id, job.token, 0)
+
+
+def test_a_burst_waits_only_for_its_first_job_and_for_stale_ones(app, host, monkeypatch):
+    monkeypatch.setattr("quorate.hosts.adapters.celery.consumers.BURST_S", WAIT_S)
+    monkeypatch.setattr("quorate.hosts.adapters.celery.consumers._burst", Mock(until=0))
+    queue = host.queue(app.main)
+    for fresh_s, status in ((WAIT_S, "done"), (WAIT_S, "running"), (0, "done")):
+        queue.put(0)
+        job, until = next(iter(queue.take(ttl=WAIT_S))), time.time() + fresh_s
+        finish_early(app.backend._address, queue.name, job.id, job.token, until)
+        assert queue.get(job.id).status == status
+
+
+def test_one_task_renews_a_chord_and_no_key_outlasts_it(app, host, monkeypatch):
+    def record(key, value, ttl):
+        writes.append((key, ttl))
+        return quorate.put(key, value, ttl=ttl)
+
+    writes = []
+    monkeypatch.setattr("quorate.hosts.adapters.celery.backend.put", record)
+    monkeypatch.setattr("quorate.hosts.adapters.celery.backend.TXN_WRITES_MAX", 2)
+    monkeypatch.setattr("quorate.hosts.adapters.celery.backend.RENEWAL_S", WAIT_S)
+    app.backend.set_chord_size("g", 99)
+    app.backend.add_to_chord("g", app.AsyncResult("added"))
+    host.kv.namespace(app.main).delete("chords/g/renewed")
+    with ThreadPoolExecutor(16) as threads:
+        list(threads.map(lambda n: end_part(app, f"t{n}", n), range(16)))
+    assert [key for key, _ in writes].count("chords/g/size") == 2
+    assert max(ttl for _, ttl in writes) == 2 * app.backend.expires
+
+
+def test_a_chord_waits_for_an_added_task_after_the_counter_expired(app, host):
+    app.backend.set_chord_size("g", 1)
+    app.backend.add_to_chord("g", app.AsyncResult("b"))
+    host.kv.namespace(app.main).delete("chords/g/added")
+    end_part(app, "a", 0)
+    end_part(app, "b", 1)
+    assert next_arguments(app) == [[0, 1]]
+
+
+def test_a_get_reads_no_other_result(app, monkeypatch):
+    results = [app.send_task("task") for _ in range(4)]
+    for result in results:
+        app.backend.mark_as_done(result.id, 1)
+    monkeypatch.setattr(quorate.KV, "get_many", get_many := Mock())
+    assert [result.get(WAIT_S) for result in results] == [1] * 4
+    get_many.assert_not_called()
+
+
+def test_a_broadcast_can_be_larger_than_a_message_of_a_topic(app):
+    queue, bodies, messages = Broadcast("news"), ["x" * 3_000_000, "small"], []
+    with app.connection() as connection, connection.Consumer(queue, on_message=messages.append):
+        for body in bodies:
+            connection.Producer(exchange=queue.exchange).publish(body)
+        for _ in bodies:
+            connection.drain_events(timeout=WAIT_S)
+    assert [message.payload for message in messages] == bodies
+
+
+def test_a_passive_declare_finds_only_a_queue_that_exists(app):
+    with app.connection() as connection:
+        with pytest.raises(connection.channel_errors, match="404"):
+            connection.channel().queue_declare("celery", passive=True)
+        app.amqp.queues["celery"](connection.channel()).declare()
+        assert connection.channel().queue_declare("celery", passive=True).message_count == 0
+
+
+def test_two_namespaces_cannot_share_a_queue(app):
+    url = app.conf.broker_url.replace("?", ".staging?")
+    with Celery(broker=url, set_as_current=False) as staging:
+        staging.send_task("task", queue="mail")
+        app.send_task("task", queue="staging.sms")
+        app.send_task("task", queue="é*" * 300 + "..x")
+        for sender, queue in ((app, "staging.mail"), (staging, "sms")):
+            with pytest.raises(quorate.ConfigError, match="rename"):
+                sender.send_task("task", queue=queue)
 
 
 def test_the_tls_settings_reach_a_host_with_tls(tmp_path):

@@ -18,7 +18,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from celery import Task, exceptions, maybe_signature, states
+from celery import exceptions, maybe_signature, states
 from celery.result import GroupResult, ResultSet
 
 import quorate
@@ -26,10 +26,8 @@ from quorate import Else, If, Then, exists, finish_job, get, put, revision
 from quorate.hosts.adapters.celery.link import Link, insist, link_to, open_link, with_token
 from quorate.hosts.adapters.celery.options import backend_address
 from quorate.hosts.adapters.celery.private_api import BackendBase, LazyList
-from quorate.hosts.adapters.celery.read_ahead import ReadAhead
-from quorate.hosts.adapters.celery.transport import JOB_PROPERTY, Channel, job_ids
-from quorate.hosts.adapters.rows import TTL_S_MIN, transactions
-from quorate.hosts.client.key_watch import KeyWatch  # tidy-ok: kv.watch takes only a prefix
+from quorate.hosts.adapters.celery.transport import JOB_PROPERTY, job_ids
+from quorate.hosts.adapters.rows import TTL_S_MIN, TXN_WRITES_MAX, transactions
 
 log = logging.getLogger("quorate.celery")
 
@@ -38,23 +36,10 @@ INTERVAL_S: Final = 0.5
 """How often a wait calls Celery's `on_interval`. A result ends the wait at once."""
 OLD_HOST_S: Final = 60.0
 """How long results are stored alone after a host has refused to finish a job."""
-ADDED_TTL_S: Final = 365 * 86400.0
-"""The TTL of a chord's counter of added tasks. Renewing that key would change the count."""
-
-
-def on_task_received(request: Any, **_: Any) -> None:
-    """Decide in the worker's main process whether a task's result also finishes its job."""
-    task, channel = request.task, request.message.channel
-    if not isinstance(channel, Channel) or not task.acks_late or request.ignore_result:
-        return
-    # A chord's part is counted after its result is stored, and these handlers can raise `Reject`.
-    kind = type(task)
-    has_handlers = (kind.on_success, kind.after_return) != (Task.on_success, Task.after_return)
-    if isinstance(backend := task.backend, Backend) and not (request.chord or has_handlers):
-        from celery.worker.state import successful_requests  # only workers need this module
-
-        has_succeeded = partial(successful_requests.__contains__, request.id)
-        channel.finish_with_result(request.message, backend._address, has_succeeded)
+RECENT_S: Final = 5.0
+"""The host reads its history for a watch that starts in the past, so that start must be recent."""
+RENEWAL_S: Final = 10.0
+"""How long other tasks leave the renewal of a chord to the task that has begun it."""
 
 
 def _ttl(seconds: float | None) -> float | None:
@@ -82,7 +67,9 @@ class Backend(BackendBase):
     def __init__(self, app: Any = None, url: str | None = None, **options: Any) -> None:
         super().__init__(app=app, url=url, **options)
         self._address = backend_address(url or "", self.app.conf)
-        self._ahead = ReadAhead()
+        self._last_sent: dict[str, tuple[quorate.Watch, float]] = {}
+        """By the key of the last task: a watch from before it was sent, and when that gets stale.
+        The watch cannot miss the result, which saves a read."""
 
     def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
         return super().__reduce__(
@@ -120,7 +107,7 @@ class Backend(BackendBase):
         self._call(lambda kv: kv.put(key, value, ttl=_ttl(self.expires)))
 
     def delete(self, key: str) -> None:
-        self._ahead.pop(key)
+        self._last_sent.pop(key, None)
         self._call(lambda kv: kv.delete(key))
 
     def mark_as_done(
@@ -176,19 +163,17 @@ class Backend(BackendBase):
             raise quorate.LimitExceeded(
                 f"a task ID can have at most {TASK_ID_BYTES_MAX} bytes: {task_id!r:.60}"
             )
-        self._ahead.expect(self.get_key_for_task(task_id), open_link(self._address))
-
-    def remove_pending_result(self, result: Any) -> Any:
-        self._ahead.pop(f"{self.task_keyprefix}{result.id}")  # the ID of a group can be None
-        return result
+        if link := open_link(self._address):
+            key = self.get_key_for_task(task_id)
+            self._last_sent = {key: (link.watch([key]), time.monotonic() + RECENT_S)}
 
     def wait_for_pending(
         self, result: Any, callback: Any = None, propagate: bool = True, **options: Any
     ) -> Any:
         self.warn_if_eager()
         key = self.get_key_for_task(result.id)
-        watch, payload = self._ahead.watch_of(key), self._ahead.pop(key)
-        if watch is not None and not payload and not options.get("on_message"):
+        (watch, stale_at), payload = self._last_sent.pop(key, (None, 0.0)), None
+        if time.monotonic() < stale_at and not options.get("on_message"):
             timeout, began = options.get("timeout"), time.monotonic()
             wait_s = INTERVAL_S if timeout is None else min(INTERVAL_S, timeout)
             payload = dict(_Changes(self._link, {key: None}, watch).next(wait_s)).get(key)
@@ -234,7 +219,6 @@ class Backend(BackendBase):
         until = math.inf if timeout is None else time.monotonic() + timeout
         waiting = {self.get_key_for_task(one): one for one in task_ids}
         changes = _Changes(self._link, waiting)
-        is_single = len(waiting) == 1
         for iteration in itertools.count(1):
             wait_s = max(0.0, min(interval or INTERVAL_S, until - time.monotonic()))
             for key, payload in changes.next(wait_s) if waiting else ():
@@ -242,8 +226,6 @@ class Backend(BackendBase):
                 if on_message is not None:
                     on_message(meta)
                 if meta["status"] in READY_STATES and key in waiting:
-                    if is_single and iteration == 1:  # the caller is behind the workers
-                        self._ahead.start(self._link, payload)
                     yield waiting.pop(key), meta
             if not waiting or iteration == max_iterations:
                 return
@@ -268,7 +250,7 @@ class Backend(BackendBase):
         """Twice the promised time, so that a chord need not renew all its keys for each task."""
         return _ttl(2 * (self.chord_expires or 0))
 
-    def _mark_renewed(self, chord: str) -> Any:
+    def _renewed_mark(self, chord: str) -> Any:
         """Return the write of a key during whose life the others have the promised time left."""
         return put(f"{chord}renewed", True, ttl=_ttl((self.chord_expires or 0) / 2))
 
@@ -276,49 +258,63 @@ class Backend(BackendBase):
         chord = self.get_key_for_chord(group_id, "/")
         size = put(f"{chord}size", chord_size, ttl=self._chord_ttl)
         is_new = If(~exists(f"{chord}ended"))
-        self._call(lambda kv: kv.txn(is_new, Then(size, self._mark_renewed(chord)), Else(size)))
+        self._call(lambda kv: kv.txn(is_new, Then(size, self._renewed_mark(chord)), Else(size)))
 
     def add_to_chord(self, chord_id: str, result: Any) -> None:
         self._count(self.get_key_for_chord(chord_id, "/"), "added", result.id, True)
 
-    def _count(self, chord: str, counter: str, task_id: str, value: Any) -> list[Any]:
+    def _count(self, chord: str, counter: str, task_id: str, value: Any) -> quorate.TxnResult:
         """Store a value for a task and count it, once.
 
         A counter is the version of its key, and its value is the task that was counted last.
 
         Returns:
-            Whether the task is new, and the records `ended`, `added`, `size` and `renewed`.
+            A transaction that succeeded if the task is new. Its last results are the records
+            `ended`, `added`, `size` and `renewed`.
         """
         key, ttl = f"{chord}{counter}/{task_id}", self._chord_ttl
-        counter_ttl = max(ttl, ADDED_TTL_S) if ttl and counter == "added" else ttl
         reads = [get(chord + name) for name in ("ended", "added", "size", "renewed")]
-        writes = put(key, value, ttl=ttl), put(chord + counter, task_id, ttl=counter_ttl)
-        done = self._insist(
-            lambda kv: kv.txn(If(~exists(key)), Then(*writes, *reads), Else(*reads))
-        )
-        return [done.succeeded, *list(done.results)[-len(reads) :]]
+        write = Then(put(key, value, ttl=ttl), put(chord + counter, task_id, ttl=ttl), *reads)
+        return self._insist(lambda kv: kv.txn(If(~exists(key)), write, Else(*reads)))
 
-    async def _renew(self, group_id: str, chord: str, kv: quorate.KV) -> None:
-        """Restart the TTL of a chord's keys, unless the chord ends meanwhile."""
+    async def _full_size(self, chord: str, kv: quorate.KV) -> int | None:
+        """Return the size of a header with its added tasks, or None if the chord has ended."""
+        added = len([row async for row in kv.range(f"{chord}added/")])
+        size = await kv.get(f"{chord}size")  # read last, because it is deleted first
+        return size and size + added
+
+    async def _renew(self, group_id: str, chord: str, _: quorate.KV) -> None:
+        """Restart the TTL of a chord's keys, unless another task does so or the chord ends."""
+        rows, is_open = self._link.rows, exists(f"{chord}ended")
+        claim_s = min(RENEWAL_S, (self.chord_expires or 0) / 4)
+        claim = put(f"{chord}renewed", True, ttl=_ttl(claim_s))
+        if not (await rows.txn(If(is_open, ~exists(claim.key)), Then(claim))).succeeded:
+            return
         skipped = [chord + name for name in ("ended", "added", "renewed")]
-        values = {row.key: row.value async for row in kv.range(chord) if row.key not in skipped}
-        values |= await kv.get_many([self.get_key_for_group(group_id)])
-        for keys in transactions(values, lambda key: len(ascii([key, values[key]]))):
-            writes = (put(key, values[key], ttl=self._chord_ttl) for key in keys)
-            await kv.txn(If(*map(exists, keys)), Then(*writes))
-        await kv.txn(If(exists(f"{chord}ended")), Then(self._mark_renewed(chord)))
+        values, after = await rows.values([self.get_key_for_group(group_id)]), ""
+        while after is not None:
+            page = await rows.page(chord, after, TXN_WRITES_MAX)
+            values |= {row.key: row.value for row in page if row.key not in skipped}
+            for items in transactions(values.items(), lambda item: len(ascii(item))):
+                writes = [put(key, value, ttl=self._chord_ttl) for key, value in items]
+                await rows.txn(If(*(exists(write.key) for write in writes)), Then(*writes))
+            values, after = {}, page.after
+        await rows.txn(If(is_open), Then(self._renewed_mark(chord)))
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
         if not request.group or not request.id:
             return
         chord, member = self.get_key_for_chord(request.group, "/"), request.id
         part = [request.group_index, self.encode([state, self.encode_result(result, state)])]
-        is_new, ended, added, size, renewed = self._count(chord, "ended", member, part)
-        first = part if is_new else self._insist(lambda kv: kv.get(f"{chord}ended/{member}"))
+        txn = self._count(chord, "ended", member, part)
+        first = part if txn.succeeded else self._insist(lambda kv: kv.get(f"{chord}ended/{member}"))
         if first and first[0] != part[0] and None not in (first[0], part[0]):
             member = f"{member}:{part[0]}"  # the header has the same frozen signature twice
-            is_new, ended, added, size, renewed = self._count(chord, "ended", member, part)
-        if not (size and ended and ended.version == size.value + (added.version if added else 0)):
+            txn = self._count(chord, "ended", member, part)
+        *_writes, ended, added, size, renewed = txn.results
+        # Renewing `added` would change it. It can therefore expire, and is only a lower bound.
+        may_end = size and ended and ended.version >= size.value + (added.version if added else 0)
+        if not may_end or ended.version != self._insist(partial(self._full_size, chord)):
             if not renewed and self.chord_expires:
                 self._insist(partial(self._renew, request.group, chord))
             return
@@ -402,5 +398,5 @@ class _Changes:
         # This reads the first key without the longer keys that start with it, and gives a cursor.
         page = await kv.range(keys[0], after=f"{keys[0]}\x01", limit=1, reverse=True)
         others = await self._link.rows.values(keys[1:]) if keys[1:] else {}
-        self._watch = KeyWatch(kv, keys, page.cursor)
+        self._watch = self._link.watch(keys, page.cursor)
         return [*((row.key, row.value) for row in page), *others.items()]

@@ -8,44 +8,57 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import selectors
 import socket
+import threading
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
 import quorate
-from quorate.hosts.adapters.celery.link import Link
-from quorate.hosts.queues.capacity import Capacity  # tidy-ok: a limit across queues
-from quorate.hosts.queues.handler_runner import How, JobStage, Limits  # tidy-ok: needs the Job
-from quorate.hosts.queues.queue import work_for_adapter  # tidy-ok: a limit across queues
+from quorate.hosts.adapters.celery.link import Address, Link, insist, link_to
+from quorate.hosts.queues import holding  # tidy-ok: a broker needs more than Queue offers
 
 log = logging.getLogger("quorate.celery")
 
 PREFETCH_JOBS_MAX: Final = 1024
 RESIZE_S: Final = 1.0
 """How long a new prefetch count must last. Celery raises it briefly for each task with an ETA."""
-UNTIL_ACKNOWLEDGED_S: Final = 365 * 86400.0
-"""The grace period of `work`: a cancelled consumer keeps the jobs that it has delivered."""
-Verdict = Literal["done", "requeue", "recover", "release"]
-REPORTS: Final[dict[Verdict, How]] = {
-    "done": ("finish", None),
-    "requeue": ("fail", "the worker rejected the task, or lost the process that ran it"),
-    "recover": ("decline", "the consumer closed without acknowledging the task"),
-    "release": ("release", 0),
-}
-"""Only "requeue" counts as an attempt. It and "recover" mark the task as redelivered."""
+REJECTED: Final = "the worker rejected the task, or lost the process that ran it"
+Verdict = Literal["finish", "fail", "release"]
+"""The report on a job. Only "fail" counts as an attempt, and marks the task as redelivered."""
+BURST_S: Final = 0.1
+"""How long after one wait for an early acknowledgement a thread starts tasks without another."""
+_burst: Final = threading.local()
 
 
 class Delivery(NamedTuple):
-    """A message for a consumer. `verdict` is None if the message needs no acknowledgement."""
+    """A message for a consumer: a job with its verdict and its queue, or a broadcast."""
 
     consumer_tag: str
-    source: Any
-    """The job, or the value of a broadcast."""
-    verdict: asyncio.Future[Verdict] | None
+    job: quorate.Job[Any] | None = None
+    verdict: asyncio.Future[Verdict] | None = None
     queue: str = ""
+    fresh_until: float = 0.0
+    """By the wall clock, which all processes share and which includes a suspend."""
+    broadcast: Any = None
+
+
+def finish_early(address: Address, queue: str, id_: str, token: int, fresh_until: float) -> None:
+    """Finish a job before its task starts, from any process of its worker. Raises `JobLost`.
+
+    In a burst of short tasks, a fresh job is left to Celery's acknowledgement, which is batched.
+    """
+    if time.time() < min(fresh_until, getattr(_burst, "until", 0.0)):
+        return
+    link = insist(partial(link_to, address), math.inf)
+    finish = partial(holding.finish_taken, link.client.queue(queue), id_, token)
+    insist(partial(link.call, finish), math.inf)
+    _burst.until = time.time() + BURST_S
 
 
 def decide(verdict: asyncio.Future[Verdict], how: Verdict) -> None:
@@ -109,13 +122,12 @@ class JobConsumer:
     """Holds one queue's jobs within its channel's capacity. Call its methods on the loop."""
 
     def __init__(
-        self, link: Link, queue: quorate.Queue[Any], inbox: Inbox, tag: str, capacity: Capacity
+        self, link: Link, queue: quorate.Queue[Any], inbox: Inbox, tag: str, cap: holding.Capacity
     ) -> None:
-        self._capacity = capacity
+        self._capacity = cap
         self._link, self._queue, self._inbox, self._tag = link, queue, inbox, tag
         self._workers: dict[asyncio.Task[None], int] = {}
         """The `work` calls that take jobs, with their concurrency."""
-        self._ending: set[asyncio.Task[None]] = set()
         self._held: set[asyncio.Future[Verdict]] = set()
         self._resizing: asyncio.TimerHandle | None = None
         self._is_cancelled = False
@@ -130,51 +142,53 @@ class JobConsumer:
         self._resizing = asyncio.get_running_loop().call_later(RESIZE_S, self._resize, prefetch)
 
     def _resize(self, prefetch: int) -> None:
-        slots = 0 if self._is_cancelled else min(prefetch or PREFETCH_JOBS_MAX, PREFETCH_JOBS_MAX)
-        self._capacity.limit = slots or self._capacity.limit
-        while sum(self._workers.values()) > slots:
-            task, _ = self._workers.popitem()
-            task.cancel()
-            self._ending.add(task)
-            task.add_done_callback(self._ending.discard)
-        if more := slots - sum(self._workers.values()):
-            limits = Limits(self._link.address.ttl, None, UNTIL_ACKNOWLEDGED_S, self._capacity)
-            work = work_for_adapter(self._queue, JobStage(self._hold), more, limits)
+        if self._is_cancelled:
+            return
+        self._capacity.limit = min(prefetch or PREFETCH_JOBS_MAX, PREFETCH_JOBS_MAX)
+        self._capacity.wake_next()
+        # The capacity keeps spare slots idle, so none has to end.
+        if (more := self._capacity.limit - sum(self._workers.values())) > 0:
+            ttl_s = self._link.address.ttl
+            work = holding.hold_jobs(self._queue, self._hold, more, ttl_s, self._capacity)
             task = self._link.spawn(work)
             task.add_done_callback(self._inbox.report)
             self._workers[task] = more
 
-    async def _hold(self, job: Any) -> How:
+    async def _hold(self, job: Any) -> holding.How:
         if self._is_cancelled:
-            return REPORTS["release"]
+            return "release", None
         verdict: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()
         self._held.add(verdict)
-        self._inbox.put(Delivery(self._tag, job, verdict, self._queue.name))
+        fresh_until = time.time() + holding.fresh_for_s(job)
+        self._inbox.put(Delivery(self._tag, job, verdict, self._queue.name, fresh_until))
         if not self._capacity.free:  # finished tasks must not keep new ones out
             self._link.flush_later()
         try:
-            return REPORTS[await verdict]
+            return await verdict, REJECTED if verdict.result() == "fail" else None
         finally:
             self._held.discard(verdict)
 
     def cancel(self) -> None:
         """Take no more jobs. Those that were delivered can still be acknowledged."""
+        if not self._is_cancelled:  # a second cancellation would end the grace period
+            for task in self._workers:
+                task.cancel()
         self._is_cancelled = True
-        self._resize(0)
 
     def close(self) -> set[asyncio.Task[None]]:
         """Hand back all jobs. Return the tasks that end when the cluster has confirmed that."""
         self._link.on_exit.discard(self.close)
         self.cancel()
         for verdict in self._held:
-            decide(verdict, "recover")
-        return set(self._ending)
+            decide(verdict, "release")
+        return set(self._workers)
 
 
 class Subscription:
     """A temporary queue, which exists only in its consumer's process as watches of topics."""
 
-    def __init__(self) -> None:
+    def __init__(self, link: Link) -> None:
+        self._link = link
         self.watches: dict[str, quorate.TopicWatch[Any]] = {}
         """By exchange."""
         self._tasks: list[asyncio.Task[None]] = []
@@ -190,7 +204,9 @@ class Subscription:
                     log.warning("messages of exchange %r expired before they were read", exchange)
                     continue
                 if is_bound(exchange, routing_key):
-                    inbox.put(Delivery(tag, value, None))
+                    if isinstance(value, str):  # the key of a large message
+                        value = await self._link.persist(partial(self._link.kv.get, value))
+                    inbox.put(Delivery(tag, broadcast=value))
 
         self.cancel()
         self._tasks = [asyncio.create_task(deliver(*one)) for one in list(self.watches.items())]

@@ -23,6 +23,7 @@ from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 import quorate
 from quorate.hosts.adapters.rows import Rows
+from quorate.hosts.client.key_watch import KeyWatch  # tidy-ok: kv.watch takes only a prefix
 from quorate.hosts.sync.wrappers import unwrap  # tidy-ok: runs coroutines on the client's loop
 from quorate.sync import Client, connect
 
@@ -36,7 +37,7 @@ FAILOVER: Final = re.compile(r";\s*(?=\w+://)")
 """Separates URLs in Celery's failover syntax. kombu splits those of a broker itself."""
 NAME_BYTES_MAX: Final = 128
 RETRY: Final = quorate.Retry(100_000, delay=0.05, delay_max=0.1)
-"""The timeout ends the retries."""
+"""The timeout ends the retries. The delay is short, so that tasks resume soon after an election."""
 BATCH_S: Final = 0.05
 """How long an acknowledgement can wait for others, so that they share a commit."""
 FINISHED_BATCH_S: Final = 1.0
@@ -159,6 +160,10 @@ class Link:
             full_name = fitted(f"{self.address.namespace}.{name}")
             self._queues[name] = self.client.queue(full_name, **options)
         return self._queues[name]
+
+    def watch(self, keys: list[str], after: int | None = None) -> quorate.Watch:
+        """Return a watch of some keys. It makes no request until it is read."""
+        return KeyWatch(self.kv, keys, after)
 
     def call(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Block on `persist`."""

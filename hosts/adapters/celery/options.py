@@ -10,55 +10,42 @@ from typing import Any, Final
 from quorate import ConfigError
 from quorate.hosts.adapters.celery.link import Address, parse
 
-WORKS: Final = "works"
-NOT_NEEDED: Final = "not needed"
-TABLE: Final = {
-    WORKS: """broker_url broker_read_url broker_write_url broker_transport broker_host
-        broker_password broker_use_ssl broker_transport_options broker_failover_strategy
-        broker_connection_retry broker_connection_retry_on_startup broker_connection_max_retries
-        broker_channel_error_retry broker_pool_limit broker_pool_acquire_timeout max_retries
-        interval_start interval_step interval_max connect_retries_timeout callback errback on_revive
-        retry_errors result_backend result_backend_transport_options result_backend_always_retry
-        result_backend_max_retries result_backend_base_sleep_between_retries_ms
-        result_backend_max_sleep_between_retries_ms result_backend_thread_safe result_accept_content
-        result_serializer result_compression result_extended result_cache_max result_expires
-        result_failure_expires result_chord_expires result_chord_join_timeout result_chord_ordered
-        redis_backend_use_ssl redis_password""",
-    NOT_NEEDED: """visibility_timeout ack_emulation unacked_key unacked_index_key unacked_mutex_key
-        unacked_mutex_expire unacked_restore_limit unacked_restore_interval unacked_restore_throttle
-        broker_connection_timeout broker_heartbeat broker_heartbeat_checkrate socket_timeout
-        socket_connect_timeout socket_keepalive socket_keepalive_options health_check_interval
-        reauth_check_interval retry_on_timeout retry_policy additional_connection_errors
-        max_connections client_name redis_socket_timeout redis_socket_connect_timeout
-        redis_socket_keepalive redis_retry_on_timeout redis_backend_health_check_interval
-        redis_max_connections redis_client_name broker_port broker_user redis_host redis_port
-        redis_username polling_interval confirm_publish sep fanout_patterns body_encoding
-        broker_native_delayed_delivery_queue_type result_chord_retry_interval result_exchange
-        result_exchange_type result_persistent""",
+ACCEPTED: Final = """max_retries interval_start interval_step interval_max connect_retries_timeout
+    callback errback on_revive retry_errors result_chord_ordered visibility_timeout ack_emulation
+    unacked_key unacked_index_key unacked_mutex_key unacked_mutex_expire unacked_restore_limit
+    unacked_restore_interval unacked_restore_throttle socket_timeout socket_connect_timeout
+    socket_keepalive socket_keepalive_options health_check_interval reauth_check_interval
+    retry_on_timeout retry_policy additional_connection_errors max_connections client_name
+    polling_interval confirm_publish sep fanout_patterns body_encoding"""
+"""The transport options that work or are not needed. A setting is accepted unless it is refused."""
+REFUSED: Final = {
     "separate applications by namespace, as in quorate://host:port/NAMESPACE": """global_keyprefix
         fanout_prefix broker_vhost redis_db""",
     "bind a queue for each routing key": "deadletter_queue",
     "put a token into the URL": "broker_login_method redis_backend_credential_provider",
-    "use task priorities 0, 3 and 6": "priority_steps queue_order_strategy",
+    "use task priorities 0, 3 and 6": "priority_steps",
+    "give urgent tasks their own worker, or use one queue with priorities": "queue_order_strategy",
     "set task_acks_late and worker_prefetch_multiplier = 1": "worker_disable_prefetch",
 }
-"""Settings and transport options, by their status or by the advice with which they are refused."""
-STATUS: Final = {name: status for status, names in TABLE.items() for name in names.split()}
+"""Settings and transport options, by the advice with which they are refused."""
+ADVICE: Final = {name: advice for advice, names in REFUSED.items() for name in names.split()}
 DEFAULTS: Final = {
     "broker_vhost": "/",
-    "fanout_prefix": True,
-    "priority_steps": [0, 3, 6, 9],
+    "fanout_prefix": "True",
+    "redis_db": "0",
+    "priority_steps": "[0, 3, 6, 9]",
     "queue_order_strategy": "round_robin",
 }
-"""The values of refused options that ask for nothing."""
+"""The values of refused options that ask for nothing, as text."""
 
 
 def check(options: Mapping[str, Any]) -> None:
     """Raise `ConfigError` if an option is set that is refused or unknown."""
     for name, value in options.items():
-        status = STATUS.get(name, "see the table of options in quorate's guide to Celery")
-        if value and value != DEFAULTS.get(name) and status not in (WORKS, NOT_NEEDED):
-            raise ConfigError(f"quorate:// does not support {name}: remove it, and {status}")
+        text = str(list(value) if isinstance(value, tuple | range) else value)
+        if value and text != DEFAULTS.get(name) and name not in ACCEPTED.split():
+            advice = ADVICE.get(name, "see the table of options in quorate's guide to Celery")
+            raise ConfigError(f"quorate:// does not support {name}: remove it, and {advice}")
 
 
 def broker_address(connection: Any) -> Address:
@@ -74,8 +61,7 @@ def backend_address(url: str, conf: Any) -> Address:
     check({name: conf.get(name) for name in ("redis_db", "redis_backend_credential_provider")})
     # Celery itself puts this prefix before a backend's keys.
     check(dict(conf.result_backend_transport_options, global_keyprefix=None))
-    address = parse(url, conf.redis_password)
-    return _with_tls(address, "redis_backend_use_ssl", conf.redis_backend_use_ssl)
+    return _with_tls(parse(url), "redis_backend_use_ssl", conf.redis_backend_use_ssl)
 
 
 def _with_tls(address: Address, setting: str, value: Any) -> Address:

@@ -4,9 +4,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
+from billiard.einfo import ExceptionInfo
 from celery.backends.base import KeyValueStoreBackend
+from celery.exceptions import Ignore
 from celery.utils import functional
 
 from quorate.hosts.adapters.versions import require_version
@@ -16,6 +19,24 @@ require_version("kombu", "5.7")
 
 LazyList = functional._regen
 """The tasks or results of a generator. Iterating over them runs the generator."""
+
+
+def guard_pool(pool: Any, guard: Callable[[dict[str, Any]], None]) -> None:
+    """Call `guard` with each task's request, just before the task starts and where it will run.
+
+    If it raises `Ignore`, the task leaves no state and sends no signal. No public hook can do that.
+    """
+    if not hasattr(pool, "unguarded_apply"):
+        apply = pool.unguarded_apply = pool.on_apply
+        pool.on_apply = lambda trace, *a, **k: apply(partial(_run_guarded, guard, trace), *a, **k)
+
+
+def _run_guarded(guard: Callable[..., None], trace: Callable[..., Any], *args: Any) -> Any:
+    try:
+        guard(args[2])  # the arguments and the result are those of `celery.app.trace_task_ret`
+    except Ignore:
+        return 1, ExceptionInfo(internal=True), 0.0
+    return trace(*args)
 
 
 class BackendBase(KeyValueStoreBackend):

@@ -1,40 +1,69 @@
 # pyright: basic
-"""Makes `quorate://` known to kombu, which has no entry points for transports, and to Celery."""
+"""Registers `quorate://` with kombu and Celery, and handles the signals of a worker."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
-from celery import signals
+from celery import Task, exceptions, signals
 from celery.app.backends import BACKEND_ALIASES
 from kombu.transport import TRANSPORT_ALIASES
 
-from quorate import ConfigError
-from quorate.hosts.adapters.celery.backend import on_task_received
-from quorate.hosts.adapters.celery.link import SCHEME
+from quorate import ConfigError, JobLost
+from quorate.hosts.adapters.celery.backend import Backend
+from quorate.hosts.adapters.celery.consumers import finish_early
+from quorate.hosts.adapters.celery.link import SCHEME, Address, log
 from quorate.hosts.adapters.celery.options import check
+from quorate.hosts.adapters.celery.private_api import guard_pool
+from quorate.hosts.adapters.celery.transport import EARLY_PROPERTY, Channel
 
 
 def register() -> None:
     """Register the broker and the result backend."""
     TRANSPORT_ALIASES[SCHEME] = "quorate.celery:Transport"
     BACKEND_ALIASES[SCHEME] = "quorate.celery:Backend"
-    signals.worker_init.connect(_enable_gossip)
-    signals.worker_init.connect(_check_worker)
-    signals.task_received.connect(on_task_received)
+    signals.worker_init.connect(_on_worker_init)
+    signals.task_received.connect(_on_task_received)
 
 
-def _check_worker(sender: Any, **_: Any) -> None:
+def _on_worker_init(sender: Any, **_: Any) -> None:
     try:
         if sender.app.connection_for_read().transport.driver_type == SCHEME:
             check({"worker_disable_prefetch": sender.app.conf.worker_disable_prefetch})
     except ConfigError as error:  # Celery would log an ordinary error, and start the worker
         raise SystemExit(str(error)) from error
-
-
-def _enable_gossip(**_: Any) -> None:
-    """Let a new worker learn revoked tasks from the others, as it does on RabbitMQ and Redis."""
     from celery.worker.consumer import Gossip, Mingle  # only workers need these modules
 
+    # A new worker then learns revoked tasks from the others, as it does on RabbitMQ and Redis.
     Gossip.compatible_transports.add(SCHEME)
     Mingle.compatible_transports.add(SCHEME)
+
+
+def _on_task_received(sender: Any, request: Any, **_: Any) -> None:
+    """Decide in the worker's main process whether a task finishes its own job, and when."""
+    task, channel = request.task, request.message.channel
+    if not isinstance(channel, Channel):
+        return
+    # A chord's part is counted after its result is stored, and these handlers can raise `Reject`.
+    kind = type(task)
+    has_handlers = (kind.on_success, kind.after_return) != (Task.on_success, Task.after_return)
+    ends_with_result = not (request.ignore_result or request.chord or has_handlers)
+    if not task.acks_late:
+        guard_pool(sender.pool, partial(_acknowledge_early, channel.connection.address))
+        request.message.properties[EARLY_PROPERTY] = request.message.job
+    elif ends_with_result and isinstance(task.backend, Backend):
+        from celery.worker.state import successful_requests  # only workers need this module
+
+        has_succeeded = partial(successful_requests.__contains__, request.id)
+        channel.finish_with_result(request.message, task.backend._address, has_succeeded)
+
+
+def _acknowledge_early(address: Address, request: dict[str, Any]) -> None:
+    """Skip a task whose job is lost. Celery does not wait for its own acknowledgement."""
+    try:
+        if job := request["properties"].get(EARLY_PROPERTY):
+            finish_early(address, *job)
+    except JobLost as error:
+        log.warning("task %s does not start here: %s", request["id"], error)
+        raise exceptions.Ignore from error

@@ -11,6 +11,7 @@ import asyncio
 import itertools
 import logging
 import math
+import re
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -21,6 +22,7 @@ from functools import partial
 from typing import Any, Final, Literal
 from urllib.parse import quote
 
+from amqp.exceptions import NotFound
 from amqp.protocol import queue_declare_ok_t
 from celery import current_task
 from kombu.transport import virtual
@@ -30,7 +32,7 @@ from kombu.utils import json
 import quorate
 from quorate.hosts.adapters.celery.consumers import (
     PREFETCH_JOBS_MAX,
-    REPORTS,
+    REJECTED,
     Delivery,
     Inbox,
     JobConsumer,
@@ -49,8 +51,7 @@ from quorate.hosts.adapters.celery.link import (
     with_token,
 )
 from quorate.hosts.adapters.celery.options import broker_address
-from quorate.hosts.queues.capacity import Capacity  # tidy-ok: a limit across queues
-from quorate.hosts.queues.job import send_report, was_delivered  # tidy-ok: for redelivered
+from quorate.hosts.queues import holding  # tidy-ok: a broker needs more than Queue offers
 
 log = logging.getLogger("quorate.celery")
 
@@ -63,6 +64,8 @@ DELAY_MAX_S: Final = 365 * 86400.0
 ID_PROPERTY: Final = "quorate_id"
 JOB_PROPERTY: Final = "quorate_job"
 """The queue and ID of the job that a task's result finishes. Only the receiving worker sets it."""
+EARLY_PROPERTY: Final = "quorate_early_job"
+"""Likewise, the arguments of `finish_early` for a task without `acks_late`."""
 job_ids: Final[ContextVar[Iterator[str] | None]] = ContextVar("quorate_job_ids", default=None)
 """If set, the IDs of the next tasks. Publishing them again under the same IDs adds no job."""
 _delivery_tags: Final = itertools.count(1)
@@ -109,7 +112,7 @@ class Channel(virtual.Channel):
         super().__init__(connection, **options)
         self._address = connection.address
         self._opened_on = self._link
-        self._prefetch, self._capacity = 0, Capacity(PREFETCH_JOBS_MAX)
+        self._prefetch, self._capacity = 0, holding.Capacity(PREFETCH_JOBS_MAX)
         self._jobs: dict[str, JobConsumer] = {}
         self._subscribed: dict[str, Subscription] = {}
         self._unacknowledged: dict[str, asyncio.Future[Verdict]] = {}
@@ -141,7 +144,31 @@ class Channel(virtual.Channel):
         ends = bool(options.get("auto_delete") or options.get("exclusive"))
         if not passive:
             self._declared[queue] = (ends, bool(options.get("durable")))
-        return queue_declare_ok_t(queue, 0 if ends and not passive else self._depth(queue), 0)
+        depth = 0 if ends and not passive else self._depth(queue)
+        if not (depth or queue in self._declared or self._bindings(self._address.namespace, queue)):
+            raise NotFound(f"NOT_FOUND - no queue {queue!r}", (50, 10), reply_code="404")
+        return queue_declare_ok_t(queue, depth, 0)
+
+    def _bindings(self, namespace: str, queue: str) -> list[str]:
+        """Return the keys of the bindings of a queue."""
+
+        async def read() -> list[str]:
+            rows = self._link.client.kv.namespace(namespace).range("bindings/")
+            return [row.key async for row in rows if row.key.split("/")[2:3] == [_word(queue)]]
+
+        return self._call(read)
+
+    def _check_unshared(self, queue: str) -> None:
+        """Refuse the queue `b.c` of namespace `a` if namespace `a.b` has `c`, and the reverse."""
+        name = f"{self._address.namespace}.{queue}"
+        for dot in re.finditer(r"\.", name):
+            namespace, other = name[: dot.start()], name[dot.end() :]
+            try:
+                is_shared = other != queue and self._bindings(namespace, other)
+            except quorate.UsageError:  # no namespace can have this name
+                continue
+            if is_shared:
+                raise quorate.ConfigError(f"rename {queue!r}: namespace {namespace!r} has {name!r}")
 
     def _depth(self, queue: str) -> int:
         return self._call(self._queue(queue).describe)["depth"]
@@ -167,10 +194,11 @@ class Channel(virtual.Channel):
         binding = [declared["type"], routing_key or "", queue]
         self.state.binding_declare(queue, exchange, routing_key or "", declared["type"])
         if not self._is_temporary(queue, declared):
+            self._check_unshared(queue)
             key = _binding_key(exchange, queue, routing_key)
             self._call(lambda: link.kv.put(key, binding))
             return
-        watches = self.connection.subscriptions.setdefault(queue, Subscription()).watches
+        watches = self.connection.subscriptions.setdefault(queue, Subscription(link)).watches
         topic = self._topic(exchange)
 
         async def watch() -> quorate.TopicWatch[Any]:
@@ -192,19 +220,14 @@ class Channel(virtual.Channel):
         self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any
     ) -> None:
         link = self._link
-
-        async def delete() -> None:
-            async for row in link.kv.range("bindings/"):
-                if row.value[2] == queue:
-                    await link.kv.delete(row.key)
-            await self._queue(queue).delete()
-
         if (subscription := self.connection.subscriptions.pop(queue, None)) is not None:
             link.soon(subscription.cancel)
         elif if_empty and self._depth(queue):
             return
         else:
-            link.call(delete)
+            for key in self._bindings(self._address.namespace, queue):
+                link.call(partial(link.kv.delete, key))
+            link.call(self._queue(queue).delete)
         self._declared.pop(queue, None)
         self.state.queue_bindings_delete(queue)
 
@@ -240,9 +263,8 @@ class Channel(virtual.Channel):
                     refusals.append(error)
             is_enqueued = len(refusals) < len(queues)
             if exchange and (not queues or (is_enqueued and kind != "direct")):
-                send = partial(self._topic(exchange).publish, consistency="strong", request_id=id_)
                 try:
-                    await link.persist(partial(send, "message", [routing_key, value]))
+                    await link.persist(partial(self._broadcast, exchange, routing_key, value, id_))
                 except quorate.QuorateError as error:
                     refusals.append(error)
             for error in refusals:
@@ -260,6 +282,14 @@ class Channel(virtual.Channel):
             link.soon(link.spawn, publish_event())
         else:
             self._call(publish)
+
+    async def _broadcast(self, exchange: str, routing_key: str, value: Any, id_: str) -> None:
+        send = partial(self._topic(exchange).publish, consistency="strong", request_id=id_)
+        try:
+            await send("message", [routing_key, value])
+        except quorate.LimitExceeded:  # a key can hold more, and outlives the message
+            await self._link.kv.put(f"broadcasts/{id_}", value, ttl=2 * BROADCAST_TTL_S)
+            await send("message", [routing_key, f"broadcasts/{id_}"])
 
     async def _route(self, exchange: str, routing_key: str) -> set[str]:
         rows = [row.value async for row in self._link.kv.range(f"bindings/{_word(exchange)}/")]
@@ -301,24 +331,25 @@ class Channel(virtual.Channel):
 
     def _message(self, delivery: Delivery, no_ack: bool) -> Any:
         """Return a delivery as a kombu message, or None if it is not one."""
-        tag, job = str(next(_delivery_tags)), delivery.verdict and delivery.source
+        tag, job = str(next(_delivery_tags)), delivery.job
         if delivery.verdict is not None:
             self._unacknowledged[tag] = delivery.verdict
         try:
-            envelope, body = job.value if job else delivery.source
+            envelope, body = job.value if job else delivery.broadcast
             raw = json.loads(envelope) | {"body": body}
             raw["properties"]["delivery_tag"] = tag
             raw["properties"].pop(JOB_PROPERTY, None)
-            if job and was_delivered(job):
+            raw["properties"].pop(EARLY_PROPERTY, None)
+            if job and holding.was_delivered_before(job):
                 raw["properties"]["delivery_info"]["redelivered"] = True
             message: Any = self.Message(raw, channel=self)
-            message.job = job and delivery.queue and (delivery.queue, job.id)
+            message.job = job and (delivery.queue, job.id, job.token, delivery.fresh_until)
         except (TypeError, ValueError, KeyError, quorate.QuorateError) as error:
             log.warning("a job is not a kombu message: %r", error)
-            self._decide(tag, "requeue")
+            self._decide(tag, "fail")
             return None
         if no_ack:
-            self._decide(tag, "done")
+            self._decide(tag, "finish")
         return message
 
     def finish_with_result(
@@ -330,7 +361,7 @@ class Channel(virtual.Channel):
         """
         is_same_cluster = set(backend.hosts.split(",")) & set(self._address.hosts.split(","))
         if message.job and is_same_cluster and self._has_room():
-            message.properties[JOB_PROPERTY] = message.job
+            message.properties[JOB_PROPERTY] = message.job[:2]
             self._finishing[message.delivery_tag] = has_succeeded
 
     @property
@@ -355,14 +386,15 @@ class Channel(virtual.Channel):
                     with suppress(quorate.Unavailable):
                         await job.extend()
             if verdict.done():
+                ends = {"finish": job.done, "fail": partial(job.fail, REJECTED)}
                 with suppress(quorate.JobLost, quorate.Unavailable):  # it is delivered again
-                    await link.persist(partial(send_report, job, REPORTS[verdict.result()]))
+                    await link.persist(ends.get(verdict.result(), job.release))
 
         async def take() -> Delivery | None:
             async for job in jobs.take(ttl=ttl_s, wait=False):
                 verdict = asyncio.get_running_loop().create_future()
                 link.spawn(hold(job, verdict))
-                return Delivery("", job, verdict)
+                return Delivery("", job, verdict, jobs.name)
             return None
 
         delivery = link.call(take)
@@ -370,7 +402,7 @@ class Channel(virtual.Channel):
 
     def _decide(self, delivery_tag: str, how: Verdict) -> None:
         has_succeeded = self._finishing.pop(delivery_tag, None)
-        can_wait = bool(has_succeeded and how == "done" and self._has_room() and has_succeeded())
+        can_wait = bool(has_succeeded and how == "finish" and self._has_room() and has_succeeded())
         if (verdict := self._unacknowledged.pop(delivery_tag, None)) is not None:
             size = 1 if self._is_inbox_empty() and not can_wait else self._batch_size
             self._opened_on.batch(partial(decide, verdict, how), size, is_finished=can_wait)
@@ -378,15 +410,15 @@ class Channel(virtual.Channel):
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if multiple and delivery_tag in (tags := list(self._unacknowledged)):
             for earlier in tags[: tags.index(delivery_tag)]:
-                self._decide(earlier, "done")
-        self._decide(delivery_tag, "done")
+                self._decide(earlier, "finish")
+        self._decide(delivery_tag, "finish")
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
-        self._decide(delivery_tag, "requeue" if requeue else "done")
+        self._decide(delivery_tag, "fail" if requeue else "finish")
 
     def basic_recover(self, requeue: bool = False) -> None:
         for tag in list(self._unacknowledged):
-            self._decide(tag, "recover")
+            self._decide(tag, "release")
 
     def basic_cancel(self, consumer_tag: str) -> None:
         if consumer := self._subscribed.pop(consumer_tag, None) or self._jobs.get(consumer_tag):

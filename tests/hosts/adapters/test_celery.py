@@ -8,11 +8,10 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.adapters.celery import consumers
 from quorate.hosts.adapters.celery.consumers import JobConsumer, decide
 from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.queues.capacity import Capacity
-from quorate.hosts.queues.job import was_delivered
+from quorate.hosts.queues.holding import fresh_for_s, was_delivered_before
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -42,12 +41,12 @@ async def hold_through_a_shutdown(hosts):
         await pause(3 * TTL_S)
         first.cancel()
         await pause(4 * TTL_S)
-        early = [one.source.value for one in got]
-        decide(held[0].verdict, "done")
+        early = [one.job.value for one in got]
+        decide(held[0].verdict, "finish")
         await asyncio.gather(*first.close(), return_exceptions=True)
         await pause(1)
         await asyncio.wait(second.close())
-        return early, [one.source.value for one in got], (await queue.describe())["failures_total"]
+        return early, [one.job.value for one in got], (await queue.describe())["failures_total"]
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
@@ -56,7 +55,7 @@ def test_a_long_task_is_not_delivered_twice(hosts):
 
 
 def test_a_shutdown_that_gives_up_running_tasks_is_noticed(monkeypatch):
-    monkeypatch.setattr(consumers, "UNTIL_ACKNOWLEDGED_S", 5)
+    monkeypatch.setattr("quorate.hosts.queues.holding.UNTIL_REPORTED_S", 5)
     assert run_scenario(hold_through_a_shutdown(1))[0] == ["running", "prefetched"]
 
 
@@ -66,17 +65,17 @@ def test_the_prefetch_count_can_grow_and_shrink():
             await cluster.hosts["a"].queue("q").put_many(range(20))
             consumer, got = consume(cluster.hosts["a"], 2)
             counts = []
-            for prefetch in (2, 5, 1):
+            for prefetch in (2, 5, 1, 3):
                 consumer.set_prefetch(prefetch)
                 await pause(2)
                 for one in list(got):
-                    decide(one.verdict, "done")
+                    decide(one.verdict, "finish")
                 await pause(1)
                 counts.append(sum(not one.verdict.done() for one in got))
             await asyncio.wait(consumer.close())
             return counts
 
-    assert run_scenario(scenario()) == [2, 5, 1]
+    assert run_scenario(scenario()) == [2, 5, 1, 3]
 
 
 def test_a_url_can_prefer_the_leader():
@@ -103,9 +102,9 @@ async def share_a_prefetch(seed):
                 held = [job for _, got in worker for job in got if not job.verdict.done()]
                 peak = max(peak, len(held))
                 for job in rng.sample(held, rng.randint(0, len(held))):
-                    assert not was_delivered(job.source)
-                    done.append(job.source.value)
-                    decide(job.verdict, "done")
+                    assert not was_delivered_before(job.job)
+                    done.append(job.job.value)
+                    decide(job.verdict, "finish")
         await asyncio.wait(
             [task for worker in workers for each, _ in worker for task in each.close()]
         )
@@ -133,7 +132,7 @@ def test_a_long_queue_does_not_starve_another(monkeypatch, has_bug):
             for _ in range(9):
                 await pause(1)
                 for job in [job for _, got in worker for job in got]:
-                    decide(job.verdict, "done")
+                    decide(job.verdict, "finish")
             await asyncio.wait([task for consumer, _ in worker for task in consumer.close()])
             return [len(got) for _, got in worker]
 
@@ -142,7 +141,7 @@ def test_a_long_queue_does_not_starve_another(monkeypatch, has_bug):
     assert (run_scenario(scenario()) == [3, 3, 3]) != has_bug
 
 
-@pytest.mark.parametrize("end", ["requeue", "recover", "death", "release"])
+@pytest.mark.parametrize("end", ["fail", "death", "release"])
 def test_a_job_that_a_worker_may_have_started_is_marked(end):
     async def scenario():
         async with VirtualCluster.local(3, **FAST) as cluster:
@@ -151,6 +150,7 @@ def test_a_job_that_a_worker_may_have_started_is_marked(end):
             await cluster.hosts["b"].queue("q").put(0)
             while not held:
                 await pause(0.001)
+            assert 0 < fresh_for_s(held[0].job) < TTL_S
             if end == "death":  # before the worker has confirmed the offer
                 await cluster.hosts["a"].kill()
             else:
@@ -159,6 +159,7 @@ def test_a_job_that_a_worker_may_have_started_is_marked(end):
             second, got = consume(cluster.hosts["b"], 1)
             await pause(10 * TTL_S)
             await asyncio.wait(second.close())
-            return [was_delivered(job.source) for job in held + got]
+            assert bool(fresh_for_s(got[0].job)) == (end == "release")
+            return [was_delivered_before(job.job) for job in held + got]
 
     assert run_scenario(scenario()) == [False, end != "release"]

@@ -16,6 +16,22 @@ from quorate.hosts.adapters.celery import options, private_api
 from tests.tidy.source import ROOT
 
 URL = "quorate://a:1"
+WORKING_SETTINGS = """broker_url broker_read_url broker_write_url broker_transport broker_host
+    broker_password broker_use_ssl broker_transport_options broker_failover_strategy
+    broker_connection_retry broker_connection_retry_on_startup broker_connection_max_retries
+    broker_channel_error_retry broker_pool_limit broker_pool_acquire_timeout result_backend
+    result_backend_transport_options result_backend_always_retry result_backend_max_retries
+    result_backend_base_sleep_between_retries_ms result_backend_max_sleep_between_retries_ms
+    result_backend_thread_safe result_accept_content result_serializer result_compression
+    result_extended result_cache_max result_expires result_failure_expires result_chord_expires
+    result_chord_join_timeout redis_backend_use_ssl"""
+UNUSED_SETTINGS = """broker_connection_timeout broker_heartbeat broker_heartbeat_checkrate
+    redis_socket_timeout redis_socket_connect_timeout redis_socket_keepalive redis_retry_on_timeout
+    redis_backend_health_check_interval redis_max_connections redis_client_name broker_port
+    broker_user redis_host redis_port redis_username broker_native_delayed_delivery_queue_type
+    result_chord_retry_interval result_exchange result_exchange_type result_persistent
+    redis_password"""
+HARMLESS = [*UNUSED_SETTINGS.split(), *options.ACCEPTED.split()]
 
 
 def start(**settings):
@@ -32,22 +48,22 @@ def test_the_table_has_every_option_of_the_installed_celery():
     source = (Path(virtual.__file__).parents[1] / "redis.py").read_text()
     names = re.findall(r"'(\w+)'", source.split("from_transport_options = (")[1].split(")")[0])
     assert "global_keyprefix" in names
-    assert not {*settings, *names, *virtual.Channel.from_transport_options} - options.STATUS.keys()
+    known = {*WORKING_SETTINGS.split(), *HARMLESS, *options.ADVICE}
+    assert not {*settings, *names, *virtual.Channel.from_transport_options} - known
 
 
 def test_the_guide_names_every_refused_option():
     names = set(re.findall(r"`(\w+)", (ROOT / "docs/celery.md").read_text()))
-    accepted = options.WORKS, options.NOT_NEEDED
-    assert {name for name, status in options.STATUS.items() if status not in accepted} <= names
+    assert options.ADVICE.keys() <= names
 
 
-@pytest.mark.parametrize("name", [*options.STATUS, "queue_name_prefix"])
+@pytest.mark.parametrize("name", [*HARMLESS, *options.ADVICE, "queue_name_prefix"])
 def test_an_option_is_refused_if_the_table_says_so(name):
     is_setting = name.startswith(("broker_", "result_", "redis_", "worker_"))
     settings = {name: "x"} if is_setting else {"broker_transport_options": {name: "x"}}
-    if options.STATUS.get(name) == options.NOT_NEEDED:
+    if name in HARMLESS:
         assert start(**settings) == start()
-    elif options.STATUS.get(name) != options.WORKS:
+    else:
         with pytest.raises((quorate.ConfigError, SystemExit), match=name):
             start(**settings)
 
@@ -62,6 +78,11 @@ def test_tls_is_used_or_refused(side, name):
     for value in ({"cert_reqs": ssl.CERT_NONE}, {"ssl_certfile": "client.pem"}, "yes"):
         with pytest.raises((quorate.ConfigError, SystemExit), match=name):
             start(**{name: value})
+
+
+@pytest.mark.parametrize("steps", [[0, 3, 6, 9], (0, 3, 6, 9), range(0, 10, 3)])
+def test_a_default_is_accepted_in_any_form(steps):
+    assert start(redis_db="0", broker_transport_options={"priority_steps": steps}) == start()
 
 
 def test_an_untested_celery_is_refused(monkeypatch):

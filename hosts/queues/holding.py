@@ -1,0 +1,40 @@
+# pyright: reportPrivateUsage=false
+"""What a broker's adapter needs beyond `Queue`, because its framework decides how a job ends."""
+
+from __future__ import annotations
+
+from asyncio import get_running_loop
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from quorate.hosts.model.validation import encoded
+from quorate.hosts.queues.capacity import Capacity
+from quorate.hosts.queues.handler_runner import How, Limits, ReportingStage
+from quorate.hosts.queues.job import Job
+from quorate.hosts.queues.queue import Queue
+
+Handler = Callable[[Job[Any]], Awaitable[How]]
+UNTIL_REPORTED_S: Final = 365 * 86400.0
+"""The grace period: a cancelled call keeps the jobs that its handlers have."""
+
+
+async def hold_jobs(queue: Queue[Any], fn: Handler, slots: int, ttl: float, cap: Capacity) -> None:
+    """Like `Queue.work` within a shared capacity, but `fn` takes the job and returns its report."""
+    await queue._work([(0, ReportingStage(fn))] * slots, Limits(ttl, None, UNTIL_REPORTED_S, cap))
+
+
+async def finish_taken(queue: Queue[Any], id_: str, token: int) -> None:
+    """Finish a job on behalf of its holder. Raises `JobLost` if it was deleted or taken again."""
+    job = Job[Any](queue._home, {"id": id_, "data": b""}).taken_with(token)
+    # `Job.done` would refuse an expired take, which the holder's own report could still finish.
+    await job._settle("finish", encoded(None, "the result"), {})
+
+
+def was_delivered_before(job: Job[Any]) -> bool:
+    """Return whether an earlier worker failed or declined a job, or died while it had the job."""
+    return bool(job.errors) or job._has_lost_worker
+
+
+def fresh_for_s(job: Job[Any]) -> float:
+    """Return how much longer a first delivery is surely held, or else 0. Call it on the loop."""
+    return 0.0 if was_delivered_before(job) else job._held_until - get_running_loop().time()
