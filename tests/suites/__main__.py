@@ -28,7 +28,12 @@ SUITE_MAX_S = 3600
 EXPECTED_FAILURES = {
     # Countdowns wait in the cluster, so no worker lists them.
     "t/integration/test_inspect.py::test_Inspect::test_scheduled",
-    # It reads the Redis backend's own keys, and runs only because of the name "redislike".
+    # These read Redis's own keys and channels, and run only because of the name "redislike".
+    *(
+        "t/integration/test_tasks.py::test_task_redis_result_backend::"
+        f"test_asyncresult_{method}_cancels_subscription"
+        for method in ("get", "forget")
+    ),
     "t/integration/test_canvas.py::test_chord::test_chord_on_error",
 }
 STORE_TESTS_OMITTED = [
