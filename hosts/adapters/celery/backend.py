@@ -167,6 +167,10 @@ class Backend(BackendBase):
             key = self.get_key_for_task(task_id)
             self._last_sent = {key: (link.watch([key]), time.monotonic() + RECENT_S)}
 
+    def remove_pending_result(self, result: Any) -> Any:
+        self._last_sent.pop(f"{self.task_keyprefix}{result.id}", None)  # a group's ID can be None
+        return result
+
     def wait_for_pending(
         self, result: Any, callback: Any = None, propagate: bool = True, **options: Any
     ) -> Any:
