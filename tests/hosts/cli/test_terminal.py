@@ -117,7 +117,8 @@ def test_the_command_has_one_way_to_the_terminal() -> None:
     """`say` is the only one that prints."""
     found = {
         path.name
-        for path in (ROOT / "hosts" / "cli").glob("*.py")
+        for folder in ("cli", "api/formatting")
+        for path in (ROOT / "hosts" / folder).glob("*.py")
         if re.search(r"(?<!\w)print\(", path.read_text(encoding="utf-8"))
     }
     assert found == {"terminal.py"}
