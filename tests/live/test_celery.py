@@ -477,9 +477,10 @@ def test_each_task_runs_once_when_the_leader_is_killed(site: Site, three_hosts: 
 
 
 @pytest.mark.skipif(not SOAK, reason="set QUORATE_SOAK=1")
-def test_a_worker_on_an_embedded_host(tmp_path: Path) -> None:
+def test_a_worker_on_an_embedded_host(tmp_path: Path, monkeypatch: Any) -> None:
     with quorate.sync.Host.open(tmp_path / "a", admin="127.0.0.1:0") as host:
         app = make_app(f"quorate://{host.admin_address}?timeout=60", tmp_path)
+        monkeypatch.setattr(app.log, "setup", Mock())  # or it silences the logs of later tests
         with start_worker(app, perform_ping_check=False, shutdown_timeout=WAIT_S):
             assert app.signature("add", (1, 2)).delay().get(WAIT_S) == 3
 
