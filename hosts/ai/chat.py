@@ -33,7 +33,6 @@ from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.result_notes import with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import current_run, patched, step
-from quorate.hosts.agents.runs.watch import find_run
 from quorate.hosts.ai import durability, files
 from quorate.hosts.ai.approval_gate import AskFirst
 from quorate.hosts.ai.approvals import Approvals
@@ -265,7 +264,7 @@ class Chat(Agent):
         chars, files_bytes = files.chars_of(prompt), sum(map(len, parts.values()))
         conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
         settings = settings_of(self, conversation.settings)
-        if find_run(self._activation.host.context.group, _this_run())[1].retries:
+        if (body := current_run.get()) is not None and body.retries:
             # The model may be why it failed. Other settings would change the recorded steps.
             latest = settings_of(self, (await self._transcript.read()).settings)
             settings = replace(settings, model=latest.model, model_settings=latest.model_settings)

@@ -50,6 +50,7 @@ class Steps(Protocol):
     """The operations of a run that its body can call."""
 
     id: str
+    retries: int
     generation: int
     events: Callable[[], EventChannel | None]
     """Returns the run's "events" channel, or None if this execution writes nothing."""

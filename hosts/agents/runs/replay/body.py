@@ -101,6 +101,7 @@ class Body:
     ) -> None:
         self.id = id_
         self.generation = run.generation
+        self.retries = run.retries
         self.undos: dict[str, StepCall] = {}
         """The steps with an `undo` that the body has asked for."""
         self._cls, self._run, self._load = cls, run, load
