@@ -245,11 +245,24 @@ def test_a_result_ends_a_wait_without_polling_and_expires(site: Site) -> None:
     until(lambda: brief.get_task_meta("brief", cache=False)["status"] == "PENDING")
 
 
+def record_calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Return a growing list of this process's client calls, except those that a timer sends."""
+    make, calls = Link.make, []
+
+    def record(self, name, *args, **options):
+        if name not in ("pulse", "group.forget"):
+            calls.append(name)
+        return make(self, name, *args, **options)
+
+    monkeypatch.setattr(Link, "make", record)
+    return calls
+
+
 @pytest.mark.parametrize("has_bug", [False, True])
 def test_waiting_for_the_last_task_is_one_call(
     site: Site, monkeypatch: pytest.MonkeyPatch, has_bug: bool
 ) -> None:
-    backend, make, calls = site.app.backend, Link.make, []
+    backend = site.app.backend
     monkeypatch.setattr("quorate.hosts.adapters.celery.backend.RECENT_S", WAIT_S)
     monkeypatch.setattr(
         "quorate.hosts.adapters.celery.backend.INTERVAL_S", 1 if has_bug else WAIT_S
@@ -258,11 +271,9 @@ def test_waiting_for_the_last_task_is_one_call(
     backend.store_result(result.id, 2, "SUCCESS")
     if has_bug:  # the watch starts when the caller waits, which can be after the result
         backend.on_task_call(None, result.id)
-    monkeypatch.setattr(Link, "make", lambda *a, **k: calls.append(a[1]) or make(*a, **k))
+    calls = record_calls(monkeypatch)
     assert result.get(WAIT_S) == 2
-    assert [name for name in calls if name != "pulse"] == ["group.watch_keys"] + [
-        "group.read"
-    ] * has_bug
+    assert calls == ["group.watch_keys"] + ["group.read"] * has_bug
 
 
 def store_for_a_job(site: Site, name: str, result: Any, **request: Any) -> str:
@@ -315,15 +326,15 @@ def test_a_task_is_four_calls(site: Site, monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr("quorate.hosts.adapters.celery.backend.RECENT_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.backend.INTERVAL_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.queues.handler_runner.OFFER_TTL_MAX_S", 600)
-    app, make, calls = make_app(f"{site.url}&ttl=600", site.folder), Link.make, []
+    app = make_app(f"{site.url}&ttl=600", site.folder)
     monkeypatch.setattr(app.log, "setup", Mock())  # or it silences the logs of later tests
     app.conf.update(task_default_queue="four", worker_prefetch_multiplier=64)
     with start_worker(app, perform_ping_check=False, shutdown_timeout=WAIT_S):
         for _ in range(3):  # until the worker's take stands
             app.tasks["add"].delay(1, 1).get(WAIT_S)
-        monkeypatch.setattr(Link, "make", lambda *a, **k: calls.append(a[1]) or make(*a, **k))
+        calls = record_calls(monkeypatch)
         assert [app.tasks["add"].delay(n, 1).get(WAIT_S) for n in range(5)] == [1, 2, 3, 4, 5]
-        counts = Counter(name for name in calls if name != "pulse")
+        counts = Counter(calls)
     assert 4 <= counts.pop("jobs.turn") <= 6  # it is sent in the background
     assert counts == {"jobs.put_many": 5, "group.propose": 5, "group.watch_keys": 5}
 
