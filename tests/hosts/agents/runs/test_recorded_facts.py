@@ -13,6 +13,8 @@ from quorate.core.machine import commands
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay import wait_for
 from quorate.hosts.agents.runs.replay.arguments import checksum
+from quorate.hosts.agents.runs.replay.body import Body
+from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.rows import STEPS, step_key
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, KEYS, do, play, real_io, step, take_back
@@ -273,6 +275,28 @@ def test_a_wait_for_that_left_no_row_keeps_the_branch_of_a_started_step():
         assert EFFECTS == ["ship", "ship"]
 
     play(scenario, 1)
+
+
+def test_injected_bug_a_finished_task_sets_a_timer_only_with_time_left(monkeypatch):
+    def ignore_is_done(self, seconds, *, is_done):
+        return self.sequencer.recorded_timeout(seconds)
+
+    monkeypatch.setattr(Body, "recorded_timeout", ignore_is_done)
+    with pytest.raises(AssertionError):
+        test_wait_for_of_a_finished_task_leaves_later_timers_their_rows((0, 0))
+
+
+@pytest.mark.parametrize(
+    "check",
+    [
+        test_a_loop_with_a_deadline_replays_the_messages_that_it_received,
+        test_a_wait_for_that_left_no_row_keeps_the_branch_of_a_started_step,
+    ],
+)
+def test_injected_bug_the_clock_decides_whether_a_replay_has_time_left(check, monkeypatch):
+    monkeypatch.setattr(History, "had_time_left", lambda *_: None)
+    with pytest.raises(AssertionError):
+        check()
 
 
 def test_polling_without_time_does_not_starve_a_step():
