@@ -35,7 +35,7 @@ Work = Callable[["StepScope"], Awaitable[Any]]
 
 
 class Job(WaitingStep, Protocol):
-    """The part of `doing.Job` that a scope uses."""
+    """The part of `step_runner.Job` that a scope uses."""
 
     name: str
     call: StepCall

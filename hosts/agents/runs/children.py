@@ -55,7 +55,7 @@ MESSAGES: Final = "messages"
 
 
 class WaitingStep(Protocol):
-    """A step that can wait for a child: see `doing.Job`."""
+    """A step that can wait for a child: see `step_runner.Job`."""
 
     waits_until_ms: Callable[[], int | None] | None
 

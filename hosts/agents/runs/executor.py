@@ -231,7 +231,8 @@ class LiveExecutor:
 
     def _on_step_ended(self, job: Job, request: Request, row: StepRow | None) -> None:
         del self._jobs[job]
-        request.on_cancel = None  # or the job and the request would keep each other alive
+        # Both refer to the job, which refers to the request: each step would leave a cycle.
+        request.on_cancel = request.context = None
         if row is None:
             self._counts[False] -= 1
             self._discard(request)
