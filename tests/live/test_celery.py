@@ -31,6 +31,7 @@ from quorate.hosts.adapters.celery import link
 from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY
 from quorate.hosts.client.connection import Link
+from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.client.dial import REFUSALS
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
@@ -274,6 +275,21 @@ def test_waiting_for_the_last_task_is_one_call(
     calls = record_calls(monkeypatch)
     assert result.get(WAIT_S) == 2
     assert calls == ["group.watch_keys"] + ["group.read"] * has_bug
+
+
+def test_only_the_success_of_an_own_task_is_read_without_a_quorum(site: Site, monkeypatch) -> None:
+    backend, read, levels = site.app.backend, RemoteTransport.read, []
+    done, failed, _last = (site.task("add", 1, 1, queue="ahead").delay() for _ in range(3))
+    backend.store_result(done.id, 2, "SUCCESS")
+    backend.store_result("of another process", 3, "SUCCESS")
+    backend.mark_as_failure(failed.id, KeyError("key"))
+    monkeypatch.setattr(RemoteTransport, "read", lambda *a: levels.append(a[1]) or read(*a))
+    assert done.get(WAIT_S) == 2
+    assert levels == ["local"]
+    assert site.app.AsyncResult("of another process").get(WAIT_S) == 3
+    assert levels[1:] == ["linearizable"]
+    assert isinstance(failed.get(WAIT_S, propagate=False), KeyError)
+    assert levels[2:] == ["local", "linearizable"]
 
 
 def store_for_a_job(site: Site, name: str, result: Any, **request: Any) -> str:

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from celery import exceptions, maybe_signature, states
 from celery.result import GroupResult, ResultSet
+from kombu.utils.functional import LRUCache
 
 import quorate
 from quorate import Else, If, Then, exists, finish_job, get, put, revision
@@ -38,6 +39,7 @@ OLD_HOST_S: Final = 60.0
 """How long results are stored alone after a host has refused to finish a job."""
 RECENT_S: Final = 5.0
 """The host reads its history for a watch that starts in the past, so that start must be recent."""
+SENT_TASKS_MAX: Final = 1000
 RENEWAL_S: Final = 10.0
 """How long other tasks leave the renewal of a chord to the task that has begun it."""
 
@@ -70,6 +72,8 @@ class Backend(BackendBase):
         self._last_sent: dict[str, tuple[quorate.Watch, float]] = {}
         """By the key of the last task: a watch from before it was sent, and when that gets stale.
         The watch cannot miss the result, which saves a read."""
+        self._sent: Any = LRUCache(SENT_TASKS_MAX)
+        """The keys of recently sent tasks. A success is final, so reading one needs no quorum."""
 
     def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
         return super().__reduce__(
@@ -166,6 +170,7 @@ class Backend(BackendBase):
         if link := open_link(self._address):
             key = self.get_key_for_task(task_id)
             self._last_sent = {key: (link.watch([key]), time.monotonic() + RECENT_S)}
+            self._sent[key] = True
 
     def remove_pending_result(self, result: Any) -> Any:
         self._last_sent.pop(f"{self.task_keyprefix}{result.id}", None)  # a group's ID can be None
@@ -182,6 +187,8 @@ class Backend(BackendBase):
             wait_s = INTERVAL_S if timeout is None else min(INTERVAL_S, timeout)
             payload = dict(_Changes(self._link, {key: None}, watch).next(wait_s)).get(key)
             options["timeout"] = timeout and timeout - (time.monotonic() - began)
+        elif self._sent.get(key):
+            payload = self._call(lambda kv: kv.get(key, level="local"))
         meta = self.decode_result(payload) if payload else self.cached_meta(result)
         if meta and meta["status"] == states.SUCCESS:  # any other state may have changed since
             if on_message := options.get("on_message"):
